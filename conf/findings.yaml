@@ -6,7 +6,7 @@ defaults:
 out: ???  # a run directory with rows of jobs.evaluate
 method: null  # whose orders say what decisions rest on; null: the run's best search
 images: 24  # of each group that are tried, at most
-groups: 1000  # that are tried, the largest first
+groups: 10000  # that are tried, the largest first
 confidence: 0.95  # of intervals
 boxes:  # which share of the evidence lies outside the objects, of samples that say where these are
   field: boxes  # field of the sample's json; null: do not look

@@ -25,27 +25,30 @@ from pipeline.data import Sample
 from pipeline.engine import Engine
 from pipeline.judges.boxes import Boxes
 from pipeline.masking.zero import Zero
-from pipeline.models import Model
+from pipeline.models import Model, as_it_is
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.questions.export import findings as exported
 from pipeline.report import Section, page
 from pipeline.report.gallery import Photographs
 from pipeline.rows import RunDir
-from pipeline.studies.evidence.groups import findings, groups, outside
-from pipeline.studies.evidence.image import Cures, EvidenceWork, Trials, front_of
-from pipeline.studies.evidence.pictures import Shared
-from pipeline.studies.evidence.rows import CELLS, EVIDENCE, TRIED
+from pipeline.studies.evidence import steps
+from pipeline.studies.evidence.groups import groups
+from pipeline.studies.evidence.image import Cures, EvidenceWork, front_of
+from pipeline.studies.evidence.rows import CELLS, EVIDENCE, TRIALS, TRIED, Noted, cells_as_text
 from pipeline.studies.evidence.section import section
+from pipeline.studies.evidence.study import opened
+from pipeline.studies.evidence.trials import Album, Census, Trials
+from pipeline.studies.evidence.verdicts import findings, outside, passed
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 SIZE, CORNER = 28, 8
 """Edges of a picture and of its corner, which is 4 x 4 of 14 x 14 cells."""
 CELLS_OF_CORNER = np.pad(np.ones((4, 4), bool), (0, 10))
 KEYS = [f"{i:03}" for i in range(6)]
+IN_CORNER = cells_as_text(CELLS_OF_CORNER.flatten())
 GROUP = {
-    **{"name": "1/000", "predicted": 1, "images": 6, "classes": 4},
-    **{name: [["s", key] for key in KEYS] for name in ("tried", "members", "wrong")},
-    "shown": [{"shard": "s", "key": key, "label": 1} for key in KEYS],
+    **{"name": "1/000", "predicted": 1, "of_images": 12, "of_mistakes": 9, "members": range(6)},
+    "tried": [Noted("s", key, "", 1, IN_CORNER) for key in KEYS],
 }
 
 SEEN: Any = SimpleNamespace(
@@ -56,94 +59,121 @@ NONE = EVIDENCE.schema.empty_table()
 
 
 class Corner(torch.nn.Module):
-    """Class 1 where the upper left corner is bright, else 0."""
+    """Class 1 where the upper left corner is bright, unless the last pixel is black; else 0."""
 
     def __init__(self):
         super().__init__()
         self.scale = torch.nn.Parameter(torch.tensor(9.0))
 
     def forward(self, x_BCHW):
-        bright_B = x_BCHW[:, :, :CORNER, :CORNER].mean((1, 2, 3)) - 0.5
-        return torch.stack([-bright_B, bright_B], 1) * self.scale
+        bright_B = x_BCHW[:, :, :CORNER, :CORNER].mean((1, 2, 3)) - 0.6
+        bright_B = bright_B - 0.5 * (x_BCHW[:, :, -1, -1].amax(1) < 0.05)
+        texture_B = x_BCHW[:, :, 14:].std((1, 2, 3))  # what it sees beside the corner
+        return torch.stack([-bright_B, bright_B, 4 * texture_B - 3], 1) * self.scale
 
 
-def picture(number: int, bright: bool) -> Sample:
-    """Noise, whose corner is white or dark."""
-    pixels_HWC = np.random.default_rng(number).integers(60, 180, (SIZE, SIZE, 3), np.uint8)
-    pixels_HWC[:CORNER, :CORNER] = 255 if bright else 40
+MODEL = Model(module=Corner().requires_grad_(False), preprocessing=as_it_is((3, SIZE, SIZE)))
+DATA: Any = SimpleNamespace(name="toy", read=lambda sample, *_: sample)
+
+
+def picture(number: int, bright: bool, *, immune: bool = False, bare: bool = False) -> Any:
+    """Noise, unless it is `bare`, whose corner may be white, and its last pixel black."""
+    pixels_HWC = np.random.default_rng(number).integers(20, 140, (SIZE, SIZE, 3), np.uint8)
+    if bare:
+        pixels_HWC[:] = 80
+    if bright:
+        pixels_HWC[:CORNER, :CORNER] = 255
+    if immune:
+        pixels_HWC[-1, -1] = 0
     content = encode(Image.fromarray(pixels_HWC), "PNG")
     return Sample(shard="s", key=f"{number:03}", encoded=content, label=int(bright))
 
 
-def trials(bright: bool) -> Trials:
-    """Of six pictures, put on others: twelve of class 0, and two that are of class 1 anyway."""
-    preprocessing = {"input_size": (3, SIZE, SIZE), "mean": (0.0,) * 3, "std": (1.0,) * 3}
-    return Trials(
-        data=SimpleNamespace(name="toy", read=lambda sample, *_: sample),  # type: ignore
-        model=Model(module=Corner().requires_grad_(False), preprocessing=preprocessing),
+def album(**looks: bool) -> Album:
+    """Six pictures, and 32 others: 6 for controls, 24 to be tried on, of which each eighth is
+    immune, and two that are of class 1 anyway."""
+    others = [picture(100 + i, bright=i >= 30, immune=i % 8 == 0) for i in range(32)]
+    every = [*(picture(int(key), **looks) for key in KEYS), *others]
+    noted = [Noted("s", one.key, "", one.label, IN_CORNER) for one in others]
+    return Album(work_of(EvidenceWork), {("s", one.key): one for one in every}, noted)
+
+
+def trials(**looks: bool) -> pa.Table:
+    work = Trials(
+        data=DATA,
+        model=MODEL,
         groups={("s", "000"): GROUP},
-        others=[(picture(100 + i, bright=i > 11), int(i > 11)) for i in range(14)],  # type: ignore
-        refs={("s", key): picture(int(key), bright) for key in KEYS},  # type: ignore
+        album=album(**looks),
         names={"model": "corner", "weights": "w"},
         fingerprints={"moxi_fast": "f"},
     )
-
-
-def rows_of(trials: Trials) -> pa.Table:
-    found = trials.explain(trials.read(trials.refs["s", "000"], (), {}), trials.wanted, {})
-    (rows,) = Engine(trials.model).run([found], in_flight=1)
-    return pa.Table.from_pylist(rows, schema=EVIDENCE.schema)
+    task = work.explain(work.read(work.album.refs["s", "000"], work.wanted, {}), work.wanted, {})
+    (rows,) = Engine(MODEL).run([task], in_flight=1)
+    assert [row.get("error") for row in rows] == [None] * len(work.wanted)
+    return table(rows)
 
 
 @pytest.fixture(scope="module")
-def bright() -> pa.Table:
-    return rows_of(trials(bright=True))
+def mark() -> dict:
+    """The row of a white corner's trial."""
+    (one,) = passed([GROUP], trials(bright=True), 4, 0.95)
+    return dict(one.row)
 
 
-def test_trials_are_what_the_rule_says(bright):
-    """A white corner makes any picture class 1, anywhere else it does nothing."""
-    (row,) = bright.to_pylist()
-    assert row["status"] == "ok"
-    assert {name: (set(row[name]), len(row[name])) for name in TRIED} == {
-        "put": ({True}, 8),
-        "put_control": ({False}, 8),
-        "moved": ({False}, 8),
-        "covered": ({False}, 6),
-        "covered_control": ({True}, 6),
+@pytest.fixture(scope="module")
+def census() -> pa.Table:
+    """Of nine images called 1, the first seven have the corner; five are labelled 0."""
+    work = work_of(Census, groups=[GROUP | {"cue": "mark"}], album=album(bright=True))
+    held, tasks = {"order": [0], "flip": 1, "log_odds": None, "prediction": 1, "target": 1}, []
+    for number in range(9):
+        known = {work.wanted[0]: held | {"label": int(number >= 5)}}
+        ready = work.read(picture(number, bright=number < 7), work.wanted, known)
+        tasks.append(work.explain(ready, work.wanted, known))
+    return table([row for (row,) in Engine(MODEL).run(tasks, in_flight=1)])
+
+
+def passing(*rows: dict, classes: int = 4) -> list:
+    return passed([GROUP], table(list(rows)), classes, 0.95)
+
+
+def test_trials_are_what_the_rule_says(mark, census):
+    """A white corner makes class 1 of all but the three immune; anywhere else it does nothing."""
+    assert {name: (sum(mark[name]), len(mark[name])) for name in TRIED} == {
+        "put": (21, 24),
+        "put_control": (0, 24),
+        "moved": (0, 24),
+        "covered": (0, 6),
+        "covered_control": (6, 6),
     }
-    assert np.array_equal(np.reshape(row["cells"], (CELLS, CELLS)), CELLS_OF_CORNER)
-    assert len(row["shown"]) == 4 and row["evaluations"] == 3 * 8 + 2 * 6
-    (found,) = findings([GROUP], bright, NONE, 0.95)
-    assert found.effects["put"].mean == 1 and found.effects["moved"].mean == 0
+    assert np.array_equal(np.reshape(mark["cells"], (CELLS, CELLS)), CELLS_OF_CORNER)
+    (finding,) = findings(passing(mark), census, NONE)
+    by_hand = {"put": 21 / 24, "put_low": 0.690, "put_high": 0.957, "put_control_high": 0.138}
+    by_hand |= {"share": 64 / 784, "images": 7, "mistakes": 5, "right_without": 5, "n": 24}
+    assert {name: finding.summary[name] for name in by_hand} == pytest.approx(by_hand, abs=1e-3)
+    assert finding.p == pytest.approx(2**-24) and finding.what == "a mark in the upper left"
 
 
 def test_what_brings_nothing_along_is_no_finding():
-    """Dark corners are those of the other class."""
-    rows = rows_of(trials(bright=False))
-    assert rows["put"].to_pylist() == [[False] * 8] and findings([GROUP], rows, NONE, 0.95) == []
+    assert passed([GROUP], trials(bright=False), 4, 0.95) == []
 
 
-def test_what_was_laid_over_pictures_is_found_exactly():
-    """Half-transparent text, and a tint."""
-    rng = np.random.default_rng(0)
-    noise = torch.from_numpy(rng.normal(size=(4001, 3, 6, 6)))
-    text, tint = torch.zeros(3, 6, 6), torch.tensor([1, 0.6, 0.8])[:, None, None]
-    text[:, 2:4] = 5
-    opaque = 0.7 * (text > 0)
-    for laid in (
-        lambda image: opaque * text + (1 - opaque) * image,
-        lambda image: tint * image + 0.3,
-    ):
-        shared = Shared.of(laid(noise[:2000]), noise[2000:4000])
-        assert (shared.on(noise[-1]) - laid(noise[-1])).abs().max() < 0.25
-        assert shared.cells(6)[2:4].all()
+def test_a_mark_beside_which_there_is_nothing_is_the_object():
+    rows = trials(bright=True, bare=True).to_pylist()
+    (row,) = (row for row in rows if row["objective"] == "mark")
+    assert sum(row["put"]) == 21 and passing(row) == []
 
 
-def work_of(kind: type[EvidenceWork], judge: Any = None) -> EvidenceWork:
-    toy = trials(bright=True)
+def test_a_cue_whose_images_have_a_stronger_one_is_not_told_again(mark, census):
+    both = [GROUP, GROUP | {"name": "other", "members": [7]}]
+    tested = passed(both, table([mark, mark | {"finding": "other"}]), 4, 0.95)
+    assert len(tested) == 2 and len(findings(tested, census, NONE)) == 1
+
+
+def work_of(kind: type[EvidenceWork], judge: Any = None, **more: Any) -> EvidenceWork:
     return kind(
-        data=toy.data,
-        model=toy.model,
+        **more,
+        data=DATA,
+        model=MODEL,
         players=PatchGrid(grid=7),
         **dict.fromkeys(("masking", "curve_masking"), Zero()),
         judge=judge,
@@ -155,68 +185,76 @@ def work_of(kind: type[EvidenceWork], judge: Any = None) -> EvidenceWork:
 
 
 def test_the_cure_of_a_mistake_is_what_has_to_be_hidden():
-    """A white corner, half of which is enough to hide."""
+    """The patch with the last pixel, which is black when it is hidden."""
     work = work_of(Cures)
     held = {"order": [0, 1, 7, 8], "flip": 3, "log_odds": None, "prediction": 1, "target": 1}
     rows = dict[int, dict]()
-    for label in (0, 2):
+    for label in (0, 3):
         known = {work.wanted[0]: held | {"label": label}}
         ready = work.read(picture(0, bright=True), work.wanted, known)  # type: ignore[arg-type]
         task = work.explain(ready, work.wanted, known)
         ((rows[label],),) = Engine(work.model).run([task], in_flight=1)
     cure_cc = np.reshape(rows[0]["cure"], (CELLS, CELLS))
-    assert cure_cc.sum() == 8 and (cure_cc <= CELLS_OF_CORNER).all()
-    assert rows[2]["cure"] == [] and rows[2]["status"] == "ok"  # the model has no such class
+    assert cure_cc.sum() == cure_cc[-2:, -2:].sum() == 4
+    assert rows[3]["cure"] == [] and rows[3]["status"] == "ok"  # the model has no such class
 
 
-def test_what_others_have_in_common_as_well_is_no_finding(bright):
-    """Be it any images, or those of most other classes."""
-    (row,) = bright.to_pylist()
-    assert findings([GROUP], table([row | {"put_control": row["put"]}]), NONE, 0.95) == []
-    alike = [row | {"key": f"{i}", "prediction": i, "put": [False] * 8} for i in (0, 2, 3)]
-    assert findings([GROUP], table([row, *alike]), NONE, 0.95) == []
-    assert len(findings([GROUP], table([row, alike[0]]), NONE, 0.95)) == 1  # two have no group
+def test_what_others_have_in_common_as_well_is_no_finding(mark):
+    """Be it the control, or a pattern of most other classes."""
+    assert passing(mark | {"put_control": mark["put"]}) == []
+    assert passing(mark | {"way_control": mark["way"]}) == []
+    row = mark | {"objective": "pattern"}
+    alike = [row | {"prediction": i, "put_control": None} for i in (0, 2, 3)]
+    assert passing(row, *alike) == []
+    assert len(passing(row, alike[0])) == 1  # two have no group
+
+
+def test_the_best_of_many_trials_has_to_be_surer(mark):
+    row, idle = mark | {"raised": 19}, mark | {"put_control": None}  # p = .0033
+    assert passing(row, *[idle] * 14) and not passing(row, *[idle] * 15)
+
+
+def test_a_quarter_of_photographs_is_much_among_many_classes_only(mark):
+    row = mark | {"put": [True] * 6 + [False] * 18, "way": 0.4, "way_control": 0}
+    assert passing(row, classes=400) and not passing(row, classes=10)
 
 
 def table(rows: list[dict]) -> pa.Table:
     return pa.Table.from_pylist(rows, schema=EVIDENCE.schema)
 
 
-def test_the_report_opens_with_findings_that_lead_to_their_images(bright, tmp_path):
+def test_the_report_opens_with_findings_that_lead_to_their_images(mark, census, tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
-    mine = section(run, findings([GROUP], bright, NONE, 0.95), None, SEEN, 24)
-    assert mine.opens and "What 6 images share makes 100\N{NO-BREAK SPACE}% of other" in mine.html
+    mine = section(run, "", findings(passing(mark), census, NONE), None, SEEN, 24)
+    assert mine.opens and "says class 1 because of a mark in the upper left" in mine.html
     ((title, images),) = mine.groups.items()
-    assert images == [f"toy/s/{key}" for key in KEYS] and quote(title) in mine.html
-    assert mine.html.count("<img") == 6 + 4 and 'href="#/image/toy/s/003"' in mine.html
+    assert sorted(images) == [f"toy/s/{i:03}" for i in range(7)] and quote(title) in mine.html
+    assert mine.html.count("<img") == 7 + 2 * 4 and 'href="#/image/toy/s/003"' in mine.html
     other = Section(html=Markup("<p>other"), models=["m"], datasets=["toy"])
     with open(page.write(run, [other, replace(mine, run=None)], confidence=0.95)) as file:
         html = file.read()
-    assert html.index("What 6 images share") < html.index("<p>other")
+    assert html.index("7 of 12 images") < html.index("<p>other")
 
 
-def test_mistakes_come_with_what_makes_them_right(bright):
-    """Of six images, all with a white corner, half are labelled otherwise."""
-    place = {"shard": "s", "status": "ok", "label": 0}
+def test_mistakes_come_with_what_makes_them_right(mark, census):
+    place = {"dataset": "toy", "shard": "s", "status": "ok", "label": 0}
     cures = [CELLS_OF_CORNER.flatten().tolist()] * 4 + [[]]
     cured = table(
         [place | {"key": key, "cure": cure} for key, cure in zip(KEYS[:5], cures, strict=True)]
     )
-    group = GROUP | {"mistakes": 5, "of_mistakes": 9}
-    html = section(
-        RunDir("", EVIDENCE), findings([group], bright, cured, 0.95), None, SEEN, 24
-    ).html
-    assert "5 of 9 mistakes called class 1 have the same" in html
-    assert "right about 4 of 5 of them" in html and html.count("labelled class 0") == 4
+    found = findings(passing(mark), census, cured)
+    html = section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
+    assert "5 of the 9 that are mistakes" in html
+    assert "right about 4 of 5 mistakes" in html and html.count("labelled class 0") == 5 + 4
 
 
 def test_evidence_outside_of_boxes_is_told_by_class():
-    """Of the 8 x 8 pixels that are enough, a box holds 4 rows, as 2 are cropped away."""
+    """Of the 8 x 8 pixels that are enough, a box holds 4 rows."""
     work = work_of(EvidenceWork, Boxes(form="xywh"))
     held = {"order": [0, 1, 7, 8], "flip": 4, "log_odds": None}
     known = {work.wanted[0]: held | dict.fromkeys(("label", "prediction", "target"), 1)}
     rows = []
-    for boxes in ([[0, 0, SIZE, 5]], []):
+    for boxes in ([[0, 0, SIZE, 4]], []):
         member = {"json": json.dumps({"boxes": boxes}).encode()}
         ready = work.read(replace(picture(0, bright=True), members=member), work.wanted, known)  # type: ignore[arg-type]
         ((row,),) = Engine(work.model).run([work.explain(ready, work.wanted, known)], in_flight=1)
@@ -239,6 +277,7 @@ def test_evidence_ends_where_the_answer_is_given_and_half_of_the_way_is_gone():
 
 
 def test_alike_evidence_is_a_group():
+    """Also in the class that a blank image is enough for."""
     rng, rows = np.random.default_rng(0), []
     for i in range(40):
         mine = i < 15
@@ -249,18 +288,17 @@ def test_alike_evidence_is_a_group():
             {
                 "key": f"{i}",
                 "prediction": 1,
-                "evidence": [0],
+                "evidence": [],
                 "cells": cells.flatten().astype(np.float16),
                 "features": (features / np.linalg.norm(features)).astype(np.float16),
             }
         )
     found = list(groups(table(rows)))
-    assert len(found[0].rows) == 40  # all may share something, too
-    assert [str(i) for i in range(15)] in [one.rows["key"].to_pylist() for one in found]
+    assert found[0] == [*range(40)] and [*range(15)] in found  # all may share something, too
 
 
 @pytest.mark.parametrize("packed", [True, False])
-def test_images_of_findings_are_for_other_tools(bright, tmp_path, monkeypatch, packed):
+def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypatch, packed):
     """Photographs twice as wide as high, of which the model sees the middle."""
     wide = encode(Image.new("RGB", (2 * SIZE, SIZE)), "PNG")
     (tmp_path / "photos").mkdir()
@@ -274,16 +312,23 @@ def test_images_of_findings_are_for_other_tools(bright, tmp_path, monkeypatch, p
     photographs = Photographs("f", {"f": entry}, ())
     ((index, _),) = photographs.data.indexed()
     member = {"shard": index.shard, "key": index.keys[0].as_py()}
-    found = findings([GROUP | {"members": [list(member.values())]}], bright, NONE, 0.95)
-    monkeypatch.setattr(exported, "opened", lambda *_: (1, found, [], photographs))
-    evidence = table([member | {"prediction": 1}])
+    (one,) = findings(passing(mark), census, NONE)
+    found = [replace(one, images=[{**one.images[0], **member}])]
+    corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
+    evidence = table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
+    monkeypatch.setattr(exported, "opened", lambda *_: ("", found, evidence, [], photographs))
     to = tmp_path / "to"
-    said = exported.export(RunDir("", EVIDENCE), evidence, {"to": str(to)})
+    said = exported.export(RunDir("", EVIDENCE), {"to": str(to)})
     assert said == f"1 images of 1 findings: {to}"
     (row,) = pq.read_table(to / "findings.parquet").to_pylist()
     frame = [row[side] for side in ("x", "y", "width", "height")]
     assert frame == pytest.approx([1 / 4, 0, 1 / 7, 2 / 7])  # 8 of 56 and of 28 pixels
-    assert (row["finding"], row["put"], row["put_low"]) == ("1/000", 1, 1)
+    assert (row["finding"], row["put"], row["without"]) == ("1/000", 21 / 24, 0)
+    (sample,) = json.loads((to / "samples.json").read_text())["samples"]
+    upper, lower = (one["bounding_box"] for one in sample["evidence"]["detections"])
+    assert upper == frame and lower == pytest.approx([1 / 4, 5 / 7, 1 / 7, 2 / 7])
+    heat = Image.open(to / sample["heat"]["map_path"])
+    assert heat.getbbox() == (14, 0, 22, 28) and sample["tags"] == ["finding 1/000"]
     ((name, (detection,)),) = json.loads((to / "labels.json").read_text())["labels"].items()
     assert detection["bounding_box"] == frame
     assert detection["attributes"]["tags"] == ["finding 1/000"]
@@ -312,15 +357,51 @@ def test_findings_are_about_the_images_asked_for_last(tmp_path):
         assert _asked(run, None, [])["dataset"]["keys"] == one["config"]["dataset"]["keys"]
 
 
+def test_trials_of_an_earlier_kind_are_not_told(tmp_path, monkeypatch):
+    run = RunDir(str(tmp_path), EVIDENCE)
+    run.write(run.path(TRIALS), json.dumps({"groups": [{}], "fingerprint": "f"}).encode())
+    monkeypatch.setattr(RunDir, "read", lambda _: table([{"fingerprint": "f", "status": "ok"}]))
+    assert "run pixel-quorum findings again" in opened(run, {"confidence": 0.95}).verdict
+
+
+def test_photographs_to_try_on_are_of_each_class_in_turn():
+    images = [Noted("s", str(i), "", min(i, 9), "") for i in range(500)]
+    others = steps._others(images)
+    assert len(others) == steps.PHOTOGRAPHS and len({one.prediction for one in others[:10]}) == 10
+
+
 @pytest.mark.thorough
-def test_a_run_has_findings_once(tmp_path, demo_shards, shared_ray):
-    out = f"out={tmp_path}"
-    given = ("model=timm", "model.name=test_resnet", "model.weights=random", "players=patch2")
-    data = ("dataset.name=demo", f"dataset.shards={demo_shards}", "methods=[moxi_fast]")
-    job("evaluate", *data, *given, out, shared_ray, "tracking=disabled")
-    assert "groups of images" in job("findings", out).stdout
-    again = job("findings", out).stdout
-    assert "nothing to compute" in again and "computing" not in again
-    job("aggregate", out, "tracking=disabled")
-    assert "What decisions rest on" in (tmp_path / "report" / "index.html").read_text()
-    assert job("verify", out).returncode == 0
+def test_a_run_has_its_finding_once(tmp_path, shared_ray):
+    """Ten of 40 pictures have the corner, and a label that says otherwise."""
+    members = {}
+    for i in range(40):
+        members |= {f"{i}.png": picture(i, bright=i < 10).encoded, f"{i}.cls": b"0"}
+    write_tar(tmp_path / "toy.tar", members)
+    corner_CHW = torch.zeros(3, SIZE, SIZE)
+    corner_CHW[:, :CORNER, :CORNER] = 9 / (3 * CORNER**2)
+    rest_P = torch.randn(3 * SIZE**2, generator=torch.Generator().manual_seed(0)) / 9
+    weights = {"weight": torch.stack([0 * rest_P, corner_CHW.flatten(), rest_P])}
+    weights["bias"] = torch.tensor([0.0, -6, -99])
+    torch.save({f"1.{name}": one for name, one in weights.items()}, tmp_path / "net.pth")
+    (tmp_path / "linear.py").write_text(
+        "from torch import nn\n"
+        f"def net(): return nn.Sequential(nn.Flatten(), nn.Linear({len(rest_P)}, 3))"
+    )
+
+    def run(name: str, *words: str) -> str:
+        return job(name, "out=run", "plugins=[linear]", *words, cwd=tmp_path).stdout
+
+    run(
+        *("evaluate", "dataset.name=toy", "dataset.shards=toy.tar", "methods=[moxi_fast]"),
+        *("model=module", "model.name=linear.net", "model.weights=net.pth", "players=patch2"),
+        f"model.preprocessing={{input_size:[3,{SIZE},{SIZE}],crop_pct:1.0}}",
+        *(shared_ray, "tracking=disabled"),
+    )
+    said = run("findings")
+    assert "a mark in the upper left  10 of 10  1.00 [0.86, 1.00]  0.00" in said
+    assert "a pattern" not in said
+    again = run("findings", "to=curated")
+    assert "10 images of 1 findings" in again and "computing" not in again
+    run("aggregate", "tracking=disabled")
+    assert "right about 8 of 8 mistakes" in (tmp_path / "run/report/index.html").read_text()
+    run("verify")

@@ -94,7 +94,7 @@ def build(
 ) -> "Work":
     """The work that settings of a study describe; its model, unless it is there, is loaded on
     `device`."""
-    place = "curves.evaluate.build" if study == "curves" else f"{study}.image"
+    place = {"curves": "curves.evaluate.build", "masks": "masks.image"}.get(study, f"{study}.build")
     return importlib.import_module(f"{__name__}.{place}").build(settings, device, model)
 
 

@@ -1,7 +1,8 @@
 """What a model's decisions rest on, over a whole data set, and whether it is so.
 
-The *evidence* of an image are the players that its order has shown when the model gives its answer.
-`groups` finds images of one prediction whose evidence is alike, to the model and by its place; such
-a group is a *finding* once its region, cut out of them and put on photographs of other classes,
-brings the prediction along, more often than another region of the same size.
+The *evidence* of an image are the players that its order has shown when the model gives its answer
+(`image`). Images of one prediction whose evidence is alike are a group (`groups`). What they have
+in common beside their objects, a *cue* (`cues`), is put on photographs of other classes (`trials`).
+One that brings the prediction along is a *finding* (`verdicts`), and is looked for in all images of
+that prediction. `steps` has workers do these in turn.
 """

@@ -6,15 +6,14 @@ from typing import Any
 from urllib.parse import quote
 
 import numpy as np
-import torch
 
 from pipeline.report import Section, coded, figures
 from pipeline.report.gallery import Photographs
 from pipeline.report.tables import Table, rendered
 from pipeline.rows import RunDir
-from pipeline.studies.evidence.groups import LEAST, Tested
-from pipeline.studies.evidence.pictures import region_of
-from pipeline.studies.evidence.rows import CELLS
+from pipeline.studies.evidence.cues import CUES
+from pipeline.studies.evidence.image import region_of
+from pipeline.studies.evidence.verdicts import Tested
 
 SHOWN = 8
 """Images of a finding, at most."""
@@ -26,11 +25,17 @@ FIRST = 3
 
 def images_of(one: Tested) -> list[tuple[str, str, str]]:
     """Data set, shard and key of the images that are shown of a finding."""
-    return [(one.row["dataset"], image["shard"], image["key"]) for image in one.group["shown"]]
+    shown = [*one.images[:SHOWN], *(row for row in one.cures if row["cure"])]
+    return list(dict.fromkeys(map(_place, shown)))
+
+
+def _place(image: Mapping[str, Any]) -> tuple[str, str, str]:
+    return image["dataset"], image["shard"], image["key"]
 
 
 def section(
     run: RunDir,
+    verdict: str,
     found: Sequence[Tested],
     outside: Table | None,
     photographs: Photographs | None,
@@ -43,15 +48,17 @@ def section(
     for one in found:
         assert photographs is not None
         name = photographs.class_name(one.group["predicted"])
-        told = f"{one.group['images']} images called {name}"
-        title = f"{told}, like {one.group['shown'][0]['key']}"
-        groups[title] = ["/".join((one.row["dataset"], *place)) for place in one.group["members"]]
+        title = f"{len(sheets) + 1}. {name}: {one.what}"
+        groups[title] = ["/".join(_place(image)) for image in one.images]
+        before = map(photographs.class_name, one.row["said_before"])
+        turned = zip(before, one.row["shown_before"], one.row["shown"], strict=True)
         said = {
-            "name": name,
-            "told": told,
+            "called": name,
+            "title": f"The model says {name} because of {one.what}",
+            "control": CUES[one.cue].control_words,
             "address": f"#/images?finding={quote(title)}",
             "pictures": _tiles(photographs, one) if gallery else [],
-            "put_on": one.row["shown"] if gallery else [],
+            "turned": list(turned) if gallery else [],
             "cures": _tiles(photographs, one, cured=True) if gallery else [],
         }
         sheets.append(one.summary | said)
@@ -60,7 +67,7 @@ def section(
         sheets=sheets,
         first=FIRST,
         outside=outside,
-        answer=_answer(sheets[0]) if sheets else "",
+        verdict=verdict,
     )
     models, datasets = (
         list(dict.fromkeys(one.row[column] for one in found)) for column in ("model", "dataset")
@@ -68,18 +75,6 @@ def section(
     return Section(
         html=html, models=models, datasets=datasets, run=run, groups=groups, opens=bool(sheets)
     )
-
-
-def _answer(first: Mapping[str, Any]) -> str:
-    """What the report begins with."""
-    name = first["name"]
-    if first["mistakes"] >= LEAST:
-        return (
-            f"{first['mistakes']} of {first['of_mistakes']} mistakes called {name} have the same "
-            "in the picture"
-        )
-    share = f"{100 * first['put']:.0f}\N{NO-BREAK SPACE}%"
-    return f"What {first['images']} images share makes {share} of other photographs {name}"
 
 
 def samples(
@@ -99,7 +94,8 @@ def _tiles(photographs: Photographs, one: Tested, *, cured: bool = False) -> lis
     says something else."""
     return [
         {
-            "address": f"#/image/{quote('/'.join(place))}",
+            "address": f"#/image/{quote('/'.join(_place(image)))}",
+            "key": image["key"],
             "picture": coded.photograph(pixels_HWC / 255),
             "label": (
                 photographs.class_name(image["label"])
@@ -108,7 +104,6 @@ def _tiles(photographs: Photographs, one: Tested, *, cured: bool = False) -> lis
             ),
         }
         for image, pixels_HWC in _lit(photographs, one, cured=cured)
-        for place in [(one.row["dataset"], image["shard"], image["key"])]
     ]
 
 
@@ -117,8 +112,7 @@ def _lit(
 ) -> Iterator[tuple[Mapping[str, Any], np.ndarray]]:
     """Images that are there, lit where they have in common what others lack, or mistakes that are
     `cured`, lit where nothing had to be hidden: uint8 (H, W, 3)."""
-    lit = np.asarray(one.row["cells"], np.float32)
-    images = [(image, lit) for image in one.group["shown"]]
+    images = [(image, image["cells"]) for image in one.images[:SHOWN]]
     if cured:
         images = [(row, 1 - np.float32(row["cure"])) for row in one.cures if row["cure"]]
     for image, lit in images[:SHOWN]:
@@ -127,5 +121,5 @@ def _lit(
         except (ValueError, OSError):
             continue
         pixels_HWC = photographs.pixels_HWC
-        lit_HW = region_of(torch.tensor(lit).view(CELLS, CELLS), *pixels_HWC.shape[:2]).numpy()
+        lit_HW = region_of(lit, pixels_HWC.shape[:2])
         yield image, (255 * figures.lit(pixels_HWC, lit_HW)).round().astype(np.uint8)

@@ -1,68 +1,77 @@
 """STUDY of evidence: what other packages use."""
 
-import json
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
-import pyarrow.compute as pc
+import pyarrow as pa
 
 from pipeline.report.gallery import Photographs
 from pipeline.report.tables import Table, interval
 from pipeline.rows import RunDir
 from pipeline.studies import Findings, Study
-from pipeline.studies.evidence import groups
-from pipeline.studies.evidence.groups import Tested
-from pipeline.studies.evidence.rows import EVIDENCE, TRIALS
+from pipeline.studies.evidence import verdicts
+from pipeline.studies.evidence.groups import LEAST
+from pipeline.studies.evidence.rows import EVIDENCE, TRIALS, VERSION
 from pipeline.studies.evidence.section import MOST, images_of, samples, section
+from pipeline.studies.evidence.steps import rows_of
+from pipeline.studies.evidence.verdicts import Tested
 
 
-def tested(
-    run: RunDir, confidence: float
-) -> tuple[dict[str, Any], list[Tested], list[dict[str, Any]]]:
-    """What `jobs.findings` noted, groups that have in common what brings their prediction along,
-    the strongest first, and how much evidence lies outside the objects of each class."""
-    noted: dict[str, Any] = {"groups": [], "evidence": "", "fingerprint": "", "cures": ""}
-    with suppress(FileNotFoundError):  # whoever was stopped has evidence, and no groups yet
-        noted |= json.loads(run.fs.cat_file(run.path(TRIALS)))
-    rows = run.read()
-    evidence, trials, cures = (
-        rows.filter(pc.equal(rows["fingerprint"], noted[name]))
-        for name in ("evidence", "fingerprint", "cures")
-    )
-    found = groups.findings(noted["groups"], trials, cures, confidence)
-    return noted, found, groups.outside(evidence, confidence)
+class Opened(NamedTuple):
+    """What was found, in a line and one by one; how much `evidence` lies `outside` the objects of
+    each class; and photographs, if any are needed."""
+
+    verdict: str
+    findings: list[Tested]
+    evidence: pa.Table
+    outside: list[dict[str, Any]]
+    photographs: Photographs | None
 
 
-def opened(
-    run: RunDir, settings: Mapping[str, Any]
-) -> tuple[int, list[Tested], list[dict[str, Any]], Photographs | None]:
-    """How many groups were tried, what `tested` found, and photographs, if any are needed."""
-    noted, found, outside = tested(run, settings["confidence"])
-    photographs = None
-    if found or outside:
+def opened(run: RunDir, settings: Mapping[str, Any]) -> Opened:
+    """What `jobs.findings` has left in a run directory."""
+    noted, confidence = run.noted(TRIALS, dict), settings["confidence"]
+    rows, tested = rows_of(run, noted), list[Tested]()
+    if noted.get("version") != VERSION:  # stopped, or tried in a way that took objects for marks
+        verdict = f"Trials are missing or outdated: run {EVIDENCE.job} again"
+    elif not noted["groups"]:
+        verdict = (
+            f"Nothing was tried: it takes {LEAST} images of one prediction, and as many others"
+        )
+    else:
+        tested = verdicts.passed(noted["groups"], rows["trials"], noted["classes"], confidence)
+        tested = verdicts.findings(tested, rows["census"], rows["cures"])
+        verdict = (
+            "Marks, colours, places or patterns that bring a prediction along: "
+            f"{len(tested) or 'none'} in {len(noted['groups'])} groups of images"
+        )
+    outside, photographs = verdicts.outside(rows["evidence"], confidence), None
+    if tested or outside:
         made = {print_: one for one in run.metadata() for print_ in one["fingerprints"].values()}
         photographs = Photographs(noted["evidence"], made, settings.get("plugins", ()))
-    return len(noted["groups"]), found, outside, photographs
+    return Opened(verdict, tested, rows["evidence"], outside, photographs)
 
 
 def findings(run: RunDir, settings: Mapping[str, Any]) -> Findings:
-    """What `opened` finds, for people."""
-    groups, found, outside, photographs = opened(run, settings)
+    """What is `opened`, for people."""
+    verdict, found, _, outside, photographs = opened(run, settings)
     name = photographs.class_name if photographs else str
     records = [{"class": name(one.group["predicted"])} | one.summary for one in found]
     cells = [
         [
-            *(record["class"], str(record["images"]), interval(record, "put", ".2f")),
-            *(f"{record[name]:.2f}" for name in ("put_control", "moved", "covered")),
+            *(record["class"], record["what"], f"{record['images']} of {record['of_images']}"),
+            interval(record, "put", ".2f"),
+            *(
+                "-" if record[name] is None else f"{record[name]:.2f}"
+                for name in ("put_control", "moved", "covered")
+            ),
             f"{record['mistakes']} of {record['of_mistakes']}" if record["of_mistakes"] else "-",
         ]
         for record in records
     ]
-    heads = ["prediction", "images", "put on others", "control", "moved", "without it", "mistakes"]
-    title = f"{len(found)} of {groups} groups of images share what brings their class along"
-    tables = {"findings": Table(heads, cells, title, records)}
+    heads = ["prediction", "rests on", "images", "put on others", "control", "moved", "without it"]
+    tables = {"findings": Table([*heads, "mistakes"], cells, verdict, records)}
     if outside:
         records_outside = [{"class": name(one["predicted"])} | one for one in outside]
         tables["outside"] = Table(
@@ -78,9 +87,9 @@ def findings(run: RunDir, settings: Mapping[str, Any]) -> Findings:
         run=run,
         name="findings",
         summary=records,
-        table="\n\n".join(table.text() for table in tables.values()),
+        table="\n\n".join(table.text() if table.rows else verdict for table in tables.values()),
         tables=tables,
-        section=partial(section, run, found[:MOST], tables.get("outside"), photographs),
+        section=partial(section, run, verdict, found[:MOST], tables.get("outside"), photographs),
         samples=partial(samples, found, photographs),
         links=[place for one in found[:MOST] for place in images_of(one)],
     )
