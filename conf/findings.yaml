@@ -12,4 +12,5 @@ boxes:  # which share of the evidence lies outside the objects, of samples that 
   field: boxes  # field of the sample's json; null: do not look
   form: xyxy  # xyxy: left, top, right, bottom | xywh
 to: null  # folder for the images that rest on findings: a table, and a data set of FiftyOne
+retry: none  # failed: rows that failed before are computed again
 plugins: []  # packages whose classes the rows' files may name: plugins=[mypkg]

@@ -21,7 +21,7 @@ from omegaconf import MISSING
 from jobs.evaluate import conclude
 from jobs.reevaluate import BoxesConfig
 from pipeline import UsageError
-from pipeline.components.limits import at_least, inside, setting
+from pipeline.components.limits import at_least, inside, one_of, setting
 from pipeline.config import entry_point
 from pipeline.config.schema import directory
 
@@ -44,6 +44,7 @@ class FindingsConfig:
     confidence: float = setting(0.95, inside(0, 1))
     boxes: BoxesConfig = field(default_factory=BoxesConfig)
     to: str | None = setting(None, directory())
+    retry: str = setting("none", one_of("none", "failed"))
     plugins: list[str] = field(default_factory=list)
 
 
@@ -59,6 +60,7 @@ def main(settings: dict[str, Any]) -> None:
 
     out = settings["out"]
     asked = _asked(RunDir(out, CURVES), settings["method"], settings["plugins"])
+    asked["retry"] = settings["retry"]
     run = RunDir(out, EVIDENCE)
     with stop_of(asked) as stop:
         with RunSession("curves", stop, record=_silent) as session:
@@ -86,9 +88,9 @@ def _asked(run: "RunDir", method: str | None, plugins: Sequence[str]) -> dict[st
     if name not in held:
         said = f"method={method}: it has" if method else "none of its methods searches; it has"
         raise UsageError(f"out={run.out}: {said} {', '.join(sorted(held))}; give method=<name>")
-    if held[name].get("answer"):
+    if held[name].get("answer") or held[name].get("model", {}).get("output") == "scalar":
         raise UsageError(f"out={run.out}: its model gives no classes, which findings are about")
-    once = {"until": {}, "published": {}, "table": None, "plugins": list(plugins), "retry": "none"}
+    once = {"until": {}, "published": {}, "table": None, "plugins": list(plugins)}
     once["target"] = "prediction"  # what a label rests on is another question
     return held[name] | once | {"out": run.out, "methods": {name: held[name]["methods"][name]}}
 

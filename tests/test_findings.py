@@ -38,7 +38,7 @@ from pipeline.studies.evidence.rows import CELLS, EVIDENCE, TRIALS, TRIED, Noted
 from pipeline.studies.evidence.section import section
 from pipeline.studies.evidence.study import opened
 from pipeline.studies.evidence.trials import Album, Census, Trials
-from pipeline.studies.evidence.verdicts import findings, outside, passed
+from pipeline.studies.evidence.verdicts import decidable, findings, outside, passed
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 SIZE, CORNER = 28, 8
@@ -50,6 +50,7 @@ GROUP = {
     **{"name": "1/000", "predicted": 1, "of_images": 12, "of_mistakes": 9, "members": range(6)},
     "tried": [Noted("s", key, "", 1, IN_CORNER) for key in KEYS],
 }
+PLAIN = {"judge": "regions", "masking": "zero", "curve_masking": "zero"}
 
 SEEN: Any = SimpleNamespace(
     class_name="class {}".format, read=lambda *_: None, pixels_HWC=np.ones((SIZE, SIZE, 3))
@@ -126,7 +127,7 @@ def census() -> pa.Table:
     work = work_of(Census, groups=[GROUP | {"cue": "mark"}], album=album(bright=True))
     held, tasks = {"order": [0], "flip": 1, "log_odds": None, "prediction": 1, "target": 1}, []
     for number in range(9):
-        known = {work.wanted[0]: held | {"label": int(number >= 5)}}
+        known = {work.wanted[0]: PLAIN | held | {"label": int(number >= 5)}}
         ready = work.read(picture(number, bright=number < 7), work.wanted, known)
         tasks.append(work.explain(ready, work.wanted, known))
     return table([row for (row,) in Engine(MODEL).run(tasks, in_flight=1)])
@@ -190,7 +191,7 @@ def test_the_cure_of_a_mistake_is_what_has_to_be_hidden():
     held = {"order": [0, 1, 7, 8], "flip": 3, "log_odds": None, "prediction": 1, "target": 1}
     rows = dict[int, dict]()
     for label in (0, 3):
-        known = {work.wanted[0]: held | {"label": label}}
+        known = {work.wanted[0]: PLAIN | held | {"label": label}}
         ready = work.read(picture(0, bright=True), work.wanted, known)  # type: ignore[arg-type]
         task = work.explain(ready, work.wanted, known)
         ((rows[label],),) = Engine(work.model).run([task], in_flight=1)
@@ -226,10 +227,10 @@ def table(rows: list[dict]) -> pa.Table:
 def test_the_report_opens_with_findings_that_lead_to_their_images(mark, census, tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
     mine = section(run, "", findings(passing(mark), census, NONE), None, SEEN, 24)
-    assert mine.opens and "says class 1 because of a mark in the upper left" in mine.html
+    assert mine.opens and "takes a mark in the upper left for “class 1”" in mine.html
     ((title, images),) = mine.groups.items()
     assert sorted(images) == [f"toy/s/{i:03}" for i in range(7)] and quote(title) in mine.html
-    assert mine.html.count("<img") == 7 + 2 * 4 and 'href="#/image/toy/s/003"' in mine.html
+    assert mine.html.count("<img") == 1 + 7 + 2 * 4 and 'href="#/image/toy/s/003"' in mine.html
     other = Section(html=Markup("<p>other"), models=["m"], datasets=["toy"])
     with open(page.write(run, [other, replace(mine, run=None)], confidence=0.95)) as file:
         html = file.read()
@@ -245,14 +246,14 @@ def test_mistakes_come_with_what_makes_them_right(mark, census):
     found = findings(passing(mark), census, cured)
     html = section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
     assert "5 of the 9 that are mistakes" in html
-    assert "right about 4 of 5 mistakes" in html and html.count("labelled class 0") == 5 + 4
+    assert "right about 4 of 5 mistakes" in html and html.count("now rightly “class 0”") == 4
 
 
 def test_evidence_outside_of_boxes_is_told_by_class():
     """Of the 8 x 8 pixels that are enough, a box holds 4 rows."""
     work = work_of(EvidenceWork, Boxes(form="xywh"))
     held = {"order": [0, 1, 7, 8], "flip": 4, "log_odds": None}
-    known = {work.wanted[0]: held | dict.fromkeys(("label", "prediction", "target"), 1)}
+    known = {work.wanted[0]: PLAIN | held | dict.fromkeys(("label", "prediction", "target"), 1)}
     rows = []
     for boxes in ([[0, 0, SIZE, 4]], []):
         member = {"json": json.dumps({"boxes": boxes}).encode()}
@@ -266,6 +267,22 @@ def test_evidence_outside_of_boxes_is_told_by_class():
     found = outside(table([*many, *other, *few, rows[1]]), 0.95)
     assert [(one["predicted"], one["images"]) for one in found] == [(2, 5), (1, 5)]
     assert found[1]["outside"] == pytest.approx(0.3)
+
+
+@pytest.mark.parametrize("other", [{"judge": "sparseness"}, {"curve_masking": "blur"}])
+def test_evidence_is_not_read_from_a_curve_of_another_kind(other):
+    """It takes the last pixel and three of the corner's four patches."""
+    work, order = work_of(EvidenceWork), [48, 0, 1, 7, 8, 20]
+    held = {"order": order, "flip": None, "log_odds": None, "label": 1, "prediction": 1}
+    known = {work.wanted[0]: PLAIN | held | other | {"target": 1}}
+    ready = work.read(picture(0, bright=True), work.wanted, known)
+    ((row,),) = Engine(MODEL).run([work.explain(ready, work.wanted, known)], in_flight=1)
+    assert row.get("error") is None and list(row["evidence"]) == order[:4]
+
+
+def test_seven_photographs_cannot_decide_twelve_trials(mark):
+    assert decidable(table([mark] * 12))
+    assert not decidable(table([mark | {"put_control": [False] * 7}] * 12))
 
 
 def test_evidence_ends_where_the_answer_is_given_and_half_of_the_way_is_gone():
@@ -404,4 +421,10 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     assert "10 images of 1 findings" in again and "computing" not in again
     run("aggregate", "tracking=disabled")
     assert "right about 8 of 8 mistakes" in (tmp_path / "run/report/index.html").read_text()
-    run("verify")
+    (tmp_path / "run").rename(tmp_path / "moved")
+    run("verify", "out=moved")
+    del members["0.png"], members["0.cls"]
+    write_tar(tmp_path / "toy.tar", members | {"1.png": picture(1, bright=False).encoded})
+    assert "a mark in the upper left  8 of 8" in run("findings", "out=moved")
+    rows = RunDir(str(tmp_path / "moved"), EVIDENCE).read().to_pylist()
+    assert len({row["fingerprint"] for row in rows if row["objective"] == "mark"}) == 1

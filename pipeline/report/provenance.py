@@ -15,7 +15,11 @@ from pipeline.host.failures import reasons
 from pipeline.rows import RunDir, Storage
 from pipeline.statistics import IMAGE
 
-FILES = {"config.yaml": "Settings that were accepted last", "shards.json": "Shards"}
+FILES = {
+    "config.yaml": "Settings that were accepted last",
+    "shards.json": "Shards",
+    "shards-masks.json": "Shards of masks",
+}
 """What a run directory keeps besides rows, and what the page calls it."""
 COMMANDS = "command.txt"
 LONGEST = 20_000

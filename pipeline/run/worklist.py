@@ -187,12 +187,17 @@ def chosen_of(work: "Work", settings: Mapping[str, Any]) -> Iterable[Chosen]:
 
 
 class Stamps:
-    """Which shards a run directory's rows are of: <out>/shards.json, name -> stamp of the file."""
+    """Which shards a run directory's rows are of: <out>/shards.json, name -> stamp of the file.
+    Rows other than curves have a file of their own, as they learn of a change at another time."""
 
     def __init__(self, run: RunDir):
         self.run = run
-        self._stamps: dict[str, Any] = run.noted("shards.json", dict)
-        self._kept, self._kept_at = dict(self._stamps), time.monotonic()
+        folder = run.kind.folder
+        self._file = "shards.json" if folder == "results" else f"shards-{folder}.json"
+        self._kept, self._kept_at = run.noted(self._file, dict), time.monotonic()
+        self._stamps: dict[str, Any] = dict(self._kept)
+        if not self._kept and folder != "results":  # earlier releases had one file for all
+            self._stamps = run.noted("shards.json", dict)
 
     def see(self, index: ShardIndex) -> None:
         """Note a shard's stamp; it is kept from time to time."""
@@ -205,7 +210,7 @@ class Stamps:
         stamps = dict(sorted(self._stamps.items()))
         if stamps != self._kept:
             content = json.dumps(stamps, indent=0).encode()
-            retried(lambda: self.run.write(self.run.path("shards.json"), content))
+            retried(lambda: self.run.write(self.run.path(self._file), content))
         self._kept, self._kept_at = stamps, time.monotonic()
 
     def changed(self, index: ShardIndex) -> bool:

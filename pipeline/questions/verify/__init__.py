@@ -193,6 +193,7 @@ def verify(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     is not there; `plugins`: packages whose classes the settings may name."""
     surveys = run.look(lambda path: surveyed(run, path))
     names, datasets = expected(surveys, accepted_last(run))
+    datasets = [(_moved_along(node, run), wanted) for node, wanted in datasets]
     verdict = RowCheck(run.kind.folder)
     readable = [s.name for s in surveys if not s.trouble]
     committed = Committed.read(run, list(names), names=readable)
@@ -206,6 +207,13 @@ def verify(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     _account(verdict, surveys, names)
     _files(verdict, run)
     return verdict
+
+
+def _moved_along(node: Mapping[str, Any], run: RunDir) -> Mapping[str, Any]:
+    """A data set's settings, with lists of keys that findings keep where the run is by now."""
+    name = "/".join(str(node.get("keys")).split("/")[-2:])
+    ours = name.startswith("findings/") and run.fs.exists(run.path(name))
+    return {**node, "keys": run.place(name)} if ours else node
 
 
 def _by_shard(

@@ -27,6 +27,10 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     curves = build_curves(settings, device, model)
     known = {one.name: getattr(curves, one.name) for one in fields(curves)}
     ((name, order),) = curves.order_fingerprints.items()
+    if "insertion" not in curves.methods[name].objectives:
+        raise UsageError(
+            f"method={name}: it finds what to delete, not what is enough; give another"
+        )
     boxes, known["lender"] = settings["boxes"], settings["out"]
     if boxes["field"]:
         known["judge"] = Boxes(**boxes)

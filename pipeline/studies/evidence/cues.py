@@ -21,7 +21,7 @@ SAME = 0.2
 """A mark's pixels differ among its pictures by at most this share of what others differ from it."""
 MOST = 0.7
 """The share of a group's pictures that have its mark: no clustering is clean."""
-KNOWN = ("focus_B1HW", "object_B1HW", "ground_BC11")
+KNOWN = ("focus_B1HW", "object_B1HW", "ground_BC11", "tones_B2C", "painted_B1HW", "paint_BC")
 
 
 @dataclass(frozen=True)
@@ -64,6 +64,24 @@ class Pictures:
         """1 where the object may be, fading around it."""
         return (2 * _blurred((self.focus_B1HW > 0.2).float(), 0.06)).clamp(max=1)
 
+    @cached_property
+    def tones_B2C(self) -> Tensor:
+        """Level and contrast of each channel."""
+        contrast_BC = self.pixels_BCHW.amax((2, 3)) - self.pixels_BCHW.amin((2, 3)) + EVEN
+        return torch.stack([self.ground_BC11.flatten(1), contrast_BC], 1)
+
+    @cached_property
+    def painted_B1HW(self) -> Tensor:
+        """How much the object's pixels stand out, 0..1."""
+        apart_B1HW = (self.pixels_BCHW - self.ground_BC11).abs().mean(1, keepdim=True)
+        return _up_to_1(apart_B1HW * self.object_B1HW)
+
+    @cached_property
+    def paint_BC(self) -> Tensor:
+        """The colour of those that do most."""
+        weight_B1HW = self.painted_B1HW**4 + 1e-9
+        return (weight_B1HW * self.pixels_BCHW).sum((2, 3)) / weight_B1HW.sum((2, 3))
+
 
 class Cue(ABC):
     """Something that can be given to pictures, taken from them and looked for in them."""
@@ -99,6 +117,10 @@ class Cue(ABC):
     @abstractmethod
     def region(self, pictures: Pictures) -> Tensor:
         """Where it lies in each, bool (B, H, W)."""
+
+    def alone(self, group: Pictures) -> Tensor:
+        """A picture (1, C, H, W) of little else."""
+        return group.pixels_BCHW.median(0, keepdim=True).values
 
     def control(self, group: Pictures, unrelated: Pictures, others: Pictures) -> "Cue":
         """A like change that should do nothing: what `unrelated` pictures have in common."""
@@ -139,12 +161,15 @@ class Mark(Cue):
         aligned_ICHW, others_OCHW = _rolled(group.pixels_BCHW, -shifts_I2), others.pixels_BCHW
         pixels_CHW = aligned_ICHW.median(0).values
         off_HW = _distance(aligned_ICHW, pixels_CHW, MOST)
+        grounds_OC1 = others.ground_BC11[..., 0]
+        furthest_HW = pixels_CHW.abs().mean(0) + grounds_OC1.abs().mean(1).max()
+        maybe_HW = off_HW + EVEN < SAME * furthest_HW  # of most groups next to no pixel
         # an empty ground is no mark, even where others have their objects
-        apart_HW = torch.minimum(
-            _distance(others_OCHW, pixels_CHW, 0.5),
-            _distance(others.ground_BC11, pixels_CHW, 0.5),
+        apart_P = torch.minimum(
+            _distance(others_OCHW[:, :, maybe_HW], pixels_CHW[:, maybe_HW], 0.5),
+            _distance(grounds_OC1, pixels_CHW[:, maybe_HW], 0.5),
         )
-        same_HW = off_HW + EVEN < SAME * apart_HW
+        same_HW = maybe_HW.masked_scatter(maybe_HW, off_HW[maybe_HW] + EVEN < SAME * apart_P)
         same_HW &= avg_pool2d(same_HW[None].float(), 3, 1, 1)[0] > 0.3  # lone pixels are chance
         return cls(pixels_CHW, same_HW, shifts_I2) if same_HW.any() else None
 
@@ -152,6 +177,9 @@ class Mark(Cue):
         shifts_B2 = self.shifts_I2[torch.arange(len(pictures)) % len(self.shifts_I2)]
         under_BCHW = _rolled(pictures.pixels_BCHW, -shifts_B2)
         return _rolled(torch.where(self.same_HW, self.pixels_CHW, under_BCHW), shifts_B2)
+
+    def alone(self, group: Pictures) -> Tensor:
+        return _rolled((self.pixels_CHW * self.same_HW)[None], self.shifts_I2[:1])
 
     def off(self, pictures: Pictures) -> Tensor:
         return _emptied(pictures, self.region(pictures))
@@ -184,7 +212,7 @@ class Mark(Cue):
 class MovingMark(Mark):
     """The very same pixels, wherever the evidence of each picture has them."""
 
-    words = "a mark, wherever it stands"
+    words = "a mark in any place"
     weight = 0.95
 
     @classmethod
@@ -218,7 +246,7 @@ class Colour(Cue):
 
     @classmethod
     def of(cls, group: Pictures, others: Pictures) -> Self:
-        own_I2C, usual_O2C = _tones(group), _tones(others)
+        own_I2C, usual_O2C = group.tones_B2C, others.tones_B2C
         own_2C, usual_2C = own_I2C.mean(0), usual_O2C.mean(0)
         # Fisher's: photographs differ more in brightness than in hue
         varies_CC = torch.cat([own_I2C - own_2C, usual_O2C - usual_2C])[:, 0].T.cov()
@@ -236,7 +264,7 @@ class Colour(Cue):
         return replace(self, own_2C=self.usual_2C, usual_2C=self.own_2C).on(pictures)
 
     def likeness(self, pictures: Pictures) -> Tensor:
-        return _tones(pictures)[:, 0] @ self.direction_C
+        return pictures.tones_B2C[:, 0] @ self.direction_C
 
     def region(self, pictures: Pictures) -> Tensor:
         return torch.ones_like(pictures.pixels_BCHW[:, 0], dtype=torch.bool)
@@ -246,27 +274,30 @@ class Colour(Cue):
 class Paint(Cue):
     """The colour of what stands out from the ground, whatever its shape."""
 
-    words = "the colour of things, whatever their shape"
+    words = "the colour of objects"
     weight, of_objects = 0.75, True
     own_C: Tensor
     usual_C: Tensor
 
     @classmethod
     def of(cls, group: Pictures, others: Pictures) -> Self:
-        return cls(*(_paint(some)[1].median(0).values for some in (group, others)))
+        return cls(*(some.paint_BC.median(0).values for some in (group, others)))
 
     def on(self, pictures: Pictures) -> Tensor:
-        painted_B1HW, paint_BC = _paint(pictures)
+        painted_B1HW, paint_BC = pictures.painted_B1HW, pictures.paint_BC
         return pictures.pixels_BCHW + painted_B1HW * (self.own_C - paint_BC)[..., None, None]
 
     def off(self, pictures: Pictures) -> Tensor:
         return Paint(self.usual_C, self.own_C).on(pictures)
 
+    def alone(self, group: Pictures) -> Tensor:
+        return self.own_C[:, None, None].expand_as(group.pixels_BCHW[:1])
+
     def likeness(self, pictures: Pictures) -> Tensor:
-        return -(_paint(pictures)[1] - self.own_C).norm(dim=1)
+        return -(pictures.paint_BC - self.own_C).norm(dim=1)
 
     def region(self, pictures: Pictures) -> Tensor:
-        return _paint(pictures)[0][:, 0] > 0.5
+        return pictures.painted_B1HW[:, 0] > 0.5
 
 
 @dataclass(frozen=True)
@@ -323,10 +354,10 @@ class Pattern(Cue):
     def of(cls, group: Pictures, others: Pictures) -> Self:
         own_ICHW, usual_CHW = group.pixels_BCHW, others.pixels_BCHW.mean(0)
         varies_CHW, vary_CHW = (
-            some.pixels_BCHW.std(0, correction=0) + EVEN for some in (group, others)
+            torch.from_numpy(some.pixels_BCHW.numpy().std(0)) + EVEN for some in (group, others)
         )
         spread_CHW = (varies_CHW / vary_CHW).clamp(max=1)
-        return cls(usual_CHW, own_ICHW.mean(0) - usual_CHW, spread_CHW, _slopes(group))
+        return cls(usual_CHW, own_ICHW.mean(0) - usual_CHW, spread_CHW, _slopes(group).half())
 
     def on(self, pictures: Pictures) -> Tensor:
         pixels_BCHW = pictures.pixels_BCHW
@@ -338,11 +369,11 @@ class Pattern(Cue):
 
     def likeness(self, pictures: Pictures) -> Tensor:
         """The median over the group, so that no picture has it for being one of these."""
-        slopes_BP, own_IP = _slopes(pictures).flatten(1), self.slopes_ICHW.flatten(1)
+        slopes_BP, own_IP = _slopes(pictures).flatten(1), self.slopes_ICHW.float().flatten(1)
         return (normalize(slopes_BP) @ normalize(own_IP).T).median(1).values
 
     def region(self, pictures: Pictures) -> Tensor:
-        shared_1HW = _blurred(self.slopes_ICHW.mean(0).square().mean(0, keepdim=True), 0.03)
+        shared_1HW = _blurred(self.slopes_ICHW.float().mean(0).square().mean(0, keepdim=True), 0.03)
         least, most = shared_1HW.aminmax()
         return (shared_1HW >= least + (most - least) / 4).expand(len(pictures), -1, -1)
 
@@ -397,29 +428,13 @@ def _widened(region_BHW: Tensor) -> Tensor:
     return _blurred(region_BHW.float(), 0.075) > 0
 
 
-def _tones(pictures: Pictures) -> Tensor:
-    """Level and contrast of each channel, (B, 2, C)."""
-    least_BC, most_BC = pictures.pixels_BCHW.flatten(2).aminmax(dim=2)
-    return torch.stack([pictures.ground_BC11.flatten(1), most_BC - least_BC + EVEN], 1)
-
-
-def _paint(pictures: Pictures) -> tuple[Tensor, Tensor]:
-    """How much the object's pixels stand out, (B, 1, H, W) in 0..1, and in what colour, (B, C)."""
-    pixels_BCHW = pictures.pixels_BCHW
-    apart_B1HW = (pixels_BCHW - pictures.ground_BC11).abs().mean(1, keepdim=True)
-    painted_B1HW = _up_to_1(apart_B1HW * pictures.object_B1HW)
-    weight_B1HW = painted_B1HW**4 + 1e-9
-    return painted_B1HW, (weight_B1HW * pixels_BCHW).sum((2, 3)) / weight_B1HW.sum((2, 3))
-
-
 def _up_to_1(values_B1HW: Tensor) -> Tensor:
     return values_B1HW / values_B1HW.amax((2, 3), keepdim=True).clamp(min=1e-9)
 
 
-def _distance(pixels_BCHW: Tensor, from_CHW: Tensor, share: float) -> Tensor:
-    """Within which this share of pictures lies at each pixel, (H, W)."""
-    rank = max(1, round(share * len(pixels_BCHW)))
-    return (pixels_BCHW - from_CHW).abs().mean(1).kthvalue(rank, 0).values
+def _distance(pixels: Tensor, to: Tensor, share: float) -> Tensor:
+    """Within which this share of pictures (B, C, ...) lies from one (C, ...), at each pixel."""
+    return (pixels - to).abs().mean(1).kthvalue(max(1, round(share * len(pixels))), 0).values
 
 
 def _fit(values_BCHW: Tensor, sought_CHW: Tensor) -> Tensor:

@@ -14,6 +14,8 @@ from pipeline.engine import Task
 from pipeline.game import Coalitions, Objective
 from pipeline.game.session import ImageSession, Turn
 from pipeline.judges.boxes import Boxes
+from pipeline.judges.regions import Regions
+from pipeline.methods import Attribution
 from pipeline.methods.subset import Subset
 from pipeline.players.label_maps import boxes_of, visible
 from pipeline.rows import RowKind
@@ -72,7 +74,7 @@ class EvidenceWork(CurvesWork):
 
     def _columns(self, ready: Ready, held: Row) -> Turn[Row]:
         session = yield from self._begun(ready, held)
-        front, n_players = front_of(held), len(session.share_N)
+        front, n_players = (yield from self._front(ready, held)), len(session.share_N)
         shown_2N, heat_N = torch.zeros(2, n_players, dtype=torch.bool), torch.zeros(n_players)
         shown_2N[0, front] = shown_2N[1] = True
         heat_N[held["order"]] = 1 - torch.arange(len(held["order"])) / n_players
@@ -80,7 +82,7 @@ class EvidenceWork(CurvesWork):
         seen, seconds, *_ = yield request
         features_2D = seen.features_CD.flatten(1).float()
         features_2D = normalize(features_2D @ _directions(features_2D.shape[1]))
-        return self._of_region(ready, evidence_of(ready, held)) | {
+        return self._of_region(ready, pixels_of(ready, front)) | {
             "n_players": n_players,
             "evidence": np.array(front, np.uint16),
             "heat": cells_of(heat_N[session.regions_HW]),
@@ -89,6 +91,19 @@ class EvidenceWork(CurvesWork):
             "evaluations": 2,
             "seconds": seconds,
         }
+
+    def _front(self, ready: Ready, held: Row) -> Turn[list[int]]:
+        """By the row's curve, or by a new one where another judge or masking has made that."""
+        if held["judge"] != "regions" or held["curve_masking"] != held["masking"]:
+            session = yield from self._begun(ready, held)
+            yield from session.meet(self.masking, held["target"])
+            game = yield from session.open(self.masking)
+            order = Attribution(order=list(held["order"]), evaluations=0)
+            curve, _ = yield from session.play(
+                Regions().judge(order, "insertion", game), self.masking
+            )
+            held = held | {"flip": curve["flip"], "log_odds": list(curve["log_odds"])}
+        return front_of(held)
 
     def _of_region(self, ready: Ready, region_HW: Tensor) -> Row:
         size = {"cells": cells_of(region_HW), "share": float(region_HW.float().mean())}
@@ -146,10 +161,10 @@ def front_of(held: Row) -> list[int]:
     return order[:shown]
 
 
-def evidence_of(ready: Ready, held: Row) -> Tensor:
-    """Their pixels, bool (H, W)."""
+def pixels_of(ready: Ready, players: list[int]) -> Tensor:
+    """Bool (H, W)."""
     assert ready.regions_HW is not None
-    return torch.isin(ready.regions_HW, torch.tensor(front_of(held), dtype=torch.long))
+    return torch.isin(ready.regions_HW, torch.tensor(players, dtype=torch.long))
 
 
 def cells_of(region_HW: Tensor) -> np.ndarray:

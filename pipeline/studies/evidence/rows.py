@@ -43,6 +43,7 @@ SCHEMA = pa.schema(
         ("distinct", pa.float64()),  # as `trials.Learnt` has it
         ("beside", pa.float64()),  # how much the model sees beside the cue; in others it sees 1
         *((name, pa.list_(pa.string())) for name in ("shown", "shown_before")),
+        ("alone", pa.string()),
         ("said_before", pa.list_(pa.int32())),
         ("without", pa.int32()),
         ("evaluations", pa.int64()),

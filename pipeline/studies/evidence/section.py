@@ -1,5 +1,6 @@
 """The report's section of findings: a sheet of pictures for each, and what its trial says."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -50,14 +51,15 @@ def section(
         name = photographs.class_name(one.group["predicted"])
         title = f"{len(sheets) + 1}. {name}: {one.what}"
         groups[title] = ["/".join(_place(image)) for image in one.images]
-        before = map(photographs.class_name, one.row["said_before"])
+        before = (_quoted(photographs.class_name(said)) for said in one.row["said_before"])
         turned = zip(before, one.row["shown_before"], one.row["shown"], strict=True)
         said = {
-            "called": name,
-            "title": f"The model says {name} because of {one.what}",
+            "called": _quoted(name),
+            "title": f"The model takes {one.what} for {_quoted(name)}",
             "control": CUES[one.cue].control_words,
             "address": f"#/images?finding={quote(title)}",
             "pictures": _tiles(photographs, one) if gallery else [],
+            "alone": one.row["alone"] if gallery else "",
             "turned": list(turned) if gallery else [],
             "cures": _tiles(photographs, one, cured=True) if gallery else [],
         }
@@ -75,6 +77,11 @@ def section(
     return Section(
         html=html, models=models, datasets=datasets, run=run, groups=groups, opens=bool(sheets)
     )
+
+
+def _quoted(name: str) -> str:
+    """A class without its number, which would be taken for a count."""
+    return "“" + re.sub(r" \(\d+\)$", "", name) + "”"
 
 
 def samples(
@@ -98,7 +105,7 @@ def _tiles(photographs: Photographs, one: Tested, *, cured: bool = False) -> lis
             "key": image["key"],
             "picture": coded.photograph(pixels_HWC / 255),
             "label": (
-                photographs.class_name(image["label"])
+                _quoted(photographs.class_name(image["label"]))
                 if image["label"] not in (None, one.group["predicted"])
                 else ""
             ),

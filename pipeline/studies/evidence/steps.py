@@ -14,8 +14,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from pipeline.data import dataset
 from pipeline.data.selection import lines
-from pipeline.rows import RunDir
+from pipeline.rows import RunDir, rewrite
 from pipeline.statistics.bootstrap import unit
 from pipeline.studies.evidence import verdicts
 from pipeline.studies.evidence.groups import LEAST, groups, mistaken
@@ -48,10 +49,12 @@ def investigate(
         return _kept(run, json.dumps({"groups": some, "others": others, "images": images}), "json")
 
     noted: dict[str, Any] = {"version": VERSION, "evidence": complete(asked, STEPS["evidence"])}
+    noted["gone"] = _gone(run, asked)
     rows = rows_of(run, noted)["evidence"].sort_by([("shard", "ascending"), ("key", "ascending")])
     images = _noted(rows)
     others = _others(images)
-    noted["groups"] = _groups(rows, images, others, settings["images"])[: settings["groups"]]
+    every, most = _groups(rows, images, others, settings["images"]), settings["groups"]
+    noted |= {"groups": every[:most], "untried": len(every[most:])}
     noted["classes"] = len(pc.unique(rows["prediction"]))
     if noted["groups"]:
         first = (one["tried"][0] for one in noted["groups"])
@@ -66,16 +69,42 @@ def investigate(
         if wrong := [image for one in findings for image in one.mistakes[:CURED]]:
             noted["cures"] = among(((one["shard"], one["key"]) for one in wrong), cures=True)
     run.write(run.path(TRIALS), json.dumps(noted).encode())
+    _drop_earlier(run, asked, noted)
 
 
 def rows_of(run: RunDir, noted: Mapping[str, Any]) -> dict[str, pa.Table]:
     """Good rows of each step, by the addresses that are noted."""
     rows = run.read()
     good = pc.equal(rows["status"], "ok")
+    if gone := noted.get("gone"):
+        good = pc.and_(good, pc.invert(pc.is_in(_places(rows), pa.array(gone))))
     return {
         step: rows.filter(pc.and_(good, pc.equal(rows["fingerprint"], noted.get(step, ""))))
         for step in STEPS
     }
+
+
+def _places(rows: pa.Table) -> pa.ChunkedArray:
+    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")
+
+
+def _gone(run: RunDir, asked: Mapping[str, Any]) -> list[str]:
+    """Images that have rows and are asked for no longer."""
+    chosen = {f"{ref.shard}\t{ref.key}" for ref in dataset(asked).index()}
+    return sorted(set(_places(run.read(["shard", "key"])).to_pylist()) - chosen)
+
+
+def _drop_earlier(run: RunDir, asked: Mapping[str, Any], noted: Mapping[str, Any]) -> None:
+    """Rows about groups that these have replaced."""
+    earlier = {
+        address
+        for made in run.metadata()
+        if {"trials", "census"} & made["config"].keys()
+        and all(made["config"][name] == asked[name] for name in ("model", "methods"))
+        for address in made["fingerprints"].values()
+    } - {noted.get(step) for step in STEPS}
+    if earlier:
+        rewrite.discard(run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), [*earlier]))
 
 
 def _noted(rows: pa.Table) -> list[Noted]:

@@ -46,6 +46,10 @@ def opened(run: RunDir, settings: Mapping[str, Any]) -> Opened:
             "Marks, colours, places or patterns that bring a prediction along: "
             f"{len(tested) or 'none'} in {len(noted['groups'])} groups of images"
         )
+        if untried := noted["untried"]:
+            verdict += f"; {untried} smaller groups were not tried (groups=)"
+        if not verdicts.decidable(rows["trials"]):
+            verdict = "Too few images to tell a finding from chance: it takes some 20 a class"
     outside, photographs = verdicts.outside(rows["evidence"], confidence), None
     if tested or outside:
         made = {print_: one for one in run.metadata() for print_ in one["fingerprints"].values()}

@@ -21,7 +21,7 @@ from pipeline.report.coded import photograph
 from pipeline.rows import RowKind
 from pipeline.studies.curves.evaluate.work import Ready
 from pipeline.studies.evidence.cues import CUES, Cue, Pictures, ground
-from pipeline.studies.evidence.image import EvidenceWork, cells_of, evidence_of
+from pipeline.studies.evidence.image import EvidenceWork, cells_of, pixels_of
 from pipeline.studies.evidence.rows import EVIDENCE, Noted, cells_from
 from pipeline.work import Known, Row, Wanted, Work
 
@@ -51,11 +51,12 @@ class Sides(NamedTuple):
     said_O: Tensor
     unrelated: Pictures
 
-    def learnt(self, kind: str) -> Learnt | None:
+    def cue(self, kind: str) -> Cue | None:
         """None where they have nothing of this kind in common."""
         enough = len(self.group) >= CUES[kind].fewest
-        if not enough or (cue := CUES[kind].of(self.group, self.others)) is None:
-            return None
+        return CUES[kind].of(self.group, self.others) if enough else None
+
+    def learnt(self, cue: Cue) -> Learnt:
         own, others_O = cue.likeness(self.group).median(), cue.likeness(self.others)
         usual = others_O.median()  # some of the others may have it too
         deviation = 1.4826 * (others_O - usual).abs().median() + 1e-6
@@ -147,14 +148,14 @@ class Asker:
         return pixels_BCHW.clamp(self.model.normalise(0), self.model.normalise(1))
 
 
-def trial(asker: Asker, sides: Sides, learnt: Learnt, own: float, plain: float) -> Turn[Row]:
+def trial(asker: Asker, sides: Sides, cue: Cue, own: float, plain: float) -> Turn[Row]:
     """Columns of a cue, as `rows` describes them; `own` and `plain`: mean log-odds of the group's
     pictures and of the first others."""
-    cue, group = learnt.cue, sides.group
     _, first_B = yield from asker.ask(cue.on(sides.others[:FIRST]))
-    row: Row = {"way": _way(first_B, plain, own), "distinct": learnt.distinct}
+    row: Row = {"way": _way(first_B, plain, own)}
     if row["way"] < PROMISING:
         return row
+    learnt, group = sides.learnt(cue), sides.group
     lacking_O = cue.likeness(sides.others) < learnt.least
     if not lacking_O.any():
         return row
@@ -176,6 +177,8 @@ def trial(asker: Asker, sides: Sides, learnt: Learnt, own: float, plain: float) 
     turned, region_HW = np.flatnonzero(row["put"])[:SHOWN], cue.region(group[:1])[0]
     return row | {
         "way_control": _way(control_B, plain, own),
+        "distinct": learnt.distinct,
+        "alone": asker.photographs(cue.alone(group))[0],
         "raised": int((put_B > control_B + 1e-4).sum()),
         "shown": asker.photographs(put_BCHW[turned]),
         "shown_before": asker.photographs(others.pixels_BCHW[turned]),
@@ -189,7 +192,7 @@ def _way(log_odds_B: Tensor, plain: float, own: float) -> float:
     return (float(log_odds_B.mean()) - plain) / max(own - plain, 1e-3)
 
 
-Read = tuple[Sample, Sides, dict[str, Learnt | None]]
+Read = tuple[Sample, Sides, dict[str, Cue | None]]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -227,7 +230,7 @@ class Trials(Work):
 
     def read(self, ref: SampleRef, wanted: Wanted, known: Known) -> Read:
         sides = self.album.sides(self.groups[ref.shard, ref.key])
-        return self.sample(ref), sides, {kind: sides.learnt(kind) for _, kind in wanted}
+        return self.sample(ref), sides, {kind: sides.cue(kind) for _, kind in wanted}
 
     def sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         return self.album.work.sample(ref)
@@ -241,8 +244,8 @@ class Trials(Work):
             plain = float((yield from asker.ask(sides.others.pixels_BCHW[:FIRST]))[1].mean())
             for name, kind in wanted:
                 row = self.row(*where, name, kind) | {"content": sample.content, "way": 0.0}
-                if (learnt := cues[kind]) is not None:
-                    row |= yield from trial(asker, sides, learnt, own, plain)
+                if (cue := cues[kind]) is not None:
+                    row |= yield from trial(asker, sides, cue, own, plain)
                 rows.append(row | asker.cost | {"status": "ok"})
                 asker = Asker(self.model, asker.predicted)
         except Exception as error:
@@ -260,13 +263,16 @@ class Census(EvidenceWork):
     _learnt: dict[str, Learnt | None] = field(default_factory=dict)
 
     def _columns(self, ready: Ready, held: Row) -> Turn[Row]:
-        cells_cc = torch.tensor(cells_from(cells_of(evidence_of(ready, held))))
+        evidence_HW = pixels_of(ready, (yield from self._front(ready, held)))
+        cells_cc = torch.tensor(cells_from(cells_of(evidence_HW)))
         picture = Pictures(ready.view.image_CHW[None], cells_cc[None])
         for group in self.groups:
             if group["predicted"] != held["prediction"]:
                 continue
             if group["name"] not in self._learnt:
-                self._learnt[group["name"]] = self.album.sides(group).learnt(group["cue"])
+                sides = self.album.sides(group)
+                cue = sides.cue(group["cue"])
+                self._learnt[group["name"]] = sides.learnt(cue) if cue else None
             learnt = self._learnt[group["name"]]
             if learnt is not None and learnt.cue.likeness(picture) >= learnt.least:
                 asker = Asker(self.model, group["predicted"])

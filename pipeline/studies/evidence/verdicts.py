@@ -28,7 +28,7 @@ TIMES, AHEAD_OF_MANY = 8, 0.3
 and surely twice as many as by the control."""
 BESIDE = 0.35
 """Where the model sees less than this `beside` a cue, the cue is the object."""
-MOST = 100
+MOST = 50
 """Findings, at most: workers keep the cue of each in memory."""
 
 
@@ -117,6 +117,12 @@ def passed(
     return apart[:MOST]
 
 
+def decidable(trials: pa.Table) -> bool:
+    """Whether any cue that was tried to the end had photographs enough to pass."""
+    most = pc.max(pc.list_value_length(trials["put_control"])).as_py()
+    return most is None or len(trials) * 0.5**most <= SURE
+
+
 def _ahead(row: Row, best: Mapping[int, Row], classes: int) -> float:
     """Of its control, 0 where that is too little or the cue is the object; `best`: the strongest
     trial of this kind for each prediction."""
@@ -125,7 +131,8 @@ def _ahead(row: Row, best: Mapping[int, Row], classes: int) -> float:
         return 0.0
     way, turned = max(0, row["way_control"]), float(np.mean(row["put_control"]))
     rivals = [one for predicted, one in best.items() if predicted != row["prediction"]]
-    rivals += [{"way": 0, "put": None}] * (classes - 1 - len(rivals))  # too few for a group
+    if len(rivals) < LEAST:
+        rivals += [{"way": 0, "put": None}] * (classes - 1 - len(rivals))  # of no group
     if kind.of_objects:
         way = max(way, float(np.median([one["way"] for one in rivals])))
         turned = max(turned, float(np.median([np.mean(one["put"] or 0) for one in rivals])))
