@@ -164,6 +164,12 @@ def test_a_mark_beside_which_there_is_nothing_is_the_object():
     assert sum(row["put"]) == 21 and passing(row) == []
 
 
+def test_a_mark_that_may_be_the_object_has_to_do_more(mark):
+    row = mark | {"way": 0.55, "way_control": 0}
+    assert passing(row) and passing(row | {"beside": 0.4, "way": 0.9})
+    assert not passing(row | {"beside": 0.4})
+
+
 def test_a_cue_whose_images_have_a_stronger_one_is_not_told_again(mark, census):
     both = [GROUP, GROUP | {"name": "other", "members": [7]}]
     tested = passed(both, table([mark, mark | {"finding": "other"}]), 4, 0.95)

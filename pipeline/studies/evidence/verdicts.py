@@ -26,8 +26,9 @@ AHEAD = 0.5
 TIMES, AHEAD_OF_MANY = 8, 0.3
 """Among many classes less of it will do, where so many times more photographs turn than by chance,
 and surely twice as many as by the control."""
-BESIDE = 0.35
-"""Where the model sees less than this `beside` a cue, the cue is the object."""
+BESIDE = (0.35, 0.5)
+"""Where the model sees less than the first `beside` a cue, the cue is the object; up to the second
+it may be, and counts for less."""
 MOST = 50
 """Findings, at most: workers keep the cue of each in memory."""
 
@@ -126,8 +127,8 @@ def decidable(trials: pa.Table) -> bool:
 def _ahead(row: Row, best: Mapping[int, Row], classes: int) -> float:
     """Of its control, 0 where that is too little or the cue is the object; `best`: the strongest
     trial of this kind for each prediction."""
-    kind = CUES[row["objective"]]
-    if row["distinct"] < kind.distinct or (row["beside"] is not None and row["beside"] < BESIDE):
+    kind, beside = CUES[row["objective"]], 1 if row["beside"] is None else row["beside"]
+    if row["distinct"] < kind.distinct or beside < BESIDE[0]:
         return 0.0
     way, turned = max(0, row["way_control"]), float(np.mean(row["put_control"]))
     rivals = [one for predicted, one in best.items() if predicted != row["prediction"]]
@@ -137,6 +138,7 @@ def _ahead(row: Row, best: Mapping[int, Row], classes: int) -> float:
         way = max(way, float(np.median([one["way"] for one in rivals])))
         turned = max(turned, float(np.median([np.mean(one["put"] or 0) for one in rivals])))
     ahead, (put, least, _) = min(row["way"], 1) - way, _share(row["put"], 1 - SURE)
+    ahead *= min(1, beside / BESIDE[1])
     chance = 1 / classes  # a picture that is spoilt has to be called something
     often = put >= TIMES * chance and least > 2 * turned and sum(row["put"]) >= LEAST
     enough = least > max(turned, chance) and ahead >= (AHEAD_OF_MANY if often else AHEAD)
