@@ -8,6 +8,7 @@ defaults:
 out: runs/moxi_fig4_resnet18
 dataset:
   keys: data/imagenet/correct-resnet18-112.txt  # `pixel-quorum select` writes it
+  limit: 24
   seed: 0
 model:
   preprocessing: {input_size: [3, 112, 112]}
