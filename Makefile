@@ -54,8 +54,8 @@ faults: setup ## processes of real clusters are killed; takes a while
 
 hosts: setup ## several hosts on this machine lose their power, their cables and their store; needs root
 	@$(BIN)/python tests/hosts.py
-	$(BIN)/python -m pytest -m slow -n 2 -rPs tests/test_hosts.py tests/test_hosts_store.py
-	$(BIN)/python -m pytest -m slow -s tests/test_stand_ins.py
+	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/test_hosts*.py
+	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/test_stand_ins.py
 
 cluster: setup ## the cluster of docs/clusters.md on this machine: a head with a token, jobs sent to it; Slurm where it is installed
 	$(BIN)/python -m pytest -m slow tests/test_ray_jobs.py tests/test_slurm.py

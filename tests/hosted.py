@@ -10,10 +10,11 @@ from pathlib import Path
 import hosts
 import pytest
 import test_faults
-from test_faults import Run
+from test_faults import IMAGES, Run, same
 
 shards = test_faults.shards  # a fixture
-WORKERS = 3
+WORKERS = int(os.environ.get("WORKER_HOSTS", 2))
+"""`make hosts` has four."""
 
 
 def gpu(seconds: float = 0.0, side: int = 8) -> str:
@@ -34,6 +35,7 @@ def made(tmp_path_factory):
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         "PYTHONPATH": f"{hosts.ROOT}/tests/data:{hosts.ROOT}",
         "FAULT_LOG": str(folder / "log"),
+        "FAULT_GPUS": str(folder / "gpus"),
     }
     with hosts.hosts(folder / "of", WORKERS, env) as cluster:
         yield cluster
@@ -42,9 +44,8 @@ def made(tmp_path_factory):
 @pytest.fixture
 def cluster(made):
     """All hosts are well."""
-    yield made
-    if not all(host.well for host in made.every):
-        made.begin()
+    made.begin()
+    return made
 
 
 @pytest.fixture(scope="module")
@@ -73,6 +74,11 @@ class Driven(Run):
         self.ended.append(process.returncode)
         return said
 
+    def at_work(self, cluster: hosts.Hosts) -> hosts.Host:
+        """The host that has computed the last batch: a fault of an idle one would show nothing."""
+        process = Path(self.env["FAULT_GPUS"]).read_text().splitlines()[-1].split()[0]
+        return next(host for host in cluster.workers if process in host.processes())
+
     def goes_on(self, process: subprocess.Popen) -> float:
         """Seconds until three more images are begun, or it ends."""
         since, before = time.monotonic(), len(self.begun())
@@ -87,7 +93,7 @@ class Stored(Driven):
 
     def __init__(self, folder, shards, cluster: hosts.Hosts):
         if hosts.STORE is None:
-            pytest.skip("needs SeaweedFS: micromamba install -c conda-forge seaweedfs")
+            pytest.skip("needs SeaweedFS, which `make hosts` installs")
         cluster.open()
         super().__init__(folder, shards, cluster)
         self.copy, self.out = folder / "run", f"s3://bucket/{folder.name}"
@@ -105,7 +111,12 @@ class Stored(Driven):
         assert process.wait(100) == 0
 
 
-def told(fault: str, run: Driven, goes_on: float, said: str) -> None:
-    """A line: what went wrong, images begun again, when work went on, exit statuses, last words."""
-    last = said.strip().splitlines()[-1]
-    print(f"| {fault} | {run.again()} | {goes_on:.0f} s | {run.ended} | {last} |")
+def unharmed(fault: str, run: Driven, undisturbed: dict, goes_on: float, said: str) -> None:
+    """Every row is there once, as without the fault; a line says what that has cost."""
+    rows = run.whole()
+    same(rows, undisturbed)
+    print(
+        f"| {fault} | {3 * IMAGES} rows expected, {len(rows)} there, none twice "
+        f"| {run.again()} images again | went on after {goes_on:.0f} s | exit status {run.ended} "
+        f"| {said.strip().splitlines()[-1]} |"
+    )

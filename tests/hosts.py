@@ -12,27 +12,37 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from conftest import ROOT
-
+ROOT = Path(__file__).resolve().parent.parent
 PORT = 6379
 RAY = Path(sys.executable).with_name("ray")
-STORE = shutil.which("weed")
-"""SeaweedFS, which speaks S3: `micromamba install -c conda-forge seaweedfs`."""
+PROGRAMS = f"{sys.prefix}/hosts/bin:{os.environ['PATH']}"
+STORE = shutil.which("weed", path=PROGRAMS)
+"""SeaweedFS, which speaks S3."""
 HEAD, WORKER = "--include-dashboard=false", "--num-cpus=1"
 """What Ray's nodes are given as a rule."""
-CLOCK = shutil.which("faketime")
-"""libfaketime, of conda-forge too."""
+CLOCK = shutil.which("faketime", path=PROGRAMS)
+INSTALL = (
+    f"create -qy -p {sys.prefix}/hosts --override-channels -c conda-forge seaweedfs libfaketime"
+)
 
 
 def lacking() -> str:
     """What this machine would need; empty where it has all."""
     if sys.platform != "linux" or not shutil.which("ip"):
-        return "hosts are network namespaces: needs Linux and iproute2"
+        return "hosts are network namespaces: needs root, Linux and iproute2"
     tried = subprocess.run(["ip", "netns", "add", f"pq-{os.getpid()}"], capture_output=True)
     if tried.returncode:
         return "needs root, to make hosts with addresses of their own"
     subprocess.run(["ip", "netns", "delete", f"pq-{os.getpid()}"], check=True)
     return ""
+
+
+def lacking_programs() -> str:
+    """Likewise, of the store and the wrong clock, which are installed if that can be done."""
+    conda = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
+    if (STORE and CLOCK) or (conda and not subprocess.call([conda, *INSTALL.split()])):
+        return ""
+    return f"needs SeaweedFS and libfaketime: micromamba {INSTALL}"
 
 
 def _ip(command: str) -> None:
@@ -45,7 +55,8 @@ class Host:
     def __init__(self, net: str, bridge: str, number: int, folder: Path):
         self.space, self.link = f"{bridge}-{number}", f"{bridge}v{number}"
         self.address, self.own = f"{net}.{number}", folder / str(number)
-        self.well = True
+        self.well = False
+        """Whether Ray runs on it as it was begun."""
         self.ahead_h = 0
         """By how much its clock is wrong; processes have it from their start."""
         self.own.mkdir()
@@ -64,16 +75,30 @@ class Host:
         return subprocess.Popen([*given, *clock.split(), *command], **options)
 
     def ray(self, options: str, env: Mapping[str, str]) -> None:
-        """Start a node of Ray."""
+        """Start a node of Ray in the place of whatever is there, and wait for it: nodes that begin
+        together on few cores give themselves up."""
         command = f"start --block --disable-usage-stats --node-ip-address={self.address} {options}"
-        with (self.own / "ray.log").open("ab") as log:
-            self.popen(
-                [str(RAY), *command.split()],
-                env=os.environ | dict(env),
-                cwd=ROOT,
-                stdout=log,
-                stderr=log,
-            )
+        said, env = self.own / "ray.log", os.environ | dict(env) | {"PYTHONUNBUFFERED": "1"}
+        self.join()
+        for _ in range(3):
+            self.kill()
+            for session in self.own.glob("session_2*"):  # as a reboot does, for its old sockets
+                shutil.rmtree(session)
+            with said.open("wb") as log:
+                words = [str(RAY), *command.split()]
+                node = self.popen(words, env=env, cwd=ROOT, stdout=log, stderr=log)
+            limit = time.monotonic() + 90
+            while node.poll() is None and time.monotonic() < limit:
+                if b"Ray runtime started" in said.read_bytes():
+                    self.well = not self.ahead_h
+                    return
+                time.sleep(0.1)
+        raise RuntimeError(f"Ray does not start on {self.address}: {said.read_text()}")
+
+    def reaches(self, address: str, port: int) -> None:
+        """Wait until somebody listens there."""
+        opened = f"until : > /dev/tcp/{address}/{port}; do sleep 0.5; done"
+        self.popen(["bash", "-c", opened], stderr=subprocess.DEVNULL).wait(120)
 
     def cut(self) -> None:
         """Pull its cable."""
@@ -84,13 +109,16 @@ class Host:
         """Put it back."""
         _ip(f"link set {self.link} up")
 
+    def processes(self) -> list[str]:
+        """By their ids."""
+        listed = subprocess.run(["ip", "netns", "pids", self.space], capture_output=True, text=True)
+        return listed.stdout.split()
+
     def kill(self) -> None:
         """Everything on it, as if it lost its power."""
         self.well = False
-        while found := subprocess.run(
-            ["ip", "netns", "pids", self.space], capture_output=True, text=True
-        ).stdout.split():
-            for process in found:
+        while processes := self.processes():
+            for process in processes:
                 with suppress(ProcessLookupError):
                     os.kill(int(process), 9)
             time.sleep(0.1)
@@ -118,7 +146,11 @@ class Hosts:
             "AWS_DEFAULT_REGION": "us-east-1",
             "FAULTS": str(self.faults),
         }
-        self.begin()
+        self.options = (HEAD, WORKER)
+        # SeaweedFS's parts meet at sockets in /tmp that are named by their ports: two stores with
+        # the same ports would answer for each other, whatever hosts they are on
+        first = 20000 + 4 * (os.getpid() % 600)
+        self.ports = {part: first + i for i, part in enumerate(("master", "volume", "filer", "s3"))}
 
     def open(self) -> None:
         """Have the store begin, on a small disk, behind a door that can be slow."""
@@ -128,10 +160,12 @@ class Hosts:
         subprocess.run(f"mount -t tmpfs -o size=64m tmpfs {self.disk}".split(), check=True)
         self.trouble()
         weed = f"{STORE} server -s3 -volume.max=20 -master.volumeSizeLimitMB=64 -dir={self.disk}"
-        door = f"{sys.executable} {ROOT}/tests/slow_store.py 8000 127.0.0.1:8333"
+        weed += "".join(f" -{part}.port={port}" for part, port in self.ports.items())
+        door = f"{sys.executable} {ROOT}/tests/slow_store.py 8000 127.0.0.1:{self.ports['s3']}"
         for command in (f"{weed} -ip=127.0.0.1", door):
             with (self.store.own / "store.log").open("ab") as log:
                 self.store.popen(command.split(), env=os.environ | self.env, stdout=log, stderr=log)
+        self.store.reaches("127.0.0.1", self.ports["s3"])
 
     def trouble(self, *, wait_s: float = 0, refuse: int = 0) -> None:
         """What the store does from here on: answer late, refuse each so-many-th request."""
@@ -148,15 +182,15 @@ class Hosts:
         return f"{self.head.address}:{PORT}"
 
     def begin(self, head: str = HEAD, worker: str = WORKER) -> None:
-        """Ray on all hosts, with these options, whatever was there before."""
-        for host in self.every:
-            host.join()
-            host.kill()
-            host.well = (head, worker) == (HEAD, WORKER)
-        self.head.ray(f"--head --port={PORT} --num-cpus=0 {head}", self.env)
-        time.sleep(5)
+        """Ray on all hosts, with these options; it stays where it is well."""
+        if not self.head.well or self.options != (head, worker):
+            self.options = (head, worker)
+            for host in self.every:
+                host.kill()
+            self.head.ray(f"--head --port={PORT} --num-cpus=0 {head}", self.env)
         for one in self.workers:
-            self.serve(one, worker)
+            if not one.well:
+                self.serve(one, worker)
 
     def serve(self, worker: Host, options: str = WORKER, **env: str) -> None:
         """Ray on one of the workers."""
@@ -170,6 +204,9 @@ class Hosts:
             _ip(f"netns delete {host.space}")
         if self.disk.exists():
             subprocess.run(["umount", "-l", str(self.disk)], check=True)
+            for part, port in self.ports.items():
+                for name in (f"{part}-{port}", f"{part}-grpc-{port + 10000}"):
+                    Path(f"/tmp/seaweedfs-{name}.sock").unlink(missing_ok=True)
         _ip(f"link delete {self.bridge}")
 
 
@@ -185,4 +222,4 @@ def hosts(folder: Path, workers: int, env: Mapping[str, str]) -> Iterator[Hosts]
 
 
 if __name__ == "__main__":
-    sys.exit(lacking() or 0)
+    sys.exit(lacking() or lacking_programs() or 0)

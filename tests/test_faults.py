@@ -102,7 +102,9 @@ class Run:
         left = list((self.place() / "staging").rglob("*.parquet"))
         assert left == []
         verify = [sys.executable, "-m", "jobs.verify", f"out={self.out}", "plugins=[faulty]"]
-        assert self.popen(verify, cwd=ROOT, env=os.environ | self.env).wait() == 0
+        process = self.popen(verify, cwd=ROOT, env=os.environ | self.env, stdout=subprocess.PIPE)
+        said, _ = process.communicate()
+        assert process.returncode == 0, said
         return found
 
     def place(self) -> Path:

@@ -13,17 +13,17 @@ from hosted import WORKERS, Driven, gpu
 from simulation import Cluster
 from test_faults import IMAGES, WINDOW
 
-made, cluster, shards = hosted.made, hosted.cluster, hosted.shards
+made, shards = hosted.made, hosted.shards
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(("gpus", "seconds"), [(24, 0.05), (3, 0.005)])
-def test_stand_ins_of_gpus_are_busy(tmp_path, shards, cluster, gpus, seconds):
+@pytest.mark.parametrize(("gpus", "seconds", "copies"), [(24, 0.05, 6), (3, 0.005, 3)])
+def test_stand_ins_of_gpus_are_busy(tmp_path, shards, made, gpus, seconds, copies):
     """From when all are at work. Beside their time GPUs need hosts, which here is one machine for
     all: batches are of 49 rows, and at 5 ms few GPUs keep two cores busy."""
-    log, copies = tmp_path / "gpus", 6
-    cluster.env["FAULT_GPUS"] = str(log)
-    cluster.begin(worker="--num-cpus={0} --num-gpus={0}".format(gpus // WORKERS))
+    cluster, log = made, Path(made.env["FAULT_GPUS"])
+    log.write_text("")
+    cluster.begin(worker="--num-cpus={0} --num-gpus={0}".format(24 // WORKERS))
     for copy in range(copies):
         for shard in glob(shards):
             os.link(shard, tmp_path / f"{copy}-{Path(shard).name}")
