@@ -17,6 +17,7 @@ from markupsafe import Markup
 from PIL import Image
 from processes import job
 from synthetic import PREPROCESSING, curve, made, seal
+from test_tracking import illustrated, inspected
 
 from jobs.findings import _asked
 from pipeline import UsageError
@@ -380,10 +381,9 @@ def test_findings_are_about_the_images_asked_for_last(tmp_path):
         assert _asked(run, None, [])["dataset"]["keys"] == one["config"]["dataset"]["keys"]
 
 
-def test_trials_of_an_earlier_kind_are_not_told(tmp_path, monkeypatch):
+def test_trials_of_an_earlier_kind_are_not_told(tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
     run.write(run.path(TRIALS), json.dumps({"groups": [{}], "fingerprint": "f"}).encode())
-    monkeypatch.setattr(RunDir, "read", lambda _: table([{"fingerprint": "f", "status": "ok"}]))
     assert "run pixel-quorum findings again" in opened(run, {"confidence": 0.95}).verdict
 
 
@@ -425,7 +425,13 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     assert "a pattern" not in said
     again = run("findings", "to=curated")
     assert "10 images of 1 findings" in again and "computing" not in again
-    run("aggregate", "tracking=disabled")
+    run("aggregate", "tracking=offline")
+    (tracked,) = map(inspected, tmp_path.glob("run/wandb/offline-run-*"))
+    (finding,), pictures = illustrated(tracked, "findings")
+    assert "findings" in tracked["state"]["summary"]
+    assert (finding["predicted"], finding["put"]) == (1, 1)
+    assert (finding["cut-outs"]["width"], finding["cut-outs"]["height"]) == (8 * SIZE, SIZE)
+    assert finding["cut-outs"]["path"] in pictures
     assert "right about 8 of 8 mistakes" in (tmp_path / "run/report/index.html").read_text()
     (tmp_path / "run").rename(tmp_path / "moved")
     run("verify", "out=moved")

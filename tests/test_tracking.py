@@ -23,7 +23,7 @@ from pipeline.engine import Counters
 from pipeline.run.outcome import Outcome, RowCounts
 from pipeline.statistics import Band
 from pipeline.studies import Chart
-from pipeline.studies.evidence.rows import CELLS, EVIDENCE, TRIALS, TRIED
+from pipeline.studies.evidence.rows import EVIDENCE, TRIALS, VERSION
 from pipeline.tracking import charts, described, records
 from pipeline.tracking.live import Follower
 
@@ -206,34 +206,17 @@ def test_tables_hold_numbers_photographs_and_orders(run, aggregation):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("put", [True, False])
-def test_findings_are_a_table_with_pictures(tmp_path, put):
-    """Where there are any."""
-    picture = encode(Image.new("RGB", (8, 8), "white"), "PNG")
-    tar = write_tar(tmp_path / "s.tar", {f"{key}.png": picture for key in "ab"})
-    entry = made("f", dataset=made("")["config"]["dataset"] | {"shards": str(tar)})
+def test_a_run_without_findings_has_no_table_of_them(tmp_path):
+    """test_findings.py has one with."""
     row = {"dataset": "toy", "shard": "s.tar", "key": "a", "objective": "insertion"}
-    row |= {"prediction": 1, "cells": [1] * CELLS**2, "log_odds": 9, "log_odds_control": 0}
-    row |= dict.fromkeys(TRIED, [False] * 8) | {"put": [put] * 8}
-    run = seal(
-        tmp_path / "run", ([row | {"fingerprint": "f", "status": "ok"}], entry), kind=EVIDENCE
-    )
-    places = [["s.tar", key] for key in "ab"]
-    group = {"name": "1/a", "predicted": 1, "images": 2, "classes": 2, "wrong": []}
-    group |= {"tried": places, "members": places}
-    group["shown"] = [{"shard": "s.tar", "key": key, "label": 1} for key in "ab"]
-    noted = {"groups": [group], "fingerprint": "f", "evidence": "f"}
+    rows = [row | {"prediction": 1, "fingerprint": "f", "status": "ok"}]
+    run = seal(tmp_path, (rows, made("f")), kind=EVIDENCE)
+    noted = {"version": VERSION, "groups": [], "evidence": "f"}
     run.write(run.path(TRIALS), json.dumps(noted).encode())
     settings = AGGREGATE | {"out": run.out, "tracking": OFFLINE}
     tracking.log_aggregation(settings, studies.findings(settings))
-    (folder,) = (tmp_path / "run").glob("wandb/offline-run-*")
-    one = inspected(folder)
-    assert ("findings" in one["state"]["summary"]) == bool(put)
-    if put:
-        (found,), pictures = illustrated(one, "findings")
-        assert (found["class"], found["put"]) == ("class 1", 1)
-        assert (found["cut-outs"]["width"], found["cut-outs"]["height"]) == (16, 8)
-        assert found["cut-outs"]["path"] in pictures
+    (folder,) = tmp_path.glob("wandb/offline-run-*")
+    assert not {"findings", "findings/images"} & inspected(folder)["state"]["summary"].keys()
 
 
 @pytest.mark.thorough

@@ -173,14 +173,14 @@ class RunDir(Storage):
         names = self.names(self.kind.folder)
         return [name for name in names if name.endswith(".parquet") and name[0] != "."]
 
-    def read(self, columns: list[str] | None = None) -> pa.Table:
-        """All rows of all parts, each identity once. Raises UsageError where there are none.
+    def read(self, columns: list[str] | None = None, **where: Any) -> pa.Table:
+        """Rows of all parts that are `where`, each identity once. Raises UsageError without parts.
 
         Columns of the kind that a part lacks, since it is older, are null there.
         """
         wanted = columns and list(dict.fromkeys([*columns, *self.kind.identity, "status"]))
         known = [f for f in self.kind.schema if wanted is None or f.name in wanted]
-        tables = self.look(lambda path: (path, self.table(path, wanted)))
+        tables = self.look(lambda path: (path, self.table(path, wanted, where)))
         if not tables:
             folder, job = self.kind.folder, self.kind.job
             raise UsageError(f"out={self.out}: no {folder} there; run {job} first")

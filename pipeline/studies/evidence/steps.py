@@ -50,7 +50,7 @@ def investigate(
 
     noted: dict[str, Any] = {"version": VERSION, "evidence": complete(asked, STEPS["evidence"])}
     noted["gone"] = _gone(run, asked)
-    rows = rows_of(run, noted)["evidence"].sort_by([("shard", "ascending"), ("key", "ascending")])
+    rows = rows_of(run, noted, "evidence").sort_by([("shard", "ascending"), ("key", "ascending")])
     images = _noted(rows)
     others = _others(images)
     every, most = _groups(rows, images, others, settings["images"]), settings["groups"]
@@ -59,29 +59,26 @@ def investigate(
     if noted["groups"]:
         first = (one["tried"][0] for one in noted["groups"])
         noted["trials"] = among(first, trials=described(noted["groups"]))
-    trials = rows_of(run, noted)["trials"]
+    trials = rows_of(run, noted, "trials")
     if passed := verdicts.passed(noted["groups"], trials, noted["classes"], settings["confidence"]):
         predicted = {one.group["predicted"] for one in passed}
         file = described([{**one.group, "cue": one.cue} for one in passed])
         noted["census"] = among((one for one in images if one.prediction in predicted), census=file)
-        done = rows_of(run, noted)
-        findings = verdicts.findings(passed, done["census"], done["cures"])
+        findings = verdicts.findings(passed, *(rows_of(run, noted, s) for s in ("census", "cures")))
         if wrong := [image for one in findings for image in one.mistakes[:CURED]]:
             noted["cures"] = among(((one["shard"], one["key"]) for one in wrong), cures=True)
     run.write(run.path(TRIALS), json.dumps(noted).encode())
     _drop_earlier(run, asked, noted)
 
 
-def rows_of(run: RunDir, noted: Mapping[str, Any]) -> dict[str, pa.Table]:
-    """Good rows of each step, by the addresses that are noted."""
-    rows = run.read()
-    good = pc.equal(rows["status"], "ok")
+def rows_of(run: RunDir, noted: Mapping[str, Any], step: str) -> pa.Table:
+    """Good rows of a step, by the address that is noted; none where it was not taken."""
+    if step not in noted:
+        return run.kind.schema.empty_table()
+    rows = run.read(fingerprint=noted[step], status="ok")
     if gone := noted.get("gone"):
-        good = pc.and_(good, pc.invert(pc.is_in(_places(rows), pa.array(gone))))
-    return {
-        step: rows.filter(pc.and_(good, pc.equal(rows["fingerprint"], noted.get(step, ""))))
-        for step in STEPS
-    }
+        return rows.filter(pc.invert(pc.is_in(_places(rows), pa.array(gone))))
+    return rows
 
 
 def _places(rows: pa.Table) -> pa.ChunkedArray:

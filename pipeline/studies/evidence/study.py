@@ -12,7 +12,7 @@ from pipeline.rows import RunDir
 from pipeline.studies import Findings, Study
 from pipeline.studies.evidence import verdicts
 from pipeline.studies.evidence.groups import LEAST
-from pipeline.studies.evidence.rows import EVIDENCE, TRIALS, VERSION
+from pipeline.studies.evidence.rows import EVIDENCE, STEPS, TRIALS, VERSION
 from pipeline.studies.evidence.section import MOST, images_of, samples, section
 from pipeline.studies.evidence.steps import rows_of
 from pipeline.studies.evidence.verdicts import Tested
@@ -32,7 +32,7 @@ class Opened(NamedTuple):
 def opened(run: RunDir, settings: Mapping[str, Any]) -> Opened:
     """What `jobs.findings` has left in a run directory."""
     noted, confidence = run.noted(TRIALS, dict), settings["confidence"]
-    rows, tested = rows_of(run, noted), list[Tested]()
+    rows, tested = {step: rows_of(run, noted, step) for step in STEPS}, list[Tested]()
     if noted.get("version") != VERSION:  # stopped, or tried in a way that took objects for marks
         verdict = f"Trials are missing or outdated: run {EVIDENCE.job} again"
     elif not noted["groups"]:
@@ -41,11 +41,14 @@ def opened(run: RunDir, settings: Mapping[str, Any]) -> Opened:
         )
     else:
         tested = verdicts.passed(noted["groups"], rows["trials"], noted["classes"], confidence)
+        cut = len(tested) == verdicts.MOST
         tested = verdicts.findings(tested, rows["census"], rows["cures"])
         verdict = (
             "Marks, colours, places or patterns that bring a prediction along: "
             f"{len(tested) or 'none'} in {len(noted['groups'])} groups of images"
         )
+        if cut:
+            verdict += f"; only the {verdicts.MOST} strongest were followed up"
         if untried := noted["untried"]:
             verdict += f"; {untried} smaller groups were not tried (groups=)"
         if not verdicts.decidable(rows["trials"]):

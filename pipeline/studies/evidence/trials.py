@@ -1,7 +1,7 @@
 """One group: what its cues do to other photographs. One image: whether it has a cue that does."""
 
+import logging
 from collections.abc import Container, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
@@ -24,6 +24,8 @@ from pipeline.studies.evidence.cues import CUES, Cue, Pictures, ground
 from pipeline.studies.evidence.image import EvidenceWork, cells_of, pixels_of
 from pipeline.studies.evidence.rows import EVIDENCE, Noted, cells_from
 from pipeline.work import Known, Row, Wanted, Work
+
+logger = logging.getLogger(__name__)
 
 FIRST = 16
 """Photographs that every cue is put on."""
@@ -89,9 +91,12 @@ class Album:
     def _read(self, images: Iterable[Noted]) -> tuple[Pictures, Tensor]:
         read = list[tuple[Tensor, Tensor, Tensor]]()
         for shard, key, _, prediction, cells in images:
-            with suppress(KeyError, ValueError):
+            try:
                 _, image_CHW = self.work.image(self.refs[shard, key])
-                read.append((image_CHW, torch.tensor(cells_from(cells)), torch.tensor(prediction)))
+            except (KeyError, ValueError):
+                logger.warning("%s/%s cannot be read any more: trials do without it", shard, key)
+                continue
+            read.append((image_CHW, torch.tensor(cells_from(cells)), torch.tensor(prediction)))
         if not read:
             raise ValueError("none of the images to be tried can be read")
         pixels_BCHW, cells_Bcc, said_B = map(torch.stack, zip(*read, strict=True))
