@@ -2,9 +2,10 @@
 
 import numpy as np
 import pytest
+from scipy import stats
 
 from benchmarks.certainty import KINDS, SD, beside_control, clustered, methods, said, shares
-from pipeline.statistics.certainty import chance, conclusions, estimate, few, least, side
+from pipeline.statistics.certainty import chance, conclusions, estimate, few, least, share, side
 
 RUNS = 400
 MOST = 0.06
@@ -133,3 +134,9 @@ def test_a_large_difference_on_every_image_is_told_in_spite_of_skewness():
     found = estimate(np.array([-0.55, -0.48, -0.31, -0.41, -0.26, -0.49, -0.44, -0.08]))
     (said,) = conclusions([found], confidence=0.95)
     assert said.word == "below" and found.high == said.high < 0 and 0.01 < said.p < 0.05
+
+
+@pytest.mark.parametrize(("count", "n"), [(0, 8), (1, 1), (21, 24), (200, 200), (3, 1000)])
+def test_a_share_has_wilson_s_interval(count, n):
+    ends = stats.binomtest(count, n).proportion_ci(0.9, "wilson")
+    assert share(count, n, 0.9) == pytest.approx((count / n, ends.low, ends.high))

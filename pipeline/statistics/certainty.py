@@ -132,6 +132,14 @@ def estimate(
     return replace(without_bounds, low=low, high=high)
 
 
+def share(count: int, n: int, confidence: float = 0.95) -> tuple[float, float, float]:
+    """`count` of `n` images, with Wilson's interval, which is one of none or all of them, too."""
+    z = float(special.ndtri((1 + confidence) / 2))
+    middle, reach = count + z**2 / 2, z * math.sqrt(count * (n - count) / n + z**2 / 4)
+    low = (middle - reach) / (n + z**2) if count else 0.0
+    return count / n, low, (middle + reach) / (n + z**2) if count < n else 1.0
+
+
 def _skewness(sums_c: np.ndarray) -> float:
     """Of all clusters, by what these few say; 0 of fewer than three."""
     count = len(sums_c)

@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 from PIL import Image
-from scipy.stats import binomtest
 
 from pipeline.experiments.digits.pictures import CELL, GRID, NAMES, SIZE, Pictures
 from pipeline.report.tables import ruled
+from pipeline.statistics.certainty import share
 
 COLUMNS = ("key", "method", "fingerprint", "objective", "status", "order")
 ABOUT = ("answer", "box", "region", "phrase")
@@ -27,12 +27,11 @@ class Count:
     without: set[str] = field(default_factory=set)
 
     def text(self, confidence: float) -> str:
-        """The share and Wilson's interval, which is one for shares of 1 too."""
+        """The share with its interval."""
         if not self.all:
             return "-"
-        ends = binomtest(self.right, self.all).proportion_ci(confidence, method="wilson")
-        share, low, high = (100 * value for value in (self.right / self.all, ends.low, ends.high))
-        return f"{share:.1f} % [{low:.1f}, {high:.1f}]"
+        right, low, high = (100 * value for value in share(self.right, self.all, confidence))
+        return f"{right:.1f} % [{low:.1f}, {high:.1f}]"
 
 
 def counted(

@@ -30,7 +30,16 @@ from scipy.stats import binom, binomtest
 
 from pipeline.questions.compare.agreement import floats, groups
 from pipeline.statistics.attributes import extent, of_difference
-from pipeline.statistics.certainty import EVERYWHERE, Range, Side, estimate, interval, side, steps
+from pipeline.statistics.certainty import (
+    EVERYWHERE,
+    Range,
+    Side,
+    estimate,
+    interval,
+    share,
+    side,
+    steps,
+)
 
 LEAST = 8
 """Images below which nothing is decided: fewer do not tell their spread."""
@@ -169,9 +178,9 @@ def bounds(quantity: Quantity, rule: Rule) -> Range:
     """The interval of a quantity's mean."""
     values_n = quantity.values_n
     if quantity.share and len(values_n) and not quantity.same:
-        test = binomtest(int(values_n.sum()), len(values_n))
-        exact, wilson = (test.proportion_ci(rule.confidence, how) for how in ("exact", "wilson"))
-        return float(exact.low), float(wilson.high)
+        count, n = int(values_n.sum()), len(values_n)
+        exact = binomtest(count, n).proportion_ci(rule.confidence, "exact")
+        return float(exact.low), share(count, n, rule.confidence)[2]
     return interval(values_n, confidence=rule.confidence, within=quantity.within)
 
 

@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from scipy.stats import binom, binomtest
+from scipy.stats import binom
 
 from pipeline.statistics.bootstrap import unit
-from pipeline.statistics.certainty import estimate
+from pipeline.statistics.certainty import estimate, share
 from pipeline.statistics.paired import holm
 from pipeline.studies.evidence.cues import CUES
 from pipeline.studies.evidence.groups import LEAST
@@ -179,9 +179,7 @@ def outside(rows: pa.Table, confidence: float) -> list[dict[str, Any]]:
 
 
 def _share(answers: Sequence[bool], confidence: float) -> tuple[float, float, float]:
-    """With Wilson's interval, which is one where all answers are the same, too."""
-    low, high = binomtest(sum(answers), len(answers)).proportion_ci(confidence, "wilson")
-    return sum(answers) / len(answers), float(low), float(high)
+    return share(sum(answers), len(answers), confidence)
 
 
 def _where(cells_cc: np.ndarray) -> str:
