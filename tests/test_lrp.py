@@ -103,3 +103,14 @@ def test_it_explains_a_network_whose_layers_are_folded_and_fused(tiny_model):
     x_BCHW = torch.randn(2, 3, *tiny_model.input_hw)
     found = explain(tiny_model, x_BCHW, method="lrp", grid=4)
     assert found.forwards < 100 and all(len(order) == 16 for order in found.order)
+
+
+def test_it_computes_in_bf16_what_it_does_in_fp32():
+    layers = nn.Sequential(nn.Conv2d(3, 4, 3), nn.ReLU(), nn.Flatten(), nn.Linear(144, 2))
+    x_BCHW, maps = torch.rand(1, 3, 8, 8), []
+    for dtype in (torch.float32, torch.bfloat16):
+        seen_BCHW = x_BCHW.detach().to(dtype).requires_grad_()
+        with relevance(0.25, 1e-6):
+            layers.to(dtype)(seen_BCHW)[0, 0].backward()
+        maps.append((seen_BCHW * seen_BCHW.grad).flatten().float())
+    assert torch.cosine_similarity(*maps, dim=0) > 0.95

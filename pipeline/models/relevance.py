@@ -72,7 +72,7 @@ def _as(z: Tensor, other: Tensor) -> Tensor:
 
 
 def _stable(z: Tensor, epsilon: float) -> Tensor:
-    return z + torch.where(z < 0, -epsilon, epsilon)
+    return z + torch.where(z < 0, -epsilon, epsilon).to(z.dtype)
 
 
 def _halved(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
