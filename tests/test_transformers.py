@@ -14,11 +14,13 @@ import torch
 import transformers
 from PIL import Image
 from safetensors.torch import load_file
+from torch.nn.functional import normalize
 
 from pipeline import UsageError
 from pipeline.api import explain
 from pipeline.models import transform
 from pipeline.models import transformers as transformers_models
+from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.image_processors import preprocessing, squashed
 from pipeline.models.transformers import TransformersModel
 from pipeline.work import _architecture, target
@@ -110,6 +112,33 @@ def test_images_of_any_proportions_are_read_as_the_processor_reads_a_square(kind
     image = image.resize((300, 300), Image.Resampling.BICUBIC)
     expected_CHW = processor(image, return_tensors="pt", do_pad=False)["pixel_values"][0]
     assert (transform(words)(image) - expected_CHW).abs().mean() < 0.02
+
+
+@pytest.mark.parametrize("family", ["ViT", "DeiT", "Swin"])
+def test_positions_are_interpolated_for_images_of_another_size(family, tmp_path):
+    network = small_transformers.network(family)
+    network.save_pretrained(tmp_path)
+    transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
+    model = TransformersModel(name=str(tmp_path), preprocessing={"input_size": [3, 32, 32]}).load()
+    x_BCHW = small_transformers.pictures(torch.ones(2, 4), 32)
+    expected_BK = network(x_BCHW, interpolate_pos_encoding=True).logits
+    torch.testing.assert_close(model.logits(x_BCHW), expected_BK)
+
+
+@pytest.mark.parametrize("family", ["ViT", "Dinov2", "ResNet"])
+def test_an_encoder_classifies_by_prototypes(family, tmp_path):
+    """By what its own classifier would read first: the class token, or the mean of the last map."""
+    network = small_transformers.network(family).base_model
+    network.save_pretrained(tmp_path)
+    transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
+    x_BCHW = small_transformers.pictures(torch.tensor([[2, 1, 1, 0], [0, 0, 1, 2], [1] * 4]), 64)
+    last = network(x_BCHW).last_hidden_state.detach()
+    seen_BD = normalize(last.mean((2, 3)) if family == "ResNet" else last[:, 0])
+    np.save(tmp_path / "two.npy", seen_BD[:2].numpy())
+    model = DualEncoder(name=str(tmp_path), prototypes=f"{tmp_path}/two.npy", scale=1).load()
+    torch.testing.assert_close(model.logits(x_BCHW), seen_BD @ seen_BD[:2].T)
+    assert model.name.startswith(f"{tmp_path.name}@") and model.input_hw == (64, 64)
+    assert _architecture(model, {}).startswith(f"{family}Model ")
 
 
 def test_a_folder_is_a_model(folder, vit):

@@ -8,7 +8,7 @@ from torch import nn
 from pipeline import UsageError
 from pipeline.components import limits
 from pipeline.components.limits import above, setting
-from pipeline.models import Device, Model, Output, Plugins, openclip, timm
+from pipeline.models import Device, Model, Output, Plugins, openclip, timm, transformers_encoders
 from pipeline.models.layers import example, split
 from pipeline.models.loading import check_settings, hash_weights, ready, tried
 from pipeline.models.prototypes import Prototypes, read_prototypes
@@ -22,7 +22,9 @@ class DualEncoder:
     pooled features.
     """
 
-    name: str  # a timm name | hf-hub:<org>/<name> | local-dir:<path> | open_clip:<model>
+    # a timm name | hf-hub:<org>/<name> | local-dir:<path> | open_clip:<model> | of transformers:
+    # <org>/<name> or a folder
+    name: str
     # <file>.npy | .npz | .safetensors | .pt with one float matrix (classes, embedding)
     prototypes: str
     # of the logits: 100 for CLIP; 1 where the file's rows are scaled already
@@ -65,7 +67,9 @@ class DualEncoder:
                 f"encoder and the same model.pooled, now {str(self.pooled).lower()}"
             )
         prototypes = Prototypes(rows_KD, scale=self.scale, normalise=self.normalise)
-        module = classified(encoder, prototypes)
+        module: Any = classified(encoder, prototypes)
+        if isinstance(encoder, transformers_encoders.ImageEncoder):
+            module.pretrained_cfg = encoder.pretrained_cfg  # in whichever folder it lies
         return checked(self._ready(module, preprocessing, device, precision), self.name)
 
     def embedder(
@@ -75,6 +79,9 @@ class DualEncoder:
         return self._ready(*self._encoder(plugins), device, precision)
 
     def _encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any]]:
+        if transformers_encoders.is_named(self.name, self.weights, self.kwargs):
+            encoder, preprocessing = transformers_encoders.encoder(self.name)
+            return encoder, preprocessing | dict(self.preprocessing)  # it has no classifier
         maker = openclip if self.name.startswith(openclip.PREFIX) else timm
         encoder = maker.network(
             self.name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
@@ -102,6 +109,8 @@ class DualEncoder:
         digest = hash_weights(module)
         known: Any = getattr(module, "pretrained_cfg", {})
         encoder = known.get("architecture") or self.name.removeprefix(openclip.PREFIX)
+        if transformers_encoders.is_named(self.name, self.weights, self.kwargs):
+            encoder = self.name.rstrip("/").rpartition("/")[2]
         return ready(
             module,
             name=self.label or f"{encoder}@{digest[:8]}",

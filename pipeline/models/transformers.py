@@ -5,6 +5,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
+from inspect import signature
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from pipeline.host.failures import one_line
 from pipeline.models import PREPROCESSING, Device, Model, Output, Plugins, as_it_is
 from pipeline.models.fitting import fit
 from pipeline.models.loading import check_settings, hash_weights, ready
-from pipeline.models.transformers_tasks import WORDS, Task, task_of
+from pipeline.models.transformers_tasks import CLASSES, WORDS, Task, task_of
 from pipeline.models.weights import no_network, one_at_a_time, read_weights
 
 OUTPUTS: dict[str | None, Output] = {
@@ -26,6 +27,7 @@ OUTPUTS: dict[str | None, Output] = {
     "regression": "scalar",
 }
 """What `problem_type` of a configuration says of the logits."""
+INTERPOLATE = "interpolate_pos_encoding"
 SAME = ("_name_or_path", "architectures", "dtype", "id2label", "label2id", "transformers_version")
 """Of a configuration, what changes no number."""
 
@@ -67,15 +69,17 @@ class TransformersModel:
         with package_for(self.name) as package, fetching:
             task, network = self._network(package, plugins)
             processor, prepared = self._prepared(package, network.config, task)
-            architecture = _architecture(network)
+            made_as = architecture(network)
             if precision == "native":
                 config = package.AutoConfig.from_pretrained(self._source[0], **self._source[1])
                 precision = native_precision(config, task, torch.device(device))
         digest = hash_weights(network)
+        if task is CLASSES and "input_size" in self.preprocessing:
+            at_any_size(network)
         module: Any = task.module(network, processor)
         if task is WORDS:
-            architecture += f" {module.inputs.address}"
-        module.pretrained_cfg = {"architecture": architecture}
+            made_as += f" {module.inputs.address}"
+        module.pretrained_cfg = {"architecture": made_as}
         name = network.config.model_type if self._is_folder else self._source[0]
         return ready(
             module,
@@ -205,6 +209,18 @@ def native_precision(config: Any, task: Task, device: torch.device) -> str:
     return "bf16" if torch.cuda.is_bf16_supported(including_emulation=False) else "fp32"
 
 
+def at_any_size(network: Any) -> None:
+    """Let a Vision Transformer interpolate its positions where an image has another size than it
+    was trained on, as timm's do. It refuses such images unless each call says so."""
+    embeddings = getattr(network.base_model, "embeddings", None)
+    if embeddings is not None and INTERPOLATE in signature(embeddings.forward).parameters:
+        embeddings.register_forward_pre_hook(_interpolating, with_kwargs=True)
+
+
+def _interpolating(_: nn.Module, given: Any, named: dict[str, Any]) -> tuple[Any, dict[str, Any]]:
+    return given, named | {INTERPOLATE: True}
+
+
 def is_own(module: nn.Module) -> bool:
     """Whether a module is one of transformers."""
     package: Any = sys.modules.get("transformers")
@@ -249,7 +265,7 @@ def class_names(config: Any) -> list[str]:
     return [] if all(name == f"LABEL_{i}" for i, name in enumerate(names)) else names
 
 
-def _architecture(network: Any) -> str:
+def architecture(network: Any) -> str:
     """The class, and a hash of all that its configuration changes: one network in several folders
     is the same, and equal weights may compute something else."""
     config = network.config
