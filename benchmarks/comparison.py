@@ -1,117 +1,157 @@
-"""Every method beside every other for one model, under several maskings: the tables of
-docs/choosing.md.
+"""Every method beside every other, on three released models and under two maskings each: the table
+of docs/choosing.md and its reference page.
 
-    python -m benchmarks.comparison --out runs/cnn dataset.name=imagenet \\
-        'dataset.shards=data/imagenet-*.tar' dataset.limit=24
+    python -m benchmarks.comparison --to docs
 
-All that is not an option goes to `jobs.recommend`. The same command goes on where an earlier one
-ended; with more images, methods or maskings it computes what is missing.
+It reads ImageNet's tars in data/imagenet. All that is not an option goes to `jobs.recommend`. The
+same command goes on where an earlier one ended; with more images it computes what is missing.
 """
 
 import argparse
-import csv
-import shutil
-import subprocess
-import sys
-from collections.abc import Mapping
+from collections.abc import Sequence
+from glob import glob
+from itertools import islice
 from pathlib import Path
+from typing import Any, NamedTuple
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+import webdataset
 from scipy.stats import kendalltau
 
+from benchmarks.papers import job
+from pipeline.game import OBJECTIVES
+from pipeline.questions.recommendation import known
+from pipeline.report.tables import Table
+from pipeline.rows import RunDir
+from pipeline.statistics.certainty import estimate
+from pipeline.studies.curves.rows import CURVES
+
 METHODS = (
-    *("random_0", "gradcam", "layercam", "eigencam", "input_x_gradient", "integrated_gradients"),
-    *("libragrad", "libragrad_ig", "libragrad_gradcam", "attnlrp", "lrp", "fullgrad"),
-    *("rollout", "chefer", "legrad", "grad_eclip", "tokentm"),
-    *("occlusion", "rise_players", "kernel_shap", "moxi_fast"),
+    *("random_0", "gradcam", "gradcam_pp", "layercam", "eigencam", "saliency", "input_x_gradient"),
+    *("integrated_gradients", "libragrad", "libragrad_ig", "libragrad_gradcam", "attnlrp", "lrp"),
+    *("fullgrad", "rollout", "chefer", "legrad", "grad_eclip", "tokentm", "occlusion"),
+    *("moxi_minus", "rise_players", "kernel_shap", "moxi_fast"),
 )
 SETTINGS = (
-    *("methods.integrated_gradients.forwards=20", "methods.rise_players.forwards=300"),
-    *("methods.occlusion.patch=32", "methods.occlusion.stride=16"),
-    "methods.kernel_shap.forwards=300",
+    *("players.grid=4", "engine.precision=bf16", "thorough=true", "tracking=disabled"),
+    *("methods.rise_players.forwards=64", "methods.kernel_shap.forwards=64"),
+    *("methods.occlusion.patch=32", "methods.occlusion.stride=32"),
+    f"methods=[{','.join(METHODS)}]",
 )
-OBJECTIVES = ("insertion", "deletion")
-Line = Mapping[str, str]
+CLASSES = 100
+"""Photographs that are a class each, for an encoder without classes of its own."""
+FIRST = "moxi_fast"
+BEHIND = "{less:.3f} [{less_low:.3f}, {less_high:.3f}]"
+HEADS = ("method", "n", "forwards", "device s", "worth")
+Line = dict[str, Any]
+
+
+class Compared(NamedTuple):
+    name: str
+    side: int
+    maskings: Sequence[str]
+    images: int
+
+
+MODELS = {
+    "ResNet-50": Compared("timm/resnet50.a1_in1k", 128, ("zero", "blur"), 12),
+    "ViT-B/16": Compared("google/vit-base-patch16-224", 128, ("token_drop", "zero"), 8),
+    "DINOv2-S/14": Compared("facebook/dinov2-small", 112, ("token_drop", "zero"), 8),
+}
+HEAD = f"""# Methods compared
+
+How far each method falls behind `moxi_fast`, with 95 % intervals of the difference on the
+same photographs of ImageNet, under each way of hiding pixels. What is compared is the mean of
+insertion area and 1 - deletion area over 4 x 4 patches, in bf16; `worth` is that mean under the
+first masking. `device s` are seconds an image on a busy CPU core, to be held against each other
+only. DINOv2's classes are {CLASSES} photographs, each known by the prototype of a closer crop.
+A method has fewer photographs, n, where its map is constant on some and ranks nothing.
+`python -m benchmarks.comparison` makes these tables and their [Parquet](../comparison.parquet);
+[choosing a method](../choosing.md) says what follows from them.
+"""
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--out", default="runs/comparison")
-    parser.add_argument("--maskings", nargs="*", default=["zero", "blur", "black"])
-    parser.add_argument("--methods", nargs="*", default=METHODS)
+    parser.add_argument("--out", type=Path, default="runs/comparison")
+    parser.add_argument("--to", type=Path, help="the manual's folder; else tables go into --out")
+    parser.add_argument("--model", action="append", choices=MODELS, help="all, unless given")
     options, given = parser.parse_known_args()
+    lines, page = list[Line](), [HEAD]
+    for title in options.model or MODELS:
+        one = MODELS[title]
+        out = options.out / one.name.partition("/")[2]
+        words = [*SETTINGS, *model(one, out), f"dataset.limit={one.images}", f"out={out}", *given]
+        by_masking = {}
+        for masking in one.maskings:
+            job("recommend", f"masking={masking}", *words)  # which leaves out what does not suit
+            rows = RunDir(str(out), CURVES).read()
+            by_masking[masking] = measured(rows.filter(pc.starts_with(rows["masking"], masking)))
+        page.append(f"## {title}\n\n{told(one, by_masking)}")
+        for masking, methods in by_masking.items():
+            lines += [{"model": one.name, "masking": masking} | line for line in methods.values()]
+    to = options.to or options.out
+    (to / "reference").mkdir(exist_ok=True)
+    (to / "reference" / "comparison.md").write_text("\n".join(page), encoding="utf-8")
+    pq.write_table(pa.Table.from_pylist(lines), to / "comparison.parquet")
+    print("\n".join(page))
 
-    def found(masking: str, objective: str) -> dict[str, Line]:
-        return asked(Path(options.out), masking, objective, options.methods, given)
 
-    both = {masking: found(masking, "both") for masking in options.maskings}
-    text = told(both, {side: found(options.maskings[0], side) for side in OBJECTIVES})
-    print(text)
-    Path(options.out, "comparison.md").write_text(text, encoding="utf-8")
+def model(one: Compared, out: Path) -> list[str]:
+    """Settings of the model and its photographs."""
+    words = [f"model.preprocessing.input_size=[3,{one.side},{one.side}]"]
+    if "dino" not in one.name:
+        return ["dataset=imagenet", f"model={one.name}", *words]
+    tar, prototypes = out / "classes.tar", out / "prototypes.safetensors"
+    words += [f"model.name={one.name}", "dataset.name=imagenet", f"dataset.shards={tar}"]
+    if not prototypes.exists():
+        out.mkdir(parents=True, exist_ok=True)
+        shards = sorted(glob("data/imagenet/**/*.tar", recursive=True))
+        samples = islice(webdataset.WebDataset(shards, shardshuffle=False), CLASSES)
+        with webdataset.TarWriter(str(tar), mtime=0) as writer:
+            for label, sample in enumerate(samples):
+                writer.write({"__key__": sample["__key__"], "jpg": sample["jpg"], "cls": label})
+        job("prototypes", *words, "model.preprocessing.crop_pct=0.7", f"out={prototypes}")
+    return ["model=dual_encoder", *words, f"model.prototypes={prototypes}", "model.scale=20"]
 
 
-def asked(
-    out: Path, masking: str, objective: str, methods: list[str], given: list[str]
-) -> dict[str, Line]:
-    """What `jobs.recommend` says of each method."""
-    chosen = [one for one in SETTINGS if one.split(".")[1] in methods]
-    subprocess.run(
+def measured(rows: pa.Table) -> dict[str, Line]:
+    """Of each method that suits the model, by the rows of one masking."""
+    prints = dict(zip(rows["method"].to_pylist(), rows["fingerprint"].to_pylist(), strict=True))
+    there, lines = known(rows, dict(sorted(prints.items())), OBJECTIVES), dict[str, Line]()
+    worth = there.columns()
+    for method, worth_n in worth.items():
+        line: Line = {"method": method, "images": int(np.isfinite(worth_n).sum())}
+        line |= {"forwards": there.price(method), "device_s": there.seconds(method)}
+        for name, values_n in (("worth", worth_n), ("less", worth[FIRST] - worth_n)):
+            mean = estimate(values_n[np.isfinite(values_n)], within=(-1, 1))
+            line |= {name: mean.mean, f"{name}_low": mean.low, f"{name}_high": mean.high}
+        lines[method] = line
+    return lines
+
+
+def told(one: Compared, by_masking: dict[str, dict[str, Line]]) -> str:
+    """The best first: its price, and what it falls behind under each masking."""
+    first, second = by_masking.values()
+    names = [name for name in first if name in second]
+    names.sort(key=lambda name: -first[name]["worth"] - second[name]["worth"])
+    rows = [
         [
-            *(sys.executable, "-m", "jobs.recommend", "thorough=true", f"out={out}"),
-            *(f"masking={masking}", f"objective={objective}", f"methods=[{','.join(methods)}]"),
-            *("tracking=disabled", *chosen, *given),
-        ],
-        check=True,
-        stdout=sys.stderr,
-    )
-    kept = out / f"{masking}-{objective}.csv"
-    shutil.copy(out / "recommendation.csv", kept)
-    return {line["method"]: line for line in csv.DictReader(kept.open())}
-
-
-def told(both: Mapping[str, Mapping[str, Line]], sides: Mapping[str, Mapping[str, Line]]) -> str:
-    """The best first: what each falls behind the first choice of a masking, and its price; `sides`:
-    the objectives apart, under the first masking."""
-    maskings = list(both)
-    names = [name for name in both[maskings[0]] if all(name in one for one in both.values())]
-    worth = {m: {name: float(both[m][name]["worth"]) for name in names} for m in maskings}
-    names.sort(key=lambda name: -sum(one[name] for one in worth.values()))
-    heads = ["method", "forwards", "device s", *maskings, "insertion", "deletion"]
-    lines = [heads, ["---"] * len(heads)]
-    for name in names:
-        first = both[maskings[0]][name]
-        lines.append(
-            [
-                f"`{name}`",
-                f"{float(first['forwards']):,.0f}",
-                f"{float(first['device_s']):.2f}",
-                *(behind(both[masking][name]) for masking in maskings),
-                *(f"{area(lines[name], side):.3f}" for side, lines in sides.items()),
-            ]
-        )
-    table = "\n".join(f"| {' | '.join(line)} |" for line in lines)
-    agree = [
-        f"{a} and {b} {kendalltau(list(worth[a].values()), list(worth[b].values())).statistic:.2f}"
-        for i, a in enumerate(maskings)
-        for b in maskings[i + 1 :]
+            f"`{name}`",
+            *"{images} {forwards:,.0f} {device_s:.2f} {worth:.3f}".format(**first[name]).split(),
+            *("" if name == FIRST else BEHIND.format(**one[name]) for one in (first, second)),
+        ]
+        for name in names
     ]
-    images = both[maskings[0]][names[0]]["images"]
-    return f"{table}\n\n{images} images. Kendall's tau between maskings: {', '.join(agree)}.\n"
-
-
-def behind(line: Line) -> str:
-    """How much less than the first choice, with its interval."""
-    if not line["less"]:
-        return "**first**"
-    less, low, high = (float(line[name]) for name in ("less", "less_low", "less_high"))
-    return f"{less:.3f} [{low:.3f}, {high:.3f}]"
-
-
-def area(line: Line, objective: str) -> float:
-    """Under the curve: the worth of deletion is counted from 1 down."""
-    worth = float(line["worth"])
-    return 1 - worth if objective == "deletion" else worth
+    table = Table([*HEADS, *by_masking], rows).markdown()
+    worth = ([methods[name]["worth"] for name in names] for methods in (first, second))
+    said = f"`{one.name}`, {one.side} x {one.side} pixels"
+    return f"{said}. Kendall's tau between maskings: {kendalltau(*worth).statistic:.2f}.\n\n{table}"
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 defaults:
   - moxi_fig3_resnet18
   - override /players: patch7
-  - override /methods: [moxi_fast, gradcam, kernel_shap, random_0]
+  - override /methods: [moxi_fast, moxi_minus, gradcam, kernel_shap, random_0]
 
 out: runs/moxi_fig4_resnet18
 dataset:
@@ -19,10 +19,11 @@ table:
   columns:
     - {head: patches until right, objective: insertion, read: flip}
     - {head: patches until wrong, objective: deletion, read: flip}
-    - {head: "accuracy, 10 % visible", objective: insertion, read: top1@0.102}
-    - {head: "accuracy, 10 % masked", objective: deletion, read: top1@0.102}
+    - {head: "accuracy, 4 % visible", objective: insertion, read: top1@0.0409}
+    - {head: "accuracy, 10 % masked", objective: deletion, read: top1@0.1021}
   rows:
     - {method: moxi_fast, name: MoXI}
+    - {method: moxi_minus, name: MoXI(-)}
     - {method: gradcam, name: Grad-CAM}
     - {method: kernel_shap, name: Shapley value}
     - {method: random_0, name: random}

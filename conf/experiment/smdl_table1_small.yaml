@@ -1,21 +1,22 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 1 on two cores: Grad-CAM alone and ordered anew, ResNet-50 at 112 x 112 pixels
+# SMDL (ICLR 2024), Table 1 on two cores: ResNet-50 at 112 x 112 pixels, baselines with 300 samples.
+# `smdl` orders Grad-CAM's groups by the weights that its authors took later
 defaults:
-  - override /dataset: imagenet
-  - override /model: timm
-  - override /players: groups_cub
-  - override /masking: black
-  - override /judge: smdl_iclr
-  - override /methods: [gradcam, smdl_iclr]
+  - smdl_table1_imagenet
+  - override /methods: [saliency, gradcam, smdl_iclr, smdl, lime_slico, kernel_shap_slico, rise, hsic_grid8]
 
 out: runs/smdl_table1_small
-target: label
 dataset:
   keys: data/imagenet/correct-resnet50-112.txt  # `pixel-quorum select` writes it
-  limit: 24
+  limit: 8
   seed: 0
 model:
-  name: resnet50.a1_in1k
   preprocessing: {input_size: [3, 112, 112]}
-judge:
-  insertion_steps: 25
+methods:
+  lime_slico: &sampled
+    method: {forwards: 300}
+    players: {region_size: 15}  # 49 superpixels
+  kernel_shap_slico: *sampled
+  rise: {forwards: 300}
+  hsic_grid8:
+    method: {forwards: 300}

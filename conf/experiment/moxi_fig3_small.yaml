@@ -1,0 +1,15 @@
+# jobs: evaluate, plan
+# MoXI, Fig. 3 on two cores: ViT-B/16 and the paper's 14 x 14 patches, until 4 % of them are visible
+defaults:
+  - moxi_fig3_vit_base
+  - override /methods: [moxi_insertion]
+
+out: runs/moxi_fig3_small
+dataset:
+  limit: 12
+  seed: 0
+methods:
+  moxi_insertion: {stop: budget, budget: 8}
+table:
+  columns:
+    - {head: "insertion, 4 % visible", objective: insertion, read: top1@0.04}
