@@ -84,7 +84,8 @@ def main() -> None:
     judged = ["masking@curve_masking=fog"] if one.fog else []
     job("evaluate", f"experiment={name}", *judged, *given)
     rows = RunDir(f"runs/{name}", CURVES).read().filter(pc.field("status") == "ok")
-    rows = rows.filter(pc.equal(pc.starts_with(rows["curve_masking"], "fog"), bool(one.fog)))
+    foggy = pc.match_substring(rows["curve_masking"], "fog")
+    rows = rows.filter(pc.equal(foggy, bool(one.fog)))
     print(table(rows, one).markdown())
 
 

@@ -126,7 +126,7 @@ MODULES: Mapping[str, str] = {
     "models.tokens.torchvision": "models.tokens.others",
     "models.tokens.transformers": "models.tokens.others",
     "models.traced": "models.outputs",
-    "models.transformers_clip": "models.clip",
+    "models.transformers_clip": "models.transformers_encoders",
     "models.transformers_detectors": "models.detectors",
     "models.transformers_modules": "models.text_modules",
     "models.transformers_weights": "models.fitting",
@@ -274,6 +274,7 @@ NAMES: Mapping[str, Mapping[str, str]] = {
         "dtype_of": "models.layers.dtype_of",
         "unwrapped": "models.loading.unwrapped",
     },
+    "models.clip": {"ImageEncoder": "models.transformers_encoders.ImageEncoder"},
     "work": {"model_settings": "run.session.model_settings"},
     "check": {"Report": "CheckReport"},
     "config.schema": {
