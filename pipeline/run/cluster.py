@@ -10,6 +10,7 @@ import logging
 import math
 import os
 import re
+import shlex
 import shutil
 import sys
 import threading
@@ -48,11 +49,13 @@ SETTINGS = {
 """What holds unless the environment says otherwise; a release of Ray ignores what it has not."""
 PREPARED = "prepared"
 """Resource of a Ray whose workers inherit ENVIRONMENT, and that could make them no other one."""
+IDLE = "import os, time\nnode = os.getppid()\nwhile os.getppid() == node: time.sleep(3)"
 AGENTS = dict.fromkeys(
     ("--dashboard_agent_command", "--runtime_env_agent_command"),
-    "sh -c 'while kill -0 $PPID; do sleep 3; done'",
+    shlex.join([sys.executable, "-I", "-S", "-c", IDLE]),
 )
-"""Arguments of a node, and what does nothing for as long as it lives."""
+"""Arguments of a node, and what does nothing for as long as it lives: one process, since a shell's
+`sleep` that begins while the node is ended would outlive the run."""
 ENDING_S = 5.0
 """A killed process needs some time to give its memory back, more on a busy machine."""
 EXACT = 1e4
@@ -150,15 +153,15 @@ def _without_agents(
     start: Callable[..., Any], command: list[str], *more: Any, **options: Any
 ) -> Any:
     """Start a process of Ray's. A node waits until its agents, of metrics and of environments that
-    tasks ask for, have written down their ports: here shells are in their place, which end with it,
-    and no port is in use."""
+    tasks ask for, have written down their ports: here idle processes are in their place, which end
+    with it, and no port is in use."""
     said = {name: value for name, _, value in (one.partition("=") for one in command)}
     write = getattr(_raylet, "persist_port", None)
     if write and os.name == "posix" and {*AGENTS} <= {*said}:
         for name, port in vars(_raylet).items():
             if name.endswith("_PORT_NAME") and not name.startswith("GCS"):
                 write(said["--session_dir"], said["--node_id"], port, -1)
-        own = (f"{name}={shell}" for name, shell in AGENTS.items())
+        own = (f"{name}={idle}" for name, idle in AGENTS.items())
         command = [one for one in command if one.partition("=")[0] not in AGENTS] + [*own]
     return start(command, *more, **options)
 
