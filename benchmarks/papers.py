@@ -37,12 +37,14 @@ LISTS = {
 class Experiment(NamedTuple):
     """`photographs`: one of LISTS, or all; `columns`: each an objective and what is read of its
     rows, where `top1@8` is accuracy after 8 players; `against`: of a method, the one that it is
-    held against; `fog`: the experiment whose orders are judged under fog."""
+    held against; `fog`: the experiment whose orders are judged under fog; `cuts`: settings of
+    players, where these are compared instead of methods."""
 
     photographs: str | None
     columns: Sequence[tuple[str, str]]
     against: Mapping[str, str]
     fog: str | None = None
+    cuts: Sequence[str] = ()
 
 
 AREAS = [("insertion", "value"), ("deletion", "value")]
@@ -66,6 +68,12 @@ EXPERIMENTS = {
         [("insertion", name) for name in HIGHEST],
         OURS | dict.fromkeys(("smdl_iclr", "smdl"), "gradcam_pp"),
     ),
+    "smdl_division_small": Experiment(
+        "correct-resnet18-112",
+        AREAS[:1],
+        {"seeds50": "grid7", "slico15": "grid7"},
+        cuts=("players=patch7", "players=seeds", "players=slico players.region_size=15"),
+    ),
     "boxes_detr": Experiment(None, AREAS, EXACT),
     "words_smolvlm": Experiment(None, AREAS, EXACT),
 }
@@ -82,10 +90,13 @@ def main() -> None:
     if one.photographs:
         listed(one.photographs, given)
     judged = ["masking@curve_masking=fog"] if one.fog else []
-    job("evaluate", f"experiment={name}", *judged, *given)
+    for cut in one.cuts or [""]:
+        job("evaluate", f"experiment={name}", *judged, *cut.split(), *given)
     rows = RunDir(f"runs/{name}", CURVES).read().filter(pc.field("status") == "ok")
     foggy = pc.match_substring(rows["curve_masking"], "fog")
     rows = rows.filter(pc.equal(foggy, bool(one.fog)))
+    if one.cuts:
+        rows = rows.drop_columns("method").rename_columns({"players": "method"})
     print(table(rows, one).markdown())
 
 

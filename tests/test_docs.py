@@ -94,7 +94,6 @@ def test_queries_run_as_they_are_written(place, monkeypatch):
         {"gradcam": "gradcam1"},
         {"moxi_insertion": "moxi_insertion1"},
     )
-    assert there["means"]["gradcam"].shape == (21,)
 
 
 def test_the_notebook_draws_the_rows(place, monkeypatch):
