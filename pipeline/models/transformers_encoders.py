@@ -40,7 +40,7 @@ class ImageEncoder(nn.Module):
 def is_named(name: str, weights: str, kwargs: dict[str, Any]) -> bool:
     """Whether a name is one of transformers, not of timm or open_clip. Raises UsageError for
     settings that only these have."""
-    if ":" in name or ("/" not in name and not Path(name).is_dir()):
+    if ":" in name or ("/" not in name and not Path(name, "config.json").is_file()):
         return False
     if weights != "hub" or kwargs:
         raise UsageError(
