@@ -80,17 +80,18 @@ def test_what_a_machine_has_not_is_said_at_once(has, caplog):
 
 
 @pytest.mark.thorough
-def test_a_ray_of_our_own_starts_no_python_but_for_workers():
+def test_a_ray_of_our_own_starts_no_agents():
     code = """
 import psutil
-from pipeline.run.cluster import session
+from pipeline.run.cluster import IDLE, session
 with session({"address": None}):
-    print(*(process.name() for process in psutil.Process().children(recursive=True)))
+    begun = psutil.Process().children(recursive=True)
+    print(*("idle" if IDLE in process.cmdline() else process.name() for process in begun))
 """
     found = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT, check=True
     )
-    assert {*found.stdout.split()} == {"gcs_server", "raylet", "sh", "sleep"}
+    assert {*found.stdout.split()} == {"gcs_server", "raylet", "idle"}
 
 
 @pytest.fixture
