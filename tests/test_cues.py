@@ -55,6 +55,23 @@ def test_an_empty_ground_is_no_mark_where_others_have_their_objects():
     assert Mark.of(pictures(black), marked(black, [(9, 9)] * 8)) is None
 
 
+def test_what_an_object_has_more_than_others_is_no_mark_but_one_on_top_of_it_is():
+    squares_BCHW, smaller_BCHW = torch.zeros(2, 8, 3, HIGH, WIDE)
+    squares_BCHW[..., 6:18, 9:21] = smaller_BCHW[..., 9:15, 12:18] = 2
+    others = pictures(smaller_BCHW)
+    assert Mark.of(pictures(squares_BCHW), others) is None
+    group = marked(smaller_BCHW, [(8, 11)] * 8, torch.tensor(5.0))
+    assert torch.equal(Mark.of(group, others).region(group), group.pixels_BCHW[:, 0] == 5)
+
+
+def test_a_soft_object_is_more_striking_than_grain():
+    rows_H1, columns_W = torch.arange(48.0)[:, None], torch.arange(48.0)
+    blob_HW = 2 * (-((rows_H1 - 36) ** 2 + (columns_W - 10) ** 2) / 40).exp()
+    grain_BCHW = 0.5 * torch.randn(20, 3, 48, 48)
+    peak_B = pictures(blob_HW + grain_BCHW).focus_B1HW.flatten(1).argmax(1)
+    assert (blob_HW.flatten()[peak_B] > 0.2).all()
+
+
 def test_a_tint_is_given_and_taken_away():
     def tinted(pixels_BCHW):
         return 0.7 * pixels_BCHW + torch.tensor([0.3, 0, 0.1])[:, None, None]

@@ -11,9 +11,10 @@ from functools import cached_property
 from typing import Any, ClassVar, Self
 
 import torch
+from skimage.measure import label
 from torch import Tensor
 from torch.fft import irfft2, rfft2
-from torch.nn.functional import avg_pool2d, interpolate, normalize, pad
+from torch.nn.functional import avg_pool2d, interpolate, max_pool2d, normalize, pad
 
 EVEN = 0.02
 """Standard deviation, of normalised pixels, below which they are the same."""
@@ -21,6 +22,10 @@ SAME = 0.2
 """A mark's pixels differ among its pictures by at most this share of what others differ from it."""
 MOST = 0.7
 """The share of a group's pictures that have its mark: no clustering is clean."""
+SEAM, OPEN = 0.3, 0.15
+"""Neighbours that differ by less have no outline between them, and how much of one a mark may lack."""
+GRAIN = 0.02
+"""The share of a side within which pixels differ by noise, which has stronger edges than things."""
 KNOWN = ("focus_B1HW", "object_B1HW", "ground_BC11", "tones_B2C", "painted_B1HW", "paint_BC")
 
 
@@ -56,7 +61,8 @@ class Pictures:
     @cached_property
     def focus_B1HW(self) -> Tensor:
         """What is striking, in the evidence above all, which is but a part of an object; 0..1."""
-        seen_B1HW = _blurred(_edges(self.pixels_BCHW).square().mean(1, keepdim=True), 0.06)
+        edges_BCHW = _edges(_blurred(self.pixels_BCHW, GRAIN))
+        seen_B1HW = _blurred(edges_BCHW.square().mean(1, keepdim=True), 0.06)
         return _up_to_1((seen_B1HW - ground(seen_B1HW)).clamp(min=0) * (1 + self.near_B1HW))
 
     @cached_property
@@ -164,13 +170,16 @@ class Mark(Cue):
         grounds_OC1 = others.ground_BC11[..., 0]
         furthest_HW = pixels_CHW.abs().mean(0) + grounds_OC1.abs().mean(1).max()
         maybe_HW = off_HW + EVEN < SAME * furthest_HW  # of most groups next to no pixel
+
+        def differs_from(some_OCP: Tensor) -> Tensor:
+            apart_P = _distance(some_OCP, pixels_CHW[:, maybe_HW], 0.5)
+            return maybe_HW.masked_scatter(maybe_HW, off_HW[maybe_HW] + EVEN < SAME * apart_P)
+
         # an empty ground is no mark, even where others have their objects
-        apart_P = torch.minimum(
-            _distance(others_OCHW[:, :, maybe_HW], pixels_CHW[:, maybe_HW], 0.5),
-            _distance(grounds_OC1, pixels_CHW[:, maybe_HW], 0.5),
-        )
-        same_HW = maybe_HW.masked_scatter(maybe_HW, off_HW[maybe_HW] + EVEN < SAME * apart_P)
-        same_HW &= avg_pool2d(same_HW[None].float(), 3, 1, 1)[0] > 0.3  # lone pixels are chance
+        drawn_HW = differs_from(grounds_OC1)
+        same_HW = drawn_HW & differs_from(others_OCHW[:, :, maybe_HW])
+        same_HW = _outlined(same_HW, drawn_HW & ~same_HW, pixels_CHW)
+        same_HW &= _around(same_HW[None].float())[0] > 0.3  # lone pixels are chance
         return cls(pixels_CHW, same_HW, shifts_I2) if same_HW.any() else None
 
     def on(self, pictures: Pictures) -> Tensor:
@@ -393,6 +402,25 @@ CUES: dict[str, type[Cue]] = {
     "paint": Paint,
     "pattern": Pattern,
 }
+
+
+def _outlined(same_HW: Tensor, shared_HW: Tensor, pixels_CHW: Tensor) -> Tensor:
+    """Without the pieces that go on, in their colour, into what other pictures have too: these are
+    of an object, as a square's corners are beside a disc."""
+    piece_HW = torch.as_tensor(label(same_HW.numpy(), connectivity=2))
+    beside_HW = max_pool2d(piece_HW[None].float(), 3, 1, 1)[0].long() * ~same_HW
+    colour_CHW = _around(pixels_CHW * same_HW) / _around(same_HW[None].float()).clamp(min=1e-9)
+    seamless_HW = shared_HW & ((pixels_CHW - colour_CHW).abs().mean(0) < SEAM)
+    around_P, open_P = (
+        torch.bincount(some.flatten(), minlength=int(piece_HW.max()) + 1)
+        for some in (beside_HW, beside_HW[seamless_HW])
+    )
+    return same_HW & (open_P <= OPEN * around_P)[piece_HW]
+
+
+def _around(values_CHW: Tensor) -> Tensor:
+    """The mean of each pixel and its neighbours."""
+    return avg_pool2d(values_CHW, 3, 1, 1)
 
 
 def _edges(pixels_BCHW: Tensor) -> Tensor:

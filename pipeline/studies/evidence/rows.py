@@ -7,8 +7,10 @@ import pyarrow as pa
 
 from pipeline.rows import RowKind
 
-VERSION = 4
+VERSION = 5
 """Raise it when a change alters what any row holds."""
+BELIEVED = 4
+"""The first version whose trials are still shown: those before took objects for marks."""
 CELLS = 14
 """Cells a side of a map of evidence."""
 TRIALS = "findings/trials.json"

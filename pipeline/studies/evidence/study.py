@@ -12,7 +12,7 @@ from pipeline.rows import RunDir
 from pipeline.studies import Findings, Study
 from pipeline.studies.evidence import verdicts
 from pipeline.studies.evidence.groups import LEAST
-from pipeline.studies.evidence.rows import EVIDENCE, STEPS, TRIALS, VERSION
+from pipeline.studies.evidence.rows import BELIEVED, EVIDENCE, STEPS, TRIALS
 from pipeline.studies.evidence.section import MOST, images_of, samples, section
 from pipeline.studies.evidence.steps import rows_of
 from pipeline.studies.evidence.verdicts import Tested
@@ -33,7 +33,7 @@ def opened(run: RunDir, settings: Mapping[str, Any]) -> Opened:
     """What `jobs.findings` has left in a run directory."""
     noted, confidence = run.noted(TRIALS, dict), settings["confidence"]
     rows, tested = {step: rows_of(run, noted, step) for step in STEPS}, list[Tested]()
-    if noted.get("version") != VERSION:  # stopped, or tried in a way that took objects for marks
+    if noted.get("version", 0) < BELIEVED:  # none where it was stopped
         verdict = f"Trials are missing or outdated: run {EVIDENCE.job} again"
     elif not noted["groups"]:
         verdict = (
