@@ -38,21 +38,29 @@ def main(settings: dict[str, Any]) -> None:
     reached = [r for r in found if r["reached"]]
     inside = np.array([_inside(r) for r in reached])
     hidden = [r["phase_a"] for r in reached]
-    rate = 100 * len(reached) / max(1, len(found))
     print(f"{len(found)} composites and classes ({failed} failed)")
-    print(f"the class became the prediction: {len(reached)} ({rate:.0f} %)")
+    print(f"the class became the prediction: {_share([r['reached'] for r in found])}")
     if reached:
         print(f"players hidden in phase A: {np.mean(hidden):.1f} on average")
-        print(f"phase B mostly in the class's half: {100 * (inside > 0.5).mean():.0f} %")
+        print(f"phase B mostly in the class's half: {_share((inside > 0.5).tolist())}")
         print(f"share of phase B's players in that half: {100 * inside.mean():.0f} % on average")
-    others = [_inside(r) > 0.5 for r in reached if r["prediction"] != r["target"]]
-    if others:
-        print(f"... of {len(others)} not predicted at first: {100 * np.mean(others):.0f} % mostly")
+    if others := [_inside(r) > 0.5 for r in reached if r["prediction"] != r["target"]]:
+        print(f"mostly in it, of those not predicted at first: {_share(others)}")
     print(outcome.counted)
     if outcome.failed:  # composites that the model knows no class of are no failure of the figure
         print(f"{outcome.failed}; {AGAIN}")
     place = quote(f"out={settings['out']}")
     print(f"next: pixel-quorum aggregate {place}")
+
+
+def _share(answers: list[bool]) -> str:
+    """How many are true, with Wilson's interval."""
+    from pipeline.statistics.certainty import share
+
+    if not answers:
+        return "none"
+    mean, low, high = (100 * one for one in share(sum(answers), len(answers)))
+    return f"{sum(answers)} of {len(answers)}, {mean:.0f} % [{low:.0f}, {high:.0f}]"
 
 
 def _inside(row: dict[str, Any]) -> float:

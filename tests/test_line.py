@@ -2,6 +2,7 @@
 
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 from synthetic import curve, made
@@ -67,11 +68,11 @@ def run(tmp_path, monkeypatch):
     return RunDir(str(tmp_path), CURVES)
 
 
-def line(run: RunDir, work: Toy, in_engine: int = 2) -> ImagePipeline:
+def line(run: RunDir, work: Toy, in_engine: int = 2, engine: type[Idle] = Idle) -> ImagePipeline:
     writer = Writer(run, register(run), made("f"))
     return ImagePipeline(
         work,  # type: ignore[arg-type]
-        Idle(),  # type: ignore[arg-type]
+        engine(),  # type: ignore[arg-type]
         writer,
         in_engine=in_engine,
         threads=1,
@@ -104,6 +105,39 @@ def test_images_become_durable_rows_and_each_is_told_once(run):
     one.close()
     assert sorted(run.read(["key"])["key"].to_pylist()) == [f"{i:03}" for i in range(30)]
     assert run.names("staging", run.kind.folder) == []
+
+
+def test_images_that_share_the_engine_share_its_time_until_it_hangs(run, monkeypatch):
+    """Else a dozen images of five minutes each would be taken for hung after an hour."""
+    now, hangs, over = [0.0], threading.Event(), threading.Event()
+    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now[0]))
+
+    class Slow(Idle):
+        added = 0
+
+        def add(self, task, done):
+            self.added += 1
+            self.full = self.added == 4
+
+        def step(self):
+            if self.full and now[0] < 100:
+                now[0] += 10
+            elif self.full:
+                hangs.set()
+                over.wait(20)
+                raise SystemExit
+
+    one = line(run, Toy(), 4, Slow)
+    one.fatal = lambda error: None
+    one.put(images(4))
+    assert hangs.wait(20)
+    report = one.report()
+    assert (report.oldest[1], report.longest, report.old) == (100, 25, [])
+    now[0] += 50
+    report = one.report()
+    assert report.longest == 75 and len(report.old) == 4
+    over.set()
+    one.close()
 
 
 def test_no_more_than_the_window_are_under_way_and_first_come_first_begun(run):

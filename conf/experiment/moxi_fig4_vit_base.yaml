@@ -12,6 +12,8 @@ out: runs/moxi_fig4_vit_base
 dataset:
   limit: 12
   seed: 0
+engine:
+  images_in_flight: 3  # else all twelve are done at once, after an hour of a core
 methods:
   kernel_shap: {forwards: 200}
 table:

@@ -167,8 +167,8 @@ class Driver:
             self._fill_places(now)
 
         # Ray never notices a hung actor; ending it makes it a death like any other
-        oldest = {n: m.report.oldest[1] for n, m in members.items() if m.report and m.report.oldest}
-        for name in self.schedule.late(oldest, now):
+        longest = {name: one.report.longest for name, one in members.items() if one.report}
+        for name in self.schedule.late(longest, now):
             limit = self.cluster["image_deadline_s"]
             report, silent = members[name].report, now - self.schedule.states[name].heard
             old = report.old if report and silent < limit / 2 else None

@@ -57,6 +57,8 @@ class ImagePipeline:
         self.window = in_engine + max(2, min(DECODERS * 8, in_engine // 2))
         self._queue: deque[Lease] = deque()
         self._under_way: dict[Image, float] = {}
+        self._waited = 0.0  # seconds that one who is always in the engine has waited for the others
+        self._decoded: dict[Image, float] = {}  # what that was when each was decoded
         self._ready: queue.SimpleQueue = queue.SimpleQueue()
         self._rows: queue.SimpleQueue[tuple[Image, Sequence[Row]] | None] = queue.SimpleQueue()
         self._done: list[Image] = []
@@ -100,13 +102,16 @@ class ImagePipeline:
                 self._changed.wait(wait)
             now, began = time.monotonic(), self._under_way
             oldest = min(began, key=began.__getitem__, default=None)
+            waited = self._waited
+            taken = {i: now - began[i] - waited + self._decoded.get(i, waited) for i in began}
             report = ActorReport(
                 done=self._done,
                 rows=self._durable,
                 failures=self._failures,
                 in_flight=len(began),
                 oldest=None if oldest is None else (oldest, now - began[oldest]),
-                old=[image for image in began if now - began[image] > self.deadline_s / 2],
+                longest=max(taken.values(), default=0.0),
+                old=[image for image in taken if taken[image] > self.deadline_s / 2],
                 counters=replace(self.engine.counters),
                 seconds=now - self._started,
                 sealed=self.writer.sealed,
@@ -136,6 +141,7 @@ class ImagePipeline:
         except Exception as error:
             self._rows.put((image, self.work.failures(ref.shard, ref.key, wanted, error)))
         else:
+            self._decoded[image] = self._waited
             self._ready.put((image, self.work.explain(ready, wanted, known)))
 
     def _compute(self) -> None:
@@ -155,7 +161,10 @@ class ImagePipeline:
                     image, task = ready
                     inside += 1
                     self.engine.add(task, partial(finished, image))
+                began, sharing = time.monotonic(), max(1, inside)
                 self.engine.step()
+                # counted once a step is over: one that hangs is everybody's own time
+                self._waited += (time.monotonic() - began) * (1 - 1 / sharing)
         except BaseException as error:
             logger.exception("the engine stopped")
             self.fatal(error)
@@ -182,6 +191,7 @@ class ImagePipeline:
                         self._done += images
                         for image in images:
                             self._under_way.pop(image, None)
+                            self._decoded.pop(image, None)
                         self._changed.notify_all()
                     self.put()
                 now = time.monotonic()

@@ -63,7 +63,8 @@ class ActorReport:
 
     `done`: images that are durable now; `rows`: how many they have, and `failures` those of them
     that failed, by reason; `in_flight`, `oldest`: images under way, the one that takes longest and
-    for how many seconds; `old`: those that take longer than half of the deadline;
+    for how many seconds; `longest`: the most seconds that one has taken, those of a shared engine
+    shared out; `old`: those that have taken more than half of the deadline;
     `counters`: what the engine has spent in all, in `seconds` since it was ready;
     `sealed`: the last claim, by number; `refused`: why rows could not be committed.
     """
@@ -73,6 +74,7 @@ class ActorReport:
     failures: Mapping[str, int]
     in_flight: int = 0
     oldest: tuple[Image, float] | None = None
+    longest: float = 0.0
     old: Sequence[Image] = ()
     counters: Counters
     seconds: float
@@ -263,7 +265,7 @@ class Schedule:
 
     def late(self, oldest: dict[str, float], now: float) -> list[str]:
         """Actors to end: silent, or with an image under way, longer than the deadline. `oldest`:
-        seconds that the oldest image of each has taken when it was last heard of."""
+        the most seconds that an image of each had taken when it was last heard of."""
         return [
             name
             for name, state in self.states.items()

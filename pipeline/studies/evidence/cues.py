@@ -23,7 +23,7 @@ SAME = 0.2
 MOST = 0.7
 """The share of a group's pictures that have its mark: no clustering is clean."""
 SEAM, OPEN = 0.3, 0.15
-"""Neighbours that differ by less have no outline between them, and how much of one a mark may lack."""
+"""Neighbours that differ by less have no outline between them; the share that a mark may lack."""
 GRAIN = 0.02
 """The share of a side within which pixels differ by noise, which has stronger edges than things."""
 KNOWN = ("focus_B1HW", "object_B1HW", "ground_BC11", "tones_B2C", "painted_B1HW", "paint_BC")
@@ -339,7 +339,9 @@ class Place(Cue):
         return normalize(pictures.focus_B1HW.flatten(1)) @ (self.own_1HW - self.usual_1HW).flatten()
 
     def region(self, pictures: Pictures) -> Tensor:
-        return (self.own_1HW >= self.own_1HW.max() / 3).expand(len(pictures), -1, -1)
+        more_1HW = self.own_1HW - self.usual_1HW  # a photograph is striking everywhere
+        above_1HW = more_1HW - more_1HW.median()
+        return (above_1HW >= above_1HW.max() / 2).expand(len(pictures), -1, -1)
 
 
 @dataclass(frozen=True)
