@@ -20,6 +20,15 @@ STORE = shutil.which("weed", path=PROGRAMS)
 """SeaweedFS, which speaks S3."""
 HEAD, WORKER = "--include-dashboard=false", "--num-cpus=1"
 """What Ray's nodes are given as a rule."""
+QUIET = "--disable-usage-stats --include-log-monitor=false"
+SPARING = {
+    "PYTHONUNBUFFERED": "1",
+    "RAY_prestart_worker_first_driver": "0",
+    "RAY_enable_worker_prestart": "0",
+    "RAY_enable_metrics_collection": "0",
+    "REPORTER_UPDATE_INTERVAL_MS": "60000",
+}
+"""All hosts have the cores of one machine: none are spent on idle workers, metrics and logs."""
 CLOCK = shutil.which("faketime", path=PROGRAMS)
 INSTALL = (
     f"create -qy -p {sys.prefix}/hosts --override-channels -c conda-forge seaweedfs libfaketime"
@@ -77,8 +86,8 @@ class Host:
     def ray(self, options: str, env: Mapping[str, str]) -> None:
         """Start a node of Ray in the place of whatever is there, and wait for it: nodes that begin
         together on few cores give themselves up."""
-        command = f"start --block --disable-usage-stats --node-ip-address={self.address} {options}"
-        said, env = self.own / "ray.log", os.environ | dict(env) | {"PYTHONUNBUFFERED": "1"}
+        command = f"start --block {QUIET} --node-ip-address={self.address} {options}"
+        said, env = self.own / "ray.log", os.environ | dict(env) | SPARING
         self.join()
         for _ in range(3):
             self.kill()

@@ -11,10 +11,12 @@ import numpy as np
 import pytest
 from hosted import WORKERS, Driven, gpu
 from simulation import Cluster
-from test_faults import IMAGES, WINDOW
+from test_faults import IMAGES
 
 made, shards = hosted.made, hosted.shards
 pytestmark = pytest.mark.slow
+WINDOW = 7
+"""Images that a worker has under way: five in the engine, which fill two batches, and two more."""
 
 
 @pytest.mark.parametrize(("gpus", "seconds", "copies"), [(24, 0.05, 6), (3, 0.005, 3)])

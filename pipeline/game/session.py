@@ -94,13 +94,14 @@ class SetGame:
         read_BR, features_BD, n_classes = landed.read_BR.numpy(), *landed[1:]
         widest = (read_BR.shape[1] - 2) // 2
         found, stop = list[Outputs | UsageError](), 0
+        any_nan = np.isnan(read_BR[:, :-2]).any()
         for piece in pieces:
             (classes, entropy, features), start, stop = piece.reads, stop, stop + len(piece)
             read_CR, wide = read_BR[start:stop], len(classes)
             if wide < widest:
                 own = [*range(wide), *range(widest, widest + wide), -2, -1]
                 read_CR = read_CR[:, own]
-            if (missing_C := np.isnan(read_CR[:, :-2]).any(1)).any():
+            if any_nan and (missing_C := np.isnan(read_CR[:, :-2]).any(1)).any():
                 hidden = self._missing(piece.coalitions_CN.numpy()[missing_C][0])
                 found.append(UsageError(hidden))
                 continue
@@ -135,7 +136,7 @@ def read_out(
     a scalar output the output itself; neither has an entropy over classes (NaN).
     """
     prediction_B1 = logits_BK.argmax(1, keepdim=True)
-    predicts = (index_BT.numpy() == TOP).any()
+    predicts = TOP in index_BT.numpy().ravel().tolist()
     index_BT = to_device(index_BT, logits_BK.device)
     if predicts:
         index_BT = torch.where(index_BT == TOP, prediction_B1, index_BT)

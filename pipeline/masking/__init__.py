@@ -25,7 +25,7 @@ class Shown(NamedTuple):
     coalitions_CN: Tensor
 
     def __len__(self) -> int:
-        return len(self.coalitions_CN)
+        return self.coalitions_CN.shape[0]
 
 
 class Masking(Protocol):
@@ -117,10 +117,9 @@ class PixelMasking(ABC):
         )
         start = 0
         for (image_CHW, fill_CHW, regions_P), coalitions_CN in parts:
-            stop = start + len(coalitions_CN)
-            visible = to_device(coalitions_CN, model.device)[:, regions_P]
-            x_BCHW[start:stop] = torch.where(
-                visible.view(-1, 1, height, width), image_CHW, fill_CHW
-            )
+            stop = start + coalitions_CN.shape[0]
+            visible = to_device(coalitions_CN, model.device).index_select(1, regions_P)
+            both = (image_CHW.to(x_BCHW.dtype), fill_CHW.to(x_BCHW.dtype))
+            torch.where(visible.view(-1, 1, height, width), *both, out=x_BCHW[start:stop])
             start = stop
         return x_BCHW

@@ -94,7 +94,7 @@ class Walk:
     @property
     def rest(self) -> np.ndarray:
         """Players not picked, ascending."""
-        return np.flatnonzero(~self.picked_N)
+        return (~self.picked_N).nonzero()[0]
 
     @property
     def left(self) -> int:
@@ -169,7 +169,7 @@ def ended(
 
 def joined(picked_N: np.ndarray, candidates: np.ndarray) -> Tensor:
     """Sets (C, N): the picked players and one candidate each."""
-    sets_CN = np.repeat(picked_N[None], len(candidates), 0)
+    sets_CN = picked_N[None].repeat(len(candidates), 0)
     sets_CN[np.arange(len(candidates)), candidates] = True
     return torch.from_numpy(sets_CN)
 

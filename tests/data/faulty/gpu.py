@@ -13,6 +13,7 @@ from pipeline import engine
 
 free = 0.0
 """When the device has done all that it was given."""
+LOG = os.open(os.environ.get("FAULT_GPUS", os.devnull), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 begin = engine.Engine.__init__
 
 
@@ -44,7 +45,5 @@ class StandIn(nn.Module):
         global free
         began = max(free, time.monotonic())
         free = began + self.seconds
-        if log := os.environ.get("FAULT_GPUS"):
-            with open(log, "a") as file:
-                file.write(f"{os.getpid()} {began:.4f} {len(x_BCHW)}\n")
+        os.write(LOG, f"{os.getpid()} {began:.4f} {x_BCHW.shape[0]}\n".encode())
         return self.classifier(x_BCHW.flatten(1))
