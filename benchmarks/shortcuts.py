@@ -29,7 +29,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--out", type=Path, default="runs/shortcuts")
-    parser.add_argument("--first", type=int, default=200, help="seed; lower ones set thresholds")
+    parser.add_argument("--first", type=int, default=300, help="seed; lower ones set thresholds")
     parser.add_argument("--networks", type=int, default=40)
     parser.add_argument("--images", type=int, help="50 a class unless given")
     options, results = parser.parse_args(), list[dict[str, Any]]()

@@ -22,8 +22,9 @@ PART = 0.15
 """And so large a part of its class: of fewer that are most alike, pictures are next to the same."""
 SMALLER = 0.8
 """A group is no more than this share of one that it is a part of."""
-PLACE = 0.25
-"""What the place counts beside what the model sees there."""
+PLACE = 0.01
+"""What the place counts beside what the model sees there. More would part the images of a mark that
+moves, and a model that relies on a place sees it."""
 
 
 def groups(rows: pa.Table, seed: int = 0) -> Iterator[list[int]]:
