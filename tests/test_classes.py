@@ -20,7 +20,7 @@ from pipeline.data.shards import Shards
 from pipeline.masking.zero import Zero
 from pipeline.models import Model
 from pipeline.studies.masks.image import MasksWork
-from pipeline.work import classes_of, explained
+from pipeline.work import classes_of, explained, provenance
 
 INFO = ImageNetInfo()
 WORDNET = [INFO.index_to_label_name(i) for i in range(1000)]
@@ -114,6 +114,14 @@ def model() -> Model:
     known = {"input_size": (3, 32, 32), "mean": (0.5,) * 3, "std": (0.5,) * 3}
     more = {"interpolation": "bilinear", "crop_pct": 1.0, "crop_mode": "center"}
     return Model(module=module, preprocessing=known | more)
+
+
+@pytest.mark.parametrize(("name", "noted"), [("resnet18.a1_in1k", "imagenet"), ("mine@1a", None)])
+def test_imagenet_s_names_are_noted_where_only_the_release_says_so(named, model, name, noted):
+    data, model = replace(named([]), class_names=None), replace(model, name=name)
+    parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {}}
+    work = MasksWork(data=data, model=model, classes=classes_of(data, model), **parts)
+    assert provenance({}, work)["class_names"] == noted
 
 
 def test_a_run_says_so_before_its_first_image(named, model, caplog):

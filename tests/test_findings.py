@@ -252,7 +252,7 @@ def test_mistakes_come_with_what_makes_them_right(mark, census):
     )
     found = findings(passing(mark), census, cured)
     html = section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
-    assert "5 of the 9 that are mistakes" in html
+    assert "5 of the 9 that it wrongly calls so" in html
     assert "right about 4 of 5 mistakes" in html and html.count("now rightly “class 0”") == 4
 
 

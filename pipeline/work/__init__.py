@@ -368,7 +368,10 @@ def provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
     packages = ("pixel-quorum", "torch", "torchvision", "timm", "torchcam", "ray", "pyarrow")
     judge = getattr(work, "judge", None)
     names: Any = list(work.classes.names)
-    if not names or names == work.data.names():
+    says_so = work.model.name.endswith((".in1k", "_in1k"))  # timm's word for ImageNet's classes
+    if not names and says_so and work.model.n_classes == len(imagenet()):
+        names = "imagenet"
+    elif not names or names == work.data.names():
         names = None  # the data set's own
     elif names == [same[0] for same in imagenet()]:
         names = "imagenet"
