@@ -50,6 +50,13 @@ def test_a_mark_is_found_to_the_pixel_although_some_pictures_lack_it(kind):
     assert (MovingMark if kind is Mark else Mark).of(group, others) is None
 
 
+def test_dots_beside_a_mark_are_of_it_and_one_far_away_is_not():
+    dotted_BCHW = torch.zeros(8, 3, HIGH, WIDE)
+    dotted_BCHW[..., 4:6, 4:6] = dotted_BCHW[..., 7, 7] = dotted_BCHW[..., 20, 20] = 2
+    region_HW = Mark.of(pictures(dotted_BCHW), pictures(0 * dotted_BCHW)).same_HW
+    assert region_HW.sum() == 5 and region_HW[7, 7]
+
+
 def test_an_empty_ground_is_no_mark_where_others_have_their_objects():
     black = torch.zeros(8, 3, HIGH, WIDE)
     assert Mark.of(pictures(black), marked(black, [(9, 9)] * 8)) is None

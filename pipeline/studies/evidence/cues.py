@@ -179,7 +179,9 @@ class Mark(Cue):
         drawn_HW = differs_from(grounds_OC1)
         same_HW = drawn_HW & differs_from(others_OCHW[:, :, maybe_HW])
         same_HW = _outlined(same_HW, drawn_HW & ~same_HW, pixels_CHW)
-        same_HW &= _around(same_HW[None].float())[0] > 0.3  # lone pixels are chance
+        # lone pixels are chance, but for those beside a mark, which may be dotted
+        dense_1HW = same_HW * (_around(same_HW[None].float()) > 0.3)
+        same_HW &= max_pool2d(dense_1HW.float(), 5, 1, 2)[0] > 0
         return cls(pixels_CHW, same_HW, shifts_I2) if same_HW.any() else None
 
     def on(self, pictures: Pictures) -> Tensor:
