@@ -136,7 +136,7 @@ def read_out(
     a scalar output the output itself; neither has an entropy over classes (NaN).
     """
     prediction_B1 = logits_BK.argmax(1, keepdim=True)
-    predicts = TOP in index_BT.numpy().ravel().tolist()
+    predicts = (index_BT.numpy() == TOP).any()
     index_BT = to_device(index_BT, logits_BK.device)
     if predicts:
         index_BT = torch.where(index_BT == TOP, prediction_B1, index_BT)

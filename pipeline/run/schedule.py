@@ -263,13 +263,13 @@ class Schedule:
         self.done += given_up is not None
         return given_up
 
-    def late(self, oldest: dict[str, float], now: float) -> list[str]:
-        """Actors to end: silent, or with an image under way, longer than the deadline. `oldest`:
+    def late(self, longest: dict[str, float], now: float) -> list[str]:
+        """Actors to end: silent, or with an image under way, longer than the deadline. `longest`:
         the most seconds that an image of each had taken when it was last heard of."""
         return [
             name
             for name, state in self.states.items()
-            if state.held and now - state.heard + oldest.get(name, 0.0) > self.deadline_s
+            if state.held and now - state.heard + longest.get(name, 0.0) > self.deadline_s
         ]
 
     def _level(self, state: ActorState) -> int:

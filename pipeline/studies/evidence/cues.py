@@ -178,6 +178,8 @@ class Mark(Cue):
         # an empty ground is no mark, even where others have their objects
         drawn_HW = differs_from(grounds_OC1)
         same_HW = drawn_HW & differs_from(others_OCHW[:, :, maybe_HW])
+        if not same_HW.any():
+            return None
         same_HW = _outlined(same_HW, drawn_HW & ~same_HW, pixels_CHW)
         # lone pixels are chance, but for those beside a mark, which may be dotted
         dense_1HW = same_HW * (_around(same_HW[None].float()) > 0.3)
