@@ -4,6 +4,7 @@ Where a worker runs, this module is imported first, and PyTorch only with the mo
 """
 
 import asyncio
+import gc
 import logging
 import os
 import queue
@@ -38,11 +39,14 @@ class Worker:
 
     def __init__(self, settings: Mapping[str, Any], threads: int, folder: str):
         """`folder`: where the driver stands."""
+        gc.disable()  # a fifth of the import would go to looking for garbage among what stays
         import torch
 
         from pipeline.engine import Engine
         from pipeline.work import load
 
+        gc.freeze()  # nor does a device wait later while all that is looked through
+        gc.enable()
         _stand(folder, settings["out"])
         device = "cuda" if torch.cuda.is_available() and ray.get_gpu_ids() else "cpu"
         torch.set_num_threads(threads)
