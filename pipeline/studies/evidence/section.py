@@ -57,6 +57,7 @@ def section(
             "called": _quoted(name),
             "title": f"The model takes {one.what} for {_quoted(name)}",
             "control": CUES[one.cue].control_words,
+            "confidence": one.confidence,
             "address": f"#/images?finding={quote(title)}",
             "pictures": _tiles(photographs, one) if gallery else [],
             "alone": one.row["alone"] if gallery else "",
