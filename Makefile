@@ -5,6 +5,8 @@ BIN := $(VENV)/bin
 OUT ?= runs/quickstart
 TESTERS ?= 3
 PLAIN := not gpu and not slow and not browser
+# containers set it, and then each tester and each job compiles the project and its tests anew
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help setup quickstart undesirable answers test test-all fuzz faults hosts cluster lint format reference benchmark clean
 
@@ -54,7 +56,7 @@ faults: setup ## processes of real clusters are killed; takes a while
 
 hosts: setup ## several hosts on this machine lose their power, their cables and their store; needs root
 	@$(BIN)/python tests/hosts.py
-	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/test_hosts*.py
+	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/test_hosts.py
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/test_stand_ins.py
 
 cluster: setup ## the cluster of docs/clusters.md on this machine: a head with a token, jobs sent to it; Slurm where it is installed

@@ -43,12 +43,12 @@ def pytest_runtest_call():
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    """A tester has whole modules, whose fixtures are made once."""
+    """A tester has whole modules, whose fixtures are made once; of hosts, single tests."""
     from xdist.scheduler import LoadScopeScheduling
 
     class Modules(LoadScopeScheduling):
         def _split_scope(self, nodeid: str) -> str:
-            return nodeid.split("::")[0]
+            return nodeid if "test_hosts.py" in nodeid else nodeid.split("::")[0]
 
     return Modules(config, log)
 

@@ -18,6 +18,7 @@ from subprocess import CompletedProcess, TimeoutExpired
 from unittest.mock import patch
 
 import psutil
+from forked_workers import forked_workers
 
 ROOT = Path(__file__).resolve().parent.parent
 IMPORTED = """
@@ -174,7 +175,7 @@ def _ray(tests) -> None:
 
     from pipeline.run.cluster import session
 
-    with one_start_at_a_time(), session({"address": None}):
+    with forked_workers(), one_start_at_a_time(), session({"address": None}):
         tests.send(ray.get_runtime_context().gcs_address)
         with suppress(EOFError):
             tests.recv()

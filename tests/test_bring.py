@@ -77,6 +77,7 @@ def test_a_classifier_of_transformers_on_a_folder_of_images(folder, shared_ray):
     assert len(found) == 2 and np.load(found[0]).shape == (64, 64)
 
 
+@pytest.mark.thorough
 def test_clip_and_words(folder, shared_ray):
     saved(folder)
     words = {"model.name": str(folder / "clip"), "model.classes": "[cat,dog]"}
@@ -90,6 +91,7 @@ def test_clip_and_words(folder, shared_ray):
     assert {row["target"] for row in rows} == {1}
 
 
+@pytest.mark.thorough
 def test_a_trainers_checkpoint_for_scans_with_a_window(folder, shared_ray):
     model = timm.create_model("test_efficientnet", in_chans=1, num_classes=2)
     state = {f"module.{name}": weight for name, weight in model.state_dict().items()}

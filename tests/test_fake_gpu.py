@@ -6,6 +6,7 @@ On a card these would be slow or fail; a CPU shows neither. `test_gpu` is for ma
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,7 @@ OTHERS = ("is no plain", "need masking=", "needs masking=", "Segment Anything", 
 """What a method says that does not fit a network."""
 
 
+@cache  # not where tests are collected, which each tester does
 def presets(kind: str) -> list[str]:
     """Names of a folder of conf, one of those that ask a device the same."""
     names = sorted(path.stem for path in Path(ROOT, "conf", kind).glob("*.yaml"))
@@ -73,17 +75,19 @@ def tried(model, *, masking: str, method: str, judge: str = "regions") -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("method", presets("methods"))
-def test_methods(card, method) -> None:
-    tried(card, masking=NETWORKS[card.name.partition("@")[0]], method=method)
+def test_methods(card, subtests) -> None:
+    for method in presets("methods"):
+        with subtests.test(method):
+            tried(card, masking=NETWORKS[card.name.partition("@")[0]], method=method)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("card", ["test_vit"], indirect=True)
-@pytest.mark.parametrize("masking", presets("masking"))
-def test_maskings(card, masking, monkeypatch) -> None:
+def test_maskings(card, monkeypatch, subtests) -> None:
     monkeypatch.setattr(multigrid, "MOST", 5)  # every step asks the same of the device
-    tried(card, masking=masking, method="moxi_insertion")
+    for masking in presets("masking"):
+        with subtests.test(masking):
+            tried(card, masking=masking, method="moxi_insertion")
 
 
 class Planted(PerRow):

@@ -4,7 +4,7 @@ import json
 
 import layouts
 import pytest
-from processes import ROOT, job
+from processes import job
 
 from jobs.evaluate import main as evaluate
 from jobs.pack import main as pack
@@ -29,20 +29,20 @@ LABELS = {
 """What the splits for testing hold."""
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "name",
     ["folder", *(pytest.param(name, marks=pytest.mark.slow) for name in ("cub", "celeba"))],
 )
-def test_data_sets_differ_in_nothing_but_their_name(name, tmp_path, monkeypatch):
+def test_data_sets_differ_in_nothing_but_their_name(name, tmp_path, monkeypatch, shared_ray):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PYTHONPATH", str(ROOT))  # of workers, whose folder is this one too
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     {"cub": layouts.cub, "celeba": layouts.celeba, "folder": layouts.pets}[name](tmp_path / "raw")
     source = ["source=image_folder"] if name == "folder" else []
     pack.job(pack.settings([f"dataset={name}", "images=raw", *source]))
     settings = evaluate.settings([f"dataset={name}", *SAME])
     assert settings["dataset"]["shards"] == f"data/{name}"
-    job("evaluate", f"dataset={name}", *SAME, cwd=tmp_path)
+    job("evaluate", f"dataset={name}", *SAME, shared_ray, cwd=tmp_path)
     rows = RunDir(f"runs/{name}", CURVES).read().to_pylist()
     assert {(r["status"], r["error"]) for r in rows} == {("ok", None)}
     assert {r["key"]: r["label"] for r in rows} == LABELS[name]
