@@ -31,7 +31,7 @@ def test_few_images_are_shared_out_evenly():
     assert given(made, "a") == [0, 1, 2, 3]
 
 
-def test_slices_are_large_first_and_single_at_the_end():
+def test_slices_are_large_first_and_small_at_the_end():
     made, sizes = schedule(1000, 8, 8), []
     for now in range(1, 400):
         for actor in "ab":
@@ -40,7 +40,7 @@ def test_slices_are_large_first_and_single_at_the_end():
             sizes.append(len(given(made, actor, float(now))))
     assert made.finished and made.done == 1000
     sizes = [size for size in sizes if size]
-    assert max(sizes) > 40 and sizes[-1] == 1
+    assert max(sizes) > 40 and sizes[-1] <= 2
 
 
 def test_an_actor_is_held_to_its_own_speed():
@@ -51,7 +51,7 @@ def test_an_actor_is_held_to_its_own_speed():
             made.give(actor, float(now))
     fast, slow = (len(made.states[actor].held) for actor in "ab")
     assert fast > 150 and 20 < slow < 30
-    assert watermark(made.states["a"]) > 100
+    assert watermark(made.states["a"]) > 90
 
 
 def test_what_had_not_begun_is_nobodys_fault():
@@ -229,3 +229,15 @@ def test_a_thousand_actors_and_imagenet():
     check(cluster, bad, cluster.run(), over_all=0.90)
     assert cluster.driver_s / 1_280_000 < 0.002
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss < 2e6  # kilobytes
+
+
+def test_images_that_end_together_are_no_speed():
+    """Five share their batches for 15 s, and the first of them is told of a second sooner."""
+    schedule = Schedule(tries=3, deadline_s=600)
+    schedule.offer(Span(0, 0, 1000))
+    schedule.up("a", 7, 0)
+    schedule.give("a", 0)
+    held = list(schedule.states["a"].held)
+    schedule.heard("a", held[:1], 14)
+    schedule.heard("a", held[1:5], 15)
+    assert schedule.states["a"].speed == pytest.approx(5 / 15, rel=0.05)

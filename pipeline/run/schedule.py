@@ -26,9 +26,8 @@ AHEAD_S = 20.0
 PATIENCE_S = 2.0
 REPORTS_PER_S = 500
 """What a driver can hear in all: of many actors, each reports less often."""
-SMOOTHING = 0.3
-SETTLED_S = 1.0
-"""Speeds are measured over at least so long."""
+SETTLED_S, MEMORY_S = 1.0, 60.0
+"""Speeds are measured over at least so long, and forget what is much older than that."""
 
 
 class Span(NamedTuple):
@@ -96,6 +95,8 @@ class ActorState:
     since: float = 0.0
     """When its speed was measured last, and images `lately` done, after that."""
     lately: int = 0
+    measured_s: float = 0.0
+    """Seconds that its speed rests on."""
 
 
 @dataclass
@@ -225,8 +226,9 @@ class Schedule:
         state.done += known
         state.lately += known
         if (past := now - state.since) >= SETTLED_S and state.lately:
-            speed = state.lately / past
-            state.speed += (SMOOTHING if before else 1.0) * (speed - before)
+            # by time, not by report: images that share batches end together, which is no speed
+            state.measured_s = state.measured_s * math.exp(-past / MEMORY_S) + past
+            state.speed += (state.lately - before * past) / state.measured_s
             state.since, state.lately = now, 0
         self._speed += state.speed - before
         self._measured += bool(state.speed) - bool(before)
