@@ -1,49 +1,42 @@
-"""Workers of a Ray are forked from a process that has imported PyTorch, which would take each of
-them longer than its work. For the Ray that tests share; jobs with one of their own start theirs.
-
-Ray runs this file in a worker's place: it has one forked, and the two end together.
+"""Workers of Ray are forked from a process that has imported PyTorch, which would take each of them
+longer than its work. For clusters that tests share; a job with a Ray of its own starts real ones.
 """
 
+import ctypes
 import json
 import os
-import re
 import runpy
 import signal
 import socket
 import sys
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
+from subprocess import Popen
+from tempfile import TemporaryDirectory
+
+from pipeline.run.settings import ENVIRONMENT
 
 
 @contextmanager
-def forked_workers():
-    """For a node that is started in this context."""
-    from subprocess import Popen
-    from tempfile import TemporaryDirectory
-    from unittest.mock import patch
-
-    from ray._private import services
-
-    folder = TemporaryDirectory(dir="/tmp")  # which is ours alone, and short enough for a socket
-    name, start = f"{folder.name}/workers", services.start_ray_process
-    with socket.socket(socket.AF_UNIX) as door:
-        door.bind(name)
+def forked_workers(*places: str) -> Iterator[dict[str, str]]:
+    """The environment for nodes whose workers are forked, and import from these places too."""
+    if sys.platform != "linux":
+        yield {}
+        return
+    # a folder that is ours alone, and whose name is short enough for a socket
+    with TemporaryDirectory(dir="/tmp") as folder, socket.socket(socket.AF_UNIX) as door:
+        door.bind(name := f"{folder}/workers")
         door.listen()
-        serve = [sys.executable, __file__, str(door.fileno())]
-        server = Popen(serve, pass_fds=[door.fileno()])
-
-    def started(command: list[str], *more, **options):
-        own = f"-I -S {__file__} {name}"
-        return start(
-            [re.sub(r"\S+/setup_worker\.py", own, one) for one in command], *more, **options
-        )
-
-    try:
-        with folder, patch.object(services, "start_ray_process", started):
-            yield
-    finally:
-        server.kill()
-        server.wait()
+        serve = [sys.executable, "-P", __file__, str(door.fileno())]
+        env = os.environ | ENVIRONMENT | {"OMP_NUM_THREADS": "1"}
+        with Popen(serve, pass_fds=[door.fileno()], env=env) as server:
+            try:
+                path = os.pathsep.join([str(Path(__file__).parent / "data" / "forked"), *places])
+                yield {"FORKED_WORKERS": name, "PYTHONPATH": path}
+            finally:
+                server.kill()
 
 
 def _serve(door: socket.socket) -> None:
@@ -60,29 +53,26 @@ def _serve(door: socket.socket) -> None:
             continue
         with caller:
             if not os.fork():
-                try:
-                    _work(caller)
-                except Exception:
-                    sys.excepthook(*sys.exc_info())
-                finally:
-                    os._exit(1)
+                return _work(caller)
 
 
 def _work(caller: socket.socket) -> None:
+    """Be the worker that the caller was to be, on its host."""
     os.setsid()  # Ray ends a worker with its group
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    arguments, env = json.loads(caller.makefile().readline())
+    process, sys.argv, env = json.loads(caller.makefile().readline())
+    folder = os.readlink(f"/proc/{process}/cwd")
+    for kind in ("net", "mnt"):
+        if os.readlink(space := f"/proc/{process}/ns/{kind}") != os.readlink(
+            f"/proc/self/ns/{kind}"
+        ):
+            assert ctypes.CDLL(None).setns(os.open(space, os.O_RDONLY), 0) == 0
+    os.chdir(folder)
     os.environ.update(env)
+    sys.path[:0] = env["PYTHONPATH"].split(os.pathsep)
     threading.Thread(target=lambda: (caller.recv(1), os._exit(1)), daemon=True).start()
-    sys.argv = [one for one in arguments if not one.startswith("--language")]
     runpy.run_path(sys.argv[0], run_name="__main__")
 
 
-if __name__ == "__main__" and sys.argv[1].isdigit():
-    del sys.path[0]  # a worker does not see the tests
+if __name__ == "__main__":
     _serve(socket.socket(fileno=int(sys.argv[1])))
-elif __name__ == "__main__":
-    with socket.socket(socket.AF_UNIX) as line:
-        line.connect(sys.argv[1])
-        line.sendall(json.dumps([sys.argv[2:], dict(os.environ)]).encode() + b"\n")
-        line.recv(1)

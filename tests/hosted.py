@@ -10,6 +10,7 @@ from pathlib import Path
 import hosts
 import pytest
 import test_faults
+from forked_workers import forked_workers
 from test_faults import IMAGES, Run, same
 
 shards = test_faults.shards  # a fixture
@@ -33,11 +34,14 @@ def made(tmp_path_factory):
         "RAY_AUTH_MODE": "token",
         "RAY_AUTH_TOKEN": "0" * 64,
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "PYTHONPATH": f"{hosts.ROOT}/tests/data:{hosts.ROOT}",
+        "RAY_worker_niceness": "0",  # or they wait for all that other hosts do
         "FAULT_LOG": str(folder / "log"),
         "FAULT_GPUS": str(folder / "gpus"),
     }
-    with hosts.hosts(folder / "of", WORKERS, env) as cluster:
+    with (
+        forked_workers(f"{hosts.ROOT}/tests/data", str(hosts.ROOT)) as forked,
+        hosts.hosts(folder / "of", WORKERS, env | forked) as cluster,
+    ):
         yield cluster
 
 

@@ -175,7 +175,12 @@ def _ray(tests) -> None:
 
     from pipeline.run.cluster import session
 
-    with forked_workers(), one_start_at_a_time(), session({"address": None}):
+    with (
+        forked_workers() as env,
+        patch.dict(os.environ, env),
+        one_start_at_a_time(),
+        session({"address": None}),
+    ):
         tests.send(ray.get_runtime_context().gcs_address)
         with suppress(EOFError):
             tests.recv()
