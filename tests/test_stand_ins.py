@@ -19,7 +19,7 @@ WINDOW = 7
 """Images that a worker has under way: five in the engine, which fill two batches, and two more."""
 
 
-@pytest.mark.parametrize(("gpus", "seconds", "copies"), [(24, 0.05, 5), (3, 0.005, 2)])
+@pytest.mark.parametrize(("gpus", "seconds", "copies"), [(24, 0.05, 12), (3, 0.005, 3)])
 def test_stand_ins_of_gpus_are_busy(tmp_path, shards, made, gpus, seconds, copies):
     """From when all are at work. Beside their time GPUs need hosts, which here is one machine for
     all: batches are of 49 rows, and at 5 ms few GPUs keep two cores busy."""
