@@ -50,6 +50,8 @@ class Masking(Protocol):
 
 
 PIXELS_PER_TOKEN = 256
+WITH_GRADIENTS = 3
+"""How much more an image weighs whose activations are kept for a backward pass."""
 
 
 def image_tokens(model: Model) -> int:
@@ -60,7 +62,7 @@ def image_tokens(model: Model) -> int:
 
 def gradient_tokens(model: Model) -> int:
     """What it weighs where activations are kept for a backward pass."""
-    return 3 * image_tokens(model)
+    return WITH_GRADIENTS * image_tokens(model)
 
 
 class OfImages(PerRow):
@@ -70,7 +72,7 @@ class OfImages(PerRow):
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Those of any image."""
-        return gradient_tokens(model) if self.gradients else image_tokens(model)
+        return image_tokens(model) * (WITH_GRADIENTS if self.gradients else 1)
 
 
 class Filled(NamedTuple):
@@ -109,8 +111,9 @@ class PixelMasking(ABC):
     def compose(self, model: Model, parts: list[Shown]) -> Tensor:
         """Masked images (B, C, H, W), in the model's dtype."""
         height, width = model.input_hw
+        rows = sum(part.coalitions_CN.shape[0] for part in parts)
         x_BCHW = torch.empty(
-            (sum(map(len, parts)), len(parts[0].prepared.image_CHW), height, width),
+            (rows, len(parts[0].prepared.image_CHW), height, width),
             device=model.device,
             dtype=model.dtype,
             memory_format=torch.channels_last,

@@ -143,12 +143,14 @@ def replaced(module: nn.Module, path: str, part: nn.Module | None) -> Any:
 
 @dataclass(eq=False)
 class Output:
-    """A module's last output. `weighted`: how many calls of layers with weights there had been."""
+    """A module's last output. `weighted`: how many calls of layers with weights there had been;
+    `is_image`: whether it has the shape of maps (B, D, h, w) of more than one cell."""
 
     name: str
     module: nn.Module
     shape: tuple[int, ...]
     weighted: int
+    is_image: bool = False
     _read: tuple[float, float] = (0.0, 0.0)
 
     def read(self, axes: Axes) -> float:
@@ -175,7 +177,8 @@ def called(module: nn.Module, x_BCHW: Tensor, *, read: bool) -> list[Output]:
             weighted, fed = weighted + 1, given[0] if given else None
         if isinstance(output, Tensor):
             found.pop(name, None)
-            found[name] = one = Output(name, part, tuple(output.shape), weighted)
+            is_image = output.ndim == 4 and max(output.shape[2:]) > 1
+            found[name] = one = Output(name, part, tuple(output.shape), weighted, is_image)
             if output.requires_grad:
                 output.register_hook(one.note)
 
@@ -199,7 +202,9 @@ def outputs_of(
 ) -> Iterator[None]:
     """While the network runs, `keep` is told the name of each of these modules, itself, its inputs
     and its output."""
-    with entered(part.register_forward_hook(partial(keep, name)) for name, part in parts.items()):
+    with ExitStack() as hooks:
+        for name, part in parts.items():
+            hooks.enter_context(part.register_forward_hook(partial(keep, name)))
         yield
 
 
