@@ -96,7 +96,7 @@ def measure(images: int, actors: int) -> str:
         before = time.process_time()
         driver.evaluate()
         seconds, cpu = time.perf_counter() - up[0], time.process_time() - before
-    leases = driver.pool.spent.counters.forwards
+    leases = driver.pool.job.counters.forwards
     highest = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return (
         f"{images:,} images in {leases:,} leases: {images / seconds:,.0f} images/s, driver "

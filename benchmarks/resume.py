@@ -33,7 +33,7 @@ def main(images: int, out: str) -> None:
     done = 0
     for first in range(0, images, SHARD):
         shard, keys = name(first), [key(i) for i in range(first, min(first + SHARD, images))]
-        done += int(committed.of(shard, keys).done_nW.sum())
+        done += int(committed.of(shard, keys).rows_nW.sum())
     seconds = time.perf_counter() - started
     print(
         f"{images:,} images, {done:,} of {images * len(wanted):,} rows in {len(run.sealed())} "

@@ -16,7 +16,7 @@ from omegaconf import MISSING
 
 from pipeline.components.limits import QUANTITIES, at_least, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import TrackingConfig, directory
+from pipeline.config.schema import DIRECTORY, TrackingConfig
 
 if TYPE_CHECKING:
     from pipeline.report.tables import Table
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 class AggregateConfig:
     """Settings: see conf/aggregate.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     subset: str = "all"
     quantity: str = setting("value", one_of(*QUANTITIES))
     against: str | None = None
@@ -62,13 +62,16 @@ def aggregated(settings: dict[str, Any]) -> "tuple[str, str, Sequence[Findings]]
     from pipeline.sweep import comparison, remembered
 
     statistics.check(settings)
-    tracking.check(settings)
+    if tracked := settings["tracking"]["mode"] != "disabled":
+        tracking.check(settings)
     run = Storage(settings["out"])
     found = studies.findings(settings)
     swept = remembered(run)
-    lines = comparison.lines(swept, [score for one in found for score in one.scores])
+    scores = [score for one in found for score in one.scores]
+    lines = comparison.lines(swept, scores) if swept else []
     for one in found:
-        statistics.save(run, one.name, comparison.labelled(one.summary, swept), one.others)
+        summary = comparison.labelled(one.summary, swept) if swept else one.summary
+        statistics.save(run, one.name, summary, one.others)
         for name, rows in one.files.items():
             statistics.keep(run, name, rows)
         for name, table in one.tables.items():
@@ -82,9 +85,10 @@ def aggregated(settings: dict[str, Any]) -> "tuple[str, str, Sequence[Findings]]
     linked = [image for one in found for image in one.links if settings["gallery"]]
     sections += [one.section(settings["gallery"], linked) for one in found]
     place = page.write(run, sections, confidence=settings["confidence"], notes=notes)
-    tracking.log_aggregation(settings, found)
-    for line in lines:
-        tracking.log_cell(settings, line.options, {t: s.value for t, s in line.scores.items()})
+    if tracked:
+        tracking.log_aggregation(settings, found)
+        for line in lines:
+            tracking.log_cell(settings, line.options, {t: s.value for t, s in line.scores.items()})
     return "\n".join(["\n\n".join(told), *notes]), place, found
 
 

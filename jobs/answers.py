@@ -84,7 +84,8 @@ def main(settings: dict[str, Any]) -> None:
 def _explained(cells: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
     """What became of each kind, explained by one Ray after the other. Raises what ended one
     early."""
-    from pipeline.run.session import RunSession, stop_of
+    from pipeline.run.lock import stop_of
+    from pipeline.run.session import RunSession
 
     outcomes = {}
     with (

@@ -16,14 +16,14 @@ from omegaconf import MISSING
 
 from pipeline.components.limits import AUCS, OBJECTIVES, at_least, between, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import directory
+from pipeline.config.schema import DIRECTORY
 
 
 @dataclass
 class DecideConfig:
     """Settings: see conf/decide.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     method: str = MISSING
     against: str = MISSING
     objective: str = setting("insertion", one_of(*OBJECTIVES))

@@ -14,7 +14,7 @@ from omegaconf import MISSING
 
 from pipeline.components.limits import at_least, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import directory
+from pipeline.config.schema import DIRECTORY
 
 MODEL = "resnet18"
 
@@ -23,7 +23,7 @@ MODEL = "resnet18"
 class DemoConfig:
     """Settings: see conf/demo.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     samples_per_shard: int = setting(4, at_least(1))
     picture: str | None = None
 

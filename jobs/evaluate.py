@@ -21,12 +21,12 @@ from omegaconf import MISSING
 from pipeline.components.limits import between, one_of, setting
 from pipeline.config import entry_point, record
 from pipeline.config.schema import (
+    DIRECTORY,
     ClusterConfig,
     EngineConfig,
     LockConfig,
     TrackingConfig,
     UntilConfig,
-    directory,
 )
 from pipeline.sweep import Sweep
 
@@ -44,7 +44,7 @@ AGAIN = "retry=failed computes them again"
 class EvaluateConfig:
     """Settings: see conf/evaluate.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     dataset: Any = MISSING
     model: Any = MISSING
     answer: Any = None
@@ -90,18 +90,17 @@ def computed(
     from pipeline import tracking
     from pipeline.run.session import run
 
-    tracking.check(settings)
     if settings.get("orders"):
         from pipeline.studies.curves.evaluate.stored_orders import located
 
         settings = located(settings)
-    with tracking.Evaluation(settings) as tracked:
+    with tracking.evaluation(settings) as tell:
         outcome = run(study, settings, record=record, look=look, first=first)
         if outcome.computed:
             print(outcome.text())
         elif outcome.remarks:
             print(*outcome.remarks, sep="\n")
-        tracked.tell(outcome)
+        tell(outcome)
     return outcome
 
 
@@ -113,7 +112,7 @@ def conclude(outcome: "Outcome") -> None:
     print(outcome.counted)
     if outcome.trouble is not None:
         raise outcome.trouble
-    if outcome.failed:
+    if outcome.counted.failures:
         print(f"{outcome.failed}; {AGAIN}")
 
 
@@ -131,8 +130,8 @@ def complete_all(study: str, kind: "RowKind", sweep: Sweep, prepare: "Prepare") 
     if total.computed:
         print(total.text())
         first = next(one.cell.settings for one in swept.ended if one.outcome)
-        with tracking.Evaluation(first) as tracked:
-            tracked.tell(total)
+        with tracking.evaluation(first) as tell:
+            tell(total)
     if swept.ended:
         print(f"\n{swept.table()}\n\n{total.counted}")
     if total.failed:

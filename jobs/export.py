@@ -18,7 +18,7 @@ from jobs.pack import progress
 from pipeline import RunError
 from pipeline.components.limits import FORMATS, SIZES, at_least, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import directory
+from pipeline.config.schema import DIRECTORY
 
 FORMS = dict.fromkeys(form for forms in FORMATS.values() for form in forms)
 
@@ -31,7 +31,7 @@ class ExportConfig:
     what: str = setting("heat", one_of(*FORMATS))
     format: str | None = setting(None, one_of(*FORMS))
     only: list[str] = field(default_factory=list)
-    to: str | None = setting(None, directory())
+    to: str | None = setting(None, DIRECTORY)
     size: str = setting("input", one_of(*SIZES))
     workers: int = setting(4, at_least(1))
     plugins: list[str] = field(default_factory=list)

@@ -23,7 +23,7 @@ from jobs.reevaluate import BoxesConfig
 from pipeline import UsageError
 from pipeline.components.limits import at_least, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import directory
+from pipeline.config.schema import DIRECTORY
 
 if TYPE_CHECKING:
     from pipeline.rows import RunDir
@@ -37,13 +37,13 @@ BEST = ("moxi_fast", "moxi_insertion", "moxi_both_ends", "moxi_rivals")
 class FindingsConfig:
     """Settings: see conf/findings.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     method: str | None = None
     images: int = setting(24, at_least(2))
     groups: int = setting(10000, at_least(1))
     confidence: float = setting(0.95, inside(0, 1))
     boxes: BoxesConfig = field(default_factory=BoxesConfig)
-    to: str | None = setting(None, directory())
+    to: str | None = setting(None, DIRECTORY)
     retry: str = setting("none", one_of("none", "failed"))
     plugins: list[str] = field(default_factory=list)
 
@@ -52,7 +52,8 @@ class FindingsConfig:
 def main(settings: dict[str, Any]) -> None:
     """Evidence of each image, groups of it, trials of these; then the table."""
     from pipeline.rows import RunDir
-    from pipeline.run.session import RunSession, stop_of
+    from pipeline.run.lock import stop_of
+    from pipeline.run.session import RunSession
     from pipeline.studies.curves.rows import CURVES
     from pipeline.studies.evidence.rows import EVIDENCE
     from pipeline.studies.evidence.steps import investigate

@@ -24,7 +24,7 @@ from omegaconf import MISSING
 from pipeline.components import component
 from pipeline.components.limits import above, at_least, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import directory
+from pipeline.config.schema import DIRECTORY
 
 NAMED = 5
 """Files that are told by name where some are left out or cannot be read."""
@@ -37,7 +37,7 @@ class PackConfig:
     """Settings: see conf/pack.yaml."""
 
     images: str = MISSING
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     dataset: Any = MISSING
     source: Any = MISSING
     shard_mb: float = setting(128.0, above(0))

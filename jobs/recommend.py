@@ -44,7 +44,8 @@ class RecommendConfig(EvaluateConfig):
 def main(settings: dict[str, Any]) -> None:
     """A few lines, a table, and what it took."""
     from pipeline.questions.recommendation import save
-    from pipeline.run.session import RunSession, stop_of
+    from pipeline.run.lock import stop_of
+    from pipeline.run.session import RunSession
 
     if settings["dataset"].get("slice"):
         raise UsageError("dataset.slice: leave it out; rounds are slices of the images drawn")

@@ -21,7 +21,7 @@ from jobs.evaluate import EvaluateConfig, complete
 from pipeline.components import limits
 from pipeline.components.limits import above, at_least, between, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import ClusterConfig, LockConfig, TrackingConfig, directory
+from pipeline.config.schema import DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
 
 if TYPE_CHECKING:
     from pipeline.questions.reevaluation.baselines import Baseline
@@ -53,9 +53,9 @@ class BoxesConfig:
 class ReevaluateConfig:
     """Settings: see conf/reevaluate.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     baseline: str = MISSING
-    baselines: str = setting("baselines", directory())
+    baselines: str = setting("baselines", DIRECTORY)
     promote: bool = False
     where: dict[str, Any] = field(default_factory=dict)
     model: dict[str, Any] = field(default_factory=dict)

@@ -11,14 +11,14 @@ from omegaconf import MISSING
 
 from pipeline.components.limits import setting
 from pipeline.config import entry_point
-from pipeline.config.schema import directory
+from pipeline.config.schema import DIRECTORY
 
 
 @dataclass
 class SyncConfig:
     """Settings: see conf/sync.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     project: str = "pixel-quorum"
     entity: str | None = None
 

@@ -17,11 +17,11 @@ from jobs.evaluate import complete, complete_all
 from pipeline.components.limits import CONTROLS, at_least, between, one_of, setting
 from pipeline.config import entry_point
 from pipeline.config.schema import (
+    DIRECTORY,
     ClusterConfig,
     EngineConfig,
     LockConfig,
     TrackingConfig,
-    directory,
 )
 from pipeline.sweep import Sweep
 
@@ -30,7 +30,7 @@ from pipeline.sweep import Sweep
 class UndesirableConfig:
     """Settings: see conf/undesirable.yaml."""
 
-    out: str = setting(MISSING, directory())
+    out: str = setting(MISSING, DIRECTORY)
     dataset: Any = MISSING
     model: Any = MISSING
     methods: dict[str, Any] = field(default_factory=dict)

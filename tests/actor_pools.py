@@ -3,7 +3,7 @@
 import queue
 from unittest.mock import Mock
 
-from pipeline.run.actors import ActorPool, PoolActor, RunTotals
+from pipeline.run.actors import ActorPool, PoolActor, PoolJob
 from pipeline.run.cluster import ActorGroup, ActorLayout
 
 GROUP = ActorGroup(actors=2, resources={})
@@ -17,7 +17,7 @@ class Crew:
         self.plan = ActorLayout(groups=(group,), threads=1)
         self.members: dict[str, PoolActor] = {}
         self.inbox: queue.SimpleQueue = queue.SimpleQueue()
-        self.spent = RunTotals()
+        self.job = PoolJob(Mock(), {})
         self.given: dict[str, list[int]] = {}
         self.durable: dict[str, set] = {}
         self.told: dict[str, list] = {}
@@ -25,8 +25,6 @@ class Crew:
         self.closed: list[str] = []
         self.drained: list[str] = []
         self._names = iter("abcdefghijklmnopqrstuvwxyz")
-
-    def serve(self, run, settings): ...
 
     def start(self, count, now):
         for name in [next(self._names) for _ in range(count)]:

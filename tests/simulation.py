@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from pipeline.run.schedule import Image, Schedule, Span, patience, watermark
+from pipeline.run.schedule import CrashBisection, Image, Schedule, Span
 
 SHARD = 1000
 LATENCY_S = 0.01
@@ -73,7 +73,7 @@ class Cluster:
     ):
         self.cost_n, self.window, self.start_s = cost_n, window, start_s
         self.rng = np.random.default_rng(seed)
-        self.schedule = Schedule(tries=3, deadline_s=deadline_s)
+        self.schedule = Schedule(CrashBisection(3), deadline_s=deadline_s)
         self.actors: dict[str, Simulated] = {}
         self.events: list = []
         self.count = itertools.count()
@@ -131,7 +131,7 @@ class Cluster:
         if not actor.calling:
             return
         self._poisoned(now, actor)
-        due = actor.answers(now, watermark(seat), patience(len(self.actors)))
+        due = actor.answers(now, *self.schedule.next_report(actor.name))
         self.at(due + LATENCY_S, self._arrive, actor.name)
 
     def _arrive(self, now: float, name: str) -> None:

@@ -39,7 +39,7 @@ def asked(tmp_path, monkeypatch):
     run = seal(tmp_path / "run", (rows("red", "blue"), made("ab")))
     stamps = Stamps(run)
     for index, _ in Shards(name="x", shards=str(tar)).indexed():
-        stamps.see(index)
+        stamps.now[index.shard] = index.stamp
     stamps.keep()
 
     def settings(*more):
@@ -58,7 +58,7 @@ def again(monkeypatch):
     def loaded(*_):
         raise LoadedError
 
-    monkeypatch.setattr(RunSession, "_loaded", loaded)
+    monkeypatch.setattr("pipeline.work.load", loaded)
     monkeypatch.setattr(RunSession, "_start_workers", loaded)
 
     def complete(settings):

@@ -12,7 +12,7 @@ from conftest import ROOT
 from pipeline import UsageError
 from pipeline.run import cluster as module
 from pipeline.run.cluster import Health, LostError, plan
-from pipeline.run.lock import StopSignal
+from pipeline.run.lock import stop_of
 
 
 def asked(**more) -> dict:
@@ -44,7 +44,7 @@ def test_every_gpu_has_an_actor_or_several(has):
     assert groups(gpus_per_actor=2.0) == [(2, {"num_gpus": 2.0, "num_cpus": 1.0})]
     both = groups(cpu_actors=3, actors=2)
     assert both == [(2, {"num_gpus": 1.0, "num_cpus": 1.0}), (3, {"num_cpus": 2.0})]
-    assert plan(asked(cpu_actors=3)).actors == 7
+    assert [group.actors for group in plan(asked(cpu_actors=3)).groups] == [4, 3]
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_ray_client_has_a_task_ask_which_nodes_are_about_to_go(alive, monkeypatc
 
 
 def test_one_request_to_end_that_arrives_twice_is_one(monkeypatch):
-    with StopSignal() as stop:
+    with stop_of({"cluster": {"time_limit_s": None, "grace_s": 0}}) as stop:
         for _ in range(2):
             signal.raise_signal(signal.SIGTERM)
         assert stop.reason == "SIGTERM"

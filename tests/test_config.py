@@ -44,7 +44,7 @@ from jobs import (
 from jobs.__main__ import main as pixel_quorum
 from pipeline import UsageError, config
 from pipeline.api.presets import model_called
-from pipeline.config import CONF, Command, _one_line_errors, help, record
+from pipeline.config import CONF, Command, _exit, help, record
 from pipeline.config.mistakes import jobs_of
 from pipeline.config.schema import ClusterConfig
 from pipeline.run.settings import ClusterSettings
@@ -376,17 +376,17 @@ def test_settings_of_the_cluster_are_typed_as_they_are_checked():
 def test_triton_ends_without_a_list_of_its_leaks():
     """Found out in a process of its own: Triton prints it where nothing was collected."""
     pytest.importorskip("triton._C.libtriton")
-    code = "import atexit, triton, pipeline.config as c; atexit.register(c._left_alone)"
-    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT)
+    command = [sys.executable, "-c", "import triton, jobs.sync; jobs.sync.main()", "--help"]
+    ended = subprocess.run(command, capture_output=True, text=True, cwd=ROOT)
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
 def test_what_a_store_refuses_is_one_line(capsys):
     from botocore.exceptions import NoCredentialsError
 
-    with pytest.raises(SystemExit) as ended, _one_line_errors():
-        raise NoCredentialsError
+    with pytest.raises(SystemExit) as ended:
+        _exit(NoCredentialsError())
     assert ended.value.code == 1
     assert capsys.readouterr().err.startswith("error: Unable to locate credentials; mend it")
-    with pytest.raises(ZeroDivisionError), _one_line_errors():
-        raise ZeroDivisionError
+    with pytest.raises(ZeroDivisionError):
+        _exit(ZeroDivisionError())

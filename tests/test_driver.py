@@ -144,7 +144,7 @@ def test_suspects_whose_rows_were_all_durable_leave_nobody_to_suspect(make):
     rise(driver, "b", 4)  # has all four, suspects
     driver.pool.durable["b"] = {row(f"{i:03}") for i in range(4)}
     answer(driver, "b", "exchange", DEATH)
-    assert driver.finished and driver.pool.spent.rows == 4
+    assert driver.finished and driver.pool.job.rows == 4
 
 
 FULL = OutOfMemoryError("1 worker was killed due to the node running low on memory\nand so on")
@@ -161,7 +161,7 @@ def test_a_poison_becomes_failed_rows(make, death, said):
     assert driver.finished and driver.schedule.done == 1
     (found,) = RunDir(driver.run.out, CURVES).read(["key", "error"]).to_pylist()
     assert found["error"].startswith(f"its worker process died 3 times: {said}")
-    assert sum(driver.pool.spent.failures.values()) == 1
+    assert sum(driver.pool.job.failures.values()) == 1
 
 
 def test_a_node_that_died_makes_nobody_suspect(make):
@@ -282,12 +282,12 @@ def test_a_stop_waits_for_what_is_under_way(make):
     driver._tick()
     assert driver.pool.drained == ["a"]
     answer(driver, "a", "drain", list(driver.schedule.states["a"].held)[4:])
-    assert not driver._over()
+    assert not driver._grace_over()
     before = list(driver.pool.given["a"])
     held = [place for _, place in driver.schedule.states["a"].held]
     assert len(held) <= 4
     answer(driver, "a", "exchange", report(*held))
-    assert driver._over() and not driver.finished
+    assert driver._grace_over() and not driver.finished
     assert driver.pool.given["a"] == before
 
 
@@ -295,10 +295,10 @@ def test_a_stop_ends_when_the_grace_is_over(make, monkeypatch):
     driver = make(images=100, window=4)
     driver.stop.reason = "Ctrl-C"
     driver._tick()
-    assert not driver._over()
+    assert not driver._grace_over()
     later = module.time.monotonic() + 6
     monkeypatch.setattr(module.time, "monotonic", lambda: later)
-    assert driver._over()
+    assert driver._grace_over()
 
 
 def test_a_node_that_is_about_to_go_is_left(make):
@@ -324,6 +324,14 @@ def test_nothing_is_sealed_once_the_lock_is_lost(make, monkeypatch):
         driver.evaluate()
     assert pool.closed == pool.ended == [] and not pool.members
     health.stop.assert_called_once()
+
+
+def test_images_that_are_done_say_what_the_others_take(make):
+    driver = make(images=50)
+    driver.worklist.found.forwards = 50 * 400
+    assert driver.status().forwards == 20_000  # as searches usually do
+    driver.pool.job.counters = Counters(images=4, finished=4 * 900, forwards=5000)
+    assert driver.status().forwards == 50 * (400 + 4 * 900) / 5
 
 
 def test_failures_and_counters_survive_the_actor(make):
@@ -353,7 +361,7 @@ def closing(tmp_path, monkeypatch):
         monkeypatch.setattr(actors.ray, "get", said.pop)  # each is heard once
         monkeypatch.setattr(actors.ray, "kill", Mock())
         pool = actors.ActorPool({}, ActorLayout(groups=(), threads=1))
-        pool.serve(RunDir(str(tmp_path), CURVES), {})
+        pool.job = actors.PoolJob(RunDir(str(tmp_path), CURVES), {})
         member = actors.PoolActor("a", Mock(), ActorGroup(actors=1, resources={}), 0.0, up=True)
         member.call = "asked before"
         member.handle.close.remote.return_value = "close"
@@ -367,7 +375,7 @@ def test_an_answer_that_nobody_heard_is_heard_when_its_actor_is_closed(closing):
     pool, member = closing()
     found = pool.close([member], whole=False)
     assert found == {"a": ([(0, 0), (0, 1), (0, 2)], set())}
-    assert pool.spent.rows == 3 and not pool.members
+    assert pool.job.rows == 3 and not pool.members
     actors.ray.kill.assert_called_once_with(member.handle)
 
 

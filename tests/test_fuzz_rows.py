@@ -66,7 +66,7 @@ def readers(run: RunDir):
         lambda: run.read(["key", "auc_probability"]).to_pylist(),
         run.metadata,
         lambda: run.read_rows(name, shard="s.tar", key="a"),
-        lambda: Committed.read(run, WANTED, ["o", "o"]).of("s.tar", ["a", "b"]).done_nW,
+        lambda: Committed.read(run, WANTED, ["o", "o"]).of("s.tar", ["a", "b"]).rows_nW,
         lambda: verify(run),
         lambda: rewrite.discard(run, lambda t: np.zeros(len(t), bool)),
         lambda: list(compact(run, Size(100))),

@@ -47,6 +47,8 @@ class Toy:
 class Idle:
     """An engine for tasks that ask for nothing."""
 
+    in_flight = 0
+
     def __init__(self):
         from pipeline.engine import Counters
 
@@ -113,11 +115,9 @@ def test_images_that_share_the_engine_share_its_time_until_it_hangs(run, monkeyp
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now[0]))
 
     class Slow(Idle):
-        added = 0
-
         def add(self, task, done):
-            self.added += 1
-            self.full = self.added == 4
+            self.in_flight += 1
+            self.full = self.in_flight == 4
 
         def step(self):
             if self.full and now[0] < 100:

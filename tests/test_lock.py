@@ -135,7 +135,7 @@ def test_a_killed_holder_is_known_to_be_dead(tmp_path, other):
 
 
 def test_a_holder_elsewhere_is_replaced_when_it_falls_silent(tmp_path, other, monkeypatch):
-    monkeypatch.setattr(lock, "_machine", lambda: "another")
+    monkeypatch.setattr(lock, "MACHINE", "another")
     other.kill()
     with Quick(Storage(str(tmp_path)), expiry_s=0.5) as held:
         held.check()

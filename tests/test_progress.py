@@ -8,7 +8,6 @@ import pytest
 from pipeline.engine import Counters
 from pipeline.host.failures import grouped, reasons, told
 from pipeline.run.progress import ActorStatus, Pace, Progress, Status, spoken
-from pipeline.run.worklist import Count, expected
 
 
 class Run:
@@ -16,7 +15,7 @@ class Run:
 
     def __init__(self, out=None):
         self.now, self.stream = 0.0, io.StringIO()
-        self.progress = Progress(out, clock=lambda: self.now, stream=self.stream)
+        self.progress = Progress(out, started=0.0, clock=lambda: self.now, stream=self.stream)
 
     def tell(self, seconds: float = 0.5, **status) -> None:
         self.now += seconds
@@ -81,15 +80,11 @@ def test_forwards_of_images_under_way_count_and_a_hundred_is_kept_for_the_end():
 def test_the_time_to_go_is_as_wide_as_rates_differ():
     steady, shaky = Pace(), Pace()
     for step in range(13):
-        steady.add(5.0 * step, 100 * step)
-        shaky.add(5.0 * step, 100 * step + (80 if step % 2 else 0))
-    low, high = steady.to_go(2400)
-    assert (
-        steady.rate == 20 and low == pytest.approx(60 / 1.05) and high == pytest.approx(60 / 0.95)
-    )
-    wide_low, wide_high = shaky.to_go(2400)
-    assert wide_low < low and wide_high > high
-    assert Pace().to_go(10) is None
+        for pace, done in ((steady, 100 * step), (shaky, 100 * step + 80 * (step % 2))):
+            pace.add(5.0 * step, Status(images=8, forwards=2400, counters=Counters(forwards=done)))
+        assert (steady.to_go is None) == (step < 3)
+    assert steady.rate == 20 and steady.to_go == pytest.approx((60 / 1.05, 60 / 0.95))
+    assert shaky.to_go[0] < steady.to_go[0] and shaky.to_go[1] > steady.to_go[1]
     assert spoken(180, 240) == "3 to 4 min" and spoken(58, 62) == "58 to 62 s"
     assert spoken(3600 * 5, 3600 * 5.2) == "5 h" and spoken(0.1, 0.2) == "0 to 1 s"
 
@@ -151,19 +146,12 @@ def test_a_terminal_gets_a_bar():
     assert "3/8 images" in said and "50 %" in said
 
 
-def test_images_that_are_done_say_what_the_others_take():
-    found = Count(images=50, missing_images=50, forwards=50 * 400)
-    assert expected(found, Counters()) == 20_000  # as searches usually do
-    lately = Counters(images=4, finished=4 * 900, forwards=5000)
-    assert expected(found, lately) == 50 * (400 + 4 * 900) / 5
-    assert expected(Count(images=3), Counters()) == 0
-
-
 def test_reasons_that_differ_in_names_and_numbers_are_one():
     failures = {f"class {i} is not one of the model's {j}": 1 for i in range(5) for j in (10, 20)}
     failures |= {"cannot read /data/a.tar": 1, "cannot read /data/b.tar": 2, "x": 1, "y": 1, "z": 1}
     classes = "class # is not one of the model's #"
-    assert reasons(failures)[:2] == [(classes, 10), ("cannot read ...", 3)]
+    most = [(common, alike.total()) for common, alike in reasons(failures)[:2]]
+    assert most == [(classes, 10), ("cannot read ...", 3)]
     said = "class 0 is not one of the model's 10 (10 such); cannot read /data/b.tar (3 such)"
     assert grouped(failures) == f"{said}; x (1); others (2)"
     assert told({}, 5) == "" and told({"x": 2}, 5) == "2 of 5 rows failed: x (2)"

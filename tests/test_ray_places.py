@@ -2,6 +2,7 @@
 
 import os
 import sys
+from unittest.mock import Mock
 
 import pytest
 from ray._private.node import Node
@@ -13,18 +14,25 @@ from pipeline.run import actors, cluster
 def test_not_every_temporary_folder_is_for_sockets(monkeypatch):
     """Too long, with letters that Ray does not know, read-only."""
     monkeypatch.setattr(host, "can_write", lambda folder: folder != "/read/only")
-    monkeypatch.delenv("RAY_TMPDIR", raising=False)
+    monkeypatch.setattr(os, "environ", {})
+    monkeypatch.setattr(cluster, "ray", Mock())
+    monkeypatch.setattr(cluster.worker, "_global_node", None)
+
+    def sockets() -> str | None:
+        with cluster.session({"address": None}):
+            return cluster.ray.init.call_args.kwargs.get("_temp_dir")
+
     for usual in ("/tmp", "/scratch/job_1234567"):
         monkeypatch.setenv("TMPDIR", usual)
-        assert cluster.short() == {}
+        assert sockets() is None
     for odd in ("/scratch/" * 6, "/home/Übungen", "/my files", "tmp", "/read/only"):
         monkeypatch.setenv("TMPDIR", odd)
-        assert cluster.short() == {"_temp_dir": f"/tmp/ray_{os.getuid()}"}
+        assert sockets() == f"/tmp/ray_{os.getuid()}"
     monkeypatch.setenv("RAY_TMPDIR", "/short")  # whoever says it is obeyed
-    assert cluster.short() == {}
+    assert sockets() is None
     monkeypatch.setattr(host, "can_write", lambda folder: False)
     with pytest.raises(UsageError, match=r"TMPDIR=/short: .* give one, RAY_TMPDIR=<folder>"):
-        cluster.short()
+        sockets()
     room = "/ray/session_2026-12-18_16-59-39_705802_1234567/sockets/plasma_store.1"
     assert cluster.LONGEST + len(room) <= 107
 
@@ -32,11 +40,15 @@ def test_not_every_temporary_folder_is_for_sockets(monkeypatch):
 def test_workers_stand_where_the_driver_does(monkeypatch, tmp_path):
     """Relative paths mean the same in a Ray that was started elsewhere."""
     monkeypatch.chdir("/")
-    actors._stand(str(tmp_path), "run")
+    monkeypatch.setattr(actors, "gc", Mock())
+    monkeypatch.setattr("pipeline.work.load", Mock(side_effect=StopIteration))
+    with pytest.raises(StopIteration):
+        actors.Worker({"out": "run"}, 1, str(tmp_path))
     assert os.getcwd() == str(tmp_path)
-    actors._stand("/not/here", "s3://bucket/run")
+    with pytest.raises(StopIteration):
+        actors.Worker({"out": "s3://bucket/run"}, 1, "/not/here")
     with pytest.raises(UsageError, match=r"^out=run: .* has no /not/here, so give an absolute"):
-        actors._stand("/not/here", "run")
+        actors.Worker({"out": "run"}, 1, "/not/here")
 
 
 def test_workers_import_from_where_the_driver_does(monkeypatch, tmp_path):

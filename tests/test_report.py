@@ -217,7 +217,7 @@ def test_images_of_two_data_sets_are_not_taken_for_one(tmp_path):
 
 
 def test_every_folder_of_studies_is_found_and_nothing_there_is_an_error(tmp_path):
-    assert {study.kind.folder for study in studies.studies()} == {"results", "evidence", "masks"}
+    assert {kind.folder for kind in studies.row_kinds()} == {"results", "evidence", "masks"}
     with pytest.raises(UsageError, match=r"no rows there; run pixel-quorum evaluate or"):
         studies.findings(SETTINGS | {"out": str(tmp_path)})
 

@@ -16,7 +16,7 @@ from pipeline.data.shards import Shards
 from pipeline.rows import RunDir, Writer, rewrite
 from pipeline.rows.writer import register
 from pipeline.run.schedule import CrashBisection, Span
-from pipeline.run.worklist import CrashHistory, Stamps, Worklist, resumed
+from pipeline.run.worklist import SUSPECTS, CrashHistory, Stamps, Worklist, resumed
 from pipeline.studies.curves.rows import CURVES
 
 METHODS = {"one": "f1", "two": "f2"}
@@ -78,7 +78,7 @@ def looked(out, of, said=None, **options) -> Worklist:
     say = ([] if said is None else said).append
     retry = options.get("retry", False)
     worklist = resumed(run, of, of.data.indexed(), stamps, retry=retry, say=say)
-    worklist.scan(stamps.see)
+    worklist.scan(stamps)
     stamps.keep()
     worklist.wait()
     return worklist
@@ -228,8 +228,12 @@ def test_what_a_rewrite_left_is_mended_first(tmp_path, shards, monkeypatch):
 def test_suspects_outlive_the_driver(tmp_path, shards):
     of, run = work(shards), RunDir(str(tmp_path / "run"), CURVES)
     worklist = looked(tmp_path / "run", of)
+
+    def history(of: CrashBisection) -> CrashHistory:
+        return CrashHistory(run, of, worklist, run.noted(SUSPECTS, list))
+
     suspects: CrashBisection = CrashBisection(3)
-    tries = CrashHistory(run, suspects, worklist)
+    tries = history(suspects)
     spans = worklist.take()
     assert list(tries.without_suspects(spans)) == spans
     suspects.add([(0, 1), (1, 2)])
@@ -237,15 +241,15 @@ def test_suspects_outlive_the_driver(tmp_path, shards):
     tries.keep()
 
     heirs: CrashBisection = CrashBisection(3)
-    after = CrashHistory(run, heirs, worklist)
+    after = history(heirs)
     rest = [image for span in after.without_suspects(spans) for image in span.images()]
     assert sorted(rest) == [(0, 0), (0, 2), (0, 3), (1, 1), (1, 3)]
     assert sorted(map(sorted, heirs.groups)) == [[(0, 1), (1, 2)], [(1, 0)]]
     assert heirs.deaths[1, 0] == 1
     rest_of_it = [span for span in spans if span.shard == 0]  # the suspect of the other is done
     of_few: CrashBisection = CrashBisection(3)
-    list(CrashHistory(run, of_few, worklist).without_suspects([*rest_of_it, Span(1, 1, 2)]))
+    list(history(of_few).without_suspects([*rest_of_it, Span(1, 1, 2)]))
     assert sorted(map(sorted, of_few.groups)) == [[(0, 1)]] and not of_few.deaths
     run.remove(run.path("suspects.json"))
-    assert list(CrashHistory(run, CrashBisection(3), worklist).without_suspects(spans)) == spans
+    assert list(history(CrashBisection(3)).without_suspects(spans)) == spans
     assert Span(0, 0, 4) in spans

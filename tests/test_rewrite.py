@@ -178,7 +178,7 @@ def test_committed_rows_are_found_by_shard(tmp_path):
     assert found.failed_nW.tolist() == [[True, False, False]] + [[False] * 3] * 3
     assert found.strange == 2  # b
     assert committed.shards == {"s.tar"}
-    assert not committed.of("other.tar", ["a"]).done_nW.any()
+    assert not committed.of("other.tar", ["a"]).rows_nW.any()
 
 
 def test_orders_are_offered_where_rows_are_missing(tmp_path):
@@ -193,11 +193,11 @@ def test_orders_are_offered_where_rows_are_missing(tmp_path):
     seal(tmp_path, ([curve("c", "f", order_fingerprint="o")], made("f")))
     committed = Committed.read(run, [("f", "insertion"), ("f", "deletion")], ["o", "o"])
     found = committed.of("s.tar", list("abcd"))
-    assert found.done_nW.tolist() == [[False] * 2, [False] * 2, [True, False], [False] * 2]
+    assert (found.rows_nW > 0).tolist() == [[False] * 2, [False] * 2, [True, False], [False] * 2]
     assert np.argwhere(found.holder_nW >= 0).tolist() == [[0, 0]]
     assert found.parts[found.holder_nW[0, 0]] == (run.out, name)
 
 
 def test_committed_without_rows_or_parts_is_empty(tmp_path):
-    assert not Committed.read(RunDir(str(tmp_path), CURVES), WANTED).of("s", ["a"]).done_nW.any()
+    assert not Committed.read(RunDir(str(tmp_path), CURVES), WANTED).of("s", ["a"]).rows_nW.any()
     assert Committed.read(filled(tmp_path), [("none", "insertion")]).shards == set()

@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 from simulation import SHARD, Cluster
 
-from pipeline.run.schedule import CrashBisection, Schedule, Span, watermark
+from pipeline.run.schedule import CrashBisection, Schedule, Span
 
 
 def schedule(images: int, *windows: int, coming: int = 0, tries: int = 3) -> Schedule:
     """Actors a, b, ... with these windows, and so many images."""
-    made = Schedule(tries=tries, deadline_s=60)
+    made = Schedule(CrashBisection(tries), deadline_s=60)
     made.offer(Span(0, 0, images))
     made.coming = coming
     for name, window in zip("abcdefgh", windows, strict=False):
@@ -51,7 +51,7 @@ def test_an_actor_is_held_to_its_own_speed():
             made.give(actor, float(now))
     fast, slow = (len(made.states[actor].held) for actor in "ab")
     assert fast > 150 and 20 < slow < 30
-    assert watermark(made.states["a"]) > 90
+    assert made.next_report("a")[0] > 90
 
 
 def test_what_had_not_begun_is_nobodys_fault():
@@ -233,7 +233,7 @@ def test_a_thousand_actors_and_imagenet():
 
 def test_images_that_end_together_are_no_speed():
     """Five share their batches for 15 s, and the first of them is told of a second sooner."""
-    schedule = Schedule(tries=3, deadline_s=600)
+    schedule = Schedule(CrashBisection(3), deadline_s=600)
     schedule.offer(Span(0, 0, 1000))
     schedule.up("a", 7, 0)
     schedule.give("a", 0)

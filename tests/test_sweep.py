@@ -158,7 +158,7 @@ def scanned(out, work) -> Worklist:
     run = RunDir(str(out), CURVES)
     stamps = Stamps(run)
     worklist = resumed(run, work, work.data.indexed(), stamps, retry=False, say=print)
-    worklist.scan(stamps.see)
+    worklist.scan(stamps)
     worklist.wait()
     return worklist
 

@@ -76,7 +76,7 @@ def run(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
     work.check()
     stamps, chosen = Stamps(place), work.data.indexed()
     worklist = resumed(place, work, chosen, stamps, retry=retry, say=lambda text: None)
-    worklist.scan(stamps.see)
+    worklist.scan(stamps)
     stamps.keep()
     writer = Writer(place, register(place), provenance(settings, work))
     engine = Engine(work.model)

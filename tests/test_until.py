@@ -70,7 +70,7 @@ def test_images_are_begun_in_an_order_that_is_random_and_always_the_same(tmp_pat
     backlog.complete = True
     spans = one.take(backlog)
     assert sorted(span.start for span in spans) == list(range(120))
-    assert all(span.size == 1 for span in spans) and spans != sorted(spans)
+    assert all(len(span.images()) == 1 for span in spans) and spans != sorted(spans)
     one.look()
     assert [KEYS[span.start] for span in spans] == [key for _, _, key in one._order]
 

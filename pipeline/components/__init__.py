@@ -14,7 +14,7 @@ import hashlib
 import inspect
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from importlib import import_module
 from importlib.util import find_spec
@@ -97,8 +97,10 @@ def check_plugins(names: Sequence[str]) -> None:
 def unknown(node: Mapping[str, Any], allowed: Sequence[str] = ()) -> tuple[str, list[str]] | None:
     """The first setting of a component that its class does not take, and those that it takes."""
     check_targets(node, allowed)
-    given = [key for key in node if key != "_target_"]
-    return _unknown(_class(node["_target_"], "", allowed), given)
+    known = inspect.signature(_class(node["_target_"], "", allowed)).parameters
+    if any(parameter.kind is parameter.VAR_KEYWORD for parameter in known.values()):
+        return None
+    return next(((key, list(known)) for key in node if key not in (*known, "_target_")), None)
 
 
 def accepted(node: Mapping[str, Any], allowed: Sequence[str] = ()) -> dict[str, Any]:
@@ -181,46 +183,41 @@ def _class(target: str, name: str, allowed: Sequence[str]) -> type:
     return found
 
 
-def _unknown(made: type, given: Iterable[str]) -> tuple[str, list[str]] | None:
-    known = inspect.signature(made).parameters
-    if any(parameter.kind is parameter.VAR_KEYWORD for parameter in known.values()):
-        return None
-    return next(((key, list(known)) for key in given if key not in known), None)
-
-
 def _check_arguments(made: type, arguments: Mapping[str, Any], name: str) -> None:
-    """Names and plain types of constructor arguments."""
-    if found := _unknown(made, arguments):
-        key, takes = found
-        where = f"{name}.{key}".lstrip(".")
-        raise UsageError(f"{where}: {made.__name__} has no such setting; {suggestion(key, takes)}")
-    for key, parameter in inspect.signature(made).parameters.items():
-        where = f"{name or made.__name__}.{key}".lstrip(".")
-        if key in arguments:
-            _check_value(arguments[key], parameter.annotation, where)
-        elif parameter.default is parameter.empty and parameter.kind is not parameter.VAR_KEYWORD:
-            raise UsageError(f"{where} is not set: {made.__name__} needs it")
-
-
-def _check_value(value: Any, annotation: Any, where: str) -> None:
-    """Refuse a value of another type than annotated; what is no plain type passes."""
-    union = get_origin(annotation) in (Union, UnionType)
-    options = get_args(annotation) if union else (annotation,)
-    for option in options:
-        plain = get_origin(option) or option
-        if plain is Literal:
-            fits = value in get_args(option)
-        elif plain is float:
-            fits = type(value) in (int, float)
+    """Names and plain types of constructor arguments; what is no plain type passes."""
+    every = inspect.signature(made).parameters
+    known = {key: one for key, one in every.items() if one.kind is not one.VAR_KEYWORD}
+    if len(known) == len(every) and (others := [key for key in arguments if key not in known]):
+        where, meant = f"{name}.{others[0]}".lstrip("."), suggestion(others[0], list(known))
+        raise UsageError(f"{where}: {made.__name__} has no such setting; {meant}")
+    for key, parameter in known.items():
+        where, kind = f"{name or made.__name__}.{key}".lstrip("."), parameter.annotation
+        if key not in arguments:
+            if parameter.default is parameter.empty:
+                raise UsageError(f"{where} is not set: {made.__name__} needs it")
+            continue
+        value = arguments[key]
+        options = get_args(kind) if get_origin(kind) in (Union, UnionType) else (kind,)
+        for option in options:
+            plain = get_origin(option) or option
+            if plain is Literal:
+                fits = value in get_args(option)
+            elif plain is float:
+                fits = type(value) in (int, float)
+            else:
+                fits = type(value) is plain or plain not in _WORDS
+            if fits:
+                break
         else:
-            fits = type(value) is plain or plain not in _WORDS
-        if fits:
-            return
+            raise _misfit(value, options, where)
+
+
+def _misfit(value: Any, options: Sequence[Any], where: str) -> UsageError:
+    """What to give instead of a value that is of none of these types."""
     hint = ""
     if str in options and not isinstance(value, list | dict | NoneType):
         hint = f', in quotes: "{value}"'
-    said = " or ".join(_word(option) for option in options)
-    raise UsageError(f"{where}={value!r}: give {said}{hint}")
+    return UsageError(f"{where}={value!r}: give {' or '.join(map(_word, options))}{hint}")
 
 
 def _word(option: Any) -> str:

@@ -12,13 +12,12 @@ import os
 import re
 import shlex
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import hydra
 import yaml
@@ -29,7 +28,7 @@ from omegaconf import DictConfig, OmegaConf
 
 from pipeline import RunError, UsageError, host
 from pipeline.config import help, mistakes, named
-from pipeline.config.composition import chosen, compose, resolve
+from pipeline.config.composition import NAME, chosen, commands, compose, resolve
 from pipeline.config.files import CONF
 from pipeline.config.sweeps import parsed
 from pipeline.config.typed import unfinished
@@ -38,13 +37,12 @@ from pipeline.host.failures import guard_output, one_line, redacted
 from pipeline.sweep import Sweep
 from pipeline.sweep.grid import combinations
 
-__all__ = ["CONF", "Command", "entry_point", "record"]
+__all__ = ["CONF", "Command", "aliases", "entry_point", "record"]
 
 OF_HYDRA = {"--hydra-help", "--version", "--info", "--shell-completion", "--experimental-rerun"}
 """Flags that tell of Hydra itself, which serves them."""
 STORES = ("aiobotocore", "aiohttp", "azure.", "botocore", "gcsfs", "google.api_core", "google.auth")
 """Packages whose errors are a store's: it is not reached, or does not know who asks."""
-NAME = "command.txt"
 COMMAND: list[str] = []
 """What is under way: the job and what was given."""
 _WITH_VALUE = {
@@ -90,21 +88,8 @@ class Command:
         return settings
 
     def _composed(self, given: Sequence[str], *, here: bool = True) -> dict[str, Any]:
-        config = self._config(self.name, given) if here else compose(self.name, self.schema, given)
+        config = compose(self.name, self.schema, given, earlier=None if here else False)
         return resolve(config, self.schema, here=here)
-
-    def _config(self, name: str, given: Sequence[str]) -> DictConfig:
-        """With the defaults with which a run directory was begun, if that is there."""
-        own = any(one.startswith("methods=") for one in given)
-        if name == "evaluate" and not own and any(map(aliases.THEN.match, given)):
-            return compose(name, self.schema, given, earlier=True)
-        config = compose(name, self.schema, given)
-        try:
-            stored = "model" in config and "out" in config
-            begun = stored and aliases.begun_earlier(commands(str(config.out)))
-        except Exception:  # a setting that is missing, a store that does not answer: told later
-            return config
-        return compose(name, self.schema, given, earlier=True) if begun else config
 
     def __call__(self) -> None:
         """Serve the command line."""
@@ -114,8 +99,7 @@ class Command:
         guard_output()
         host.install()
         sys.path.append(os.getcwd())  # where a package of one's own may be, after all others
-        atexit.register(_left_alone)
-        with _one_line_errors():
+        try:
             flags, given = split(self.translate(sys.argv[1:]), self.name, self.places)
             swept = ["-m"] if "--multirun" in flags else []
             COMMAND[:] = ["pixel-quorum", self.name, *swept, *given]
@@ -129,7 +113,7 @@ class Command:
                 hydra.main(str(CONF), self.name, version_base="1.3")(lambda config: None)()
             else:
                 name = flags.get("--config-name", self.name)
-                config = self._config(name, [] if swept else given)
+                config = compose(name, self.schema, [] if swept else given, earlier=None)
                 if "--cfg" in flags:
                     print(_shown(config, flags), end="")
                     return
@@ -147,6 +131,13 @@ class Command:
                 settings.pop("sweep", None)
                 host.settle()  # with all settings read, in which ~ is the user's own
                 self.job(settings)
+        except (Exception, KeyboardInterrupt) as error:
+            _exit(error)
+        finally:
+            # at its end Python would look through all of PyTorch once more for what nobody needs;
+            # Triton wants that, or it tells users at length what it has leaked
+            if "triton._C.libtriton" not in sys.modules:
+                atexit.register(gc.freeze)
 
     def _swept(self, found: Sweep) -> int:
         if self.sweep:
@@ -177,13 +168,6 @@ def _shown(config: DictConfig, flags: dict[str, str]) -> str:
     return head + OmegaConf.to_yaml(node, resolve="--resolve" in flags)
 
 
-def _left_alone() -> None:
-    """At the end, Python would look through all of PyTorch once more for what nobody needs. Triton
-    wants that, or it tells users at length what it has leaked."""
-    if "triton._C.libtriton" not in sys.modules:
-        gc.freeze()
-
-
 def entry_point(
     name: str,
     schema: type,
@@ -199,37 +183,19 @@ def entry_point(
     return lambda job: Command(name, schema, job, translate, sweep, places)
 
 
-@contextmanager
-def _one_line_errors() -> Iterator[None]:
+def _exit(error: BaseException) -> NoReturn:
     """What the user or the surroundings are to mend, as one line and an exit status."""
-    try:
-        yield
-    except (UsageError, RunError) as error:
-        print(f"error: {one_line(error)}", file=sys.stderr)
-        sys.exit(2 if isinstance(error, UsageError) else 1)
-    except Exception as error:
-        of_store = type(error).__module__.startswith(STORES)
-        if not of_store and getattr(error, "errno", None) not in host.TROUBLE:
-            raise
-        print(f"error: {one_line(error)}; mend it and run the same command again", file=sys.stderr)
-        sys.exit(1)
-    except KeyboardInterrupt:
-        print("error: interrupted; what is done stays: run the same command again", file=sys.stderr)
-        sys.exit(130)
-
-
-def commands(out: str) -> str:
-    """What has made a run directory so far, a line a command."""
-    if "://" not in out:  # without what a store takes a second to import
-        try:
-            return Path(out, NAME).expanduser().read_text("utf8", "surrogateescape")
-        except (OSError, RuntimeError):
-            return ""
-    from pipeline.rows import Storage
-
-    run = Storage(out)
-    there = run.fs.exists(run.path(NAME))
-    return run.fs.cat_file(run.path(NAME)).decode("utf8", "surrogateescape") if there else ""
+    of_store = type(error).__module__.startswith(STORES)
+    if isinstance(error, UsageError | RunError):
+        said, status = one_line(error), 2 if isinstance(error, UsageError) else 1
+    elif isinstance(error, KeyboardInterrupt):
+        said, status = "interrupted; what is done stays: run the same command again", 130
+    elif of_store or getattr(error, "errno", None) in host.TROUBLE:
+        said, status = f"{one_line(error)}; mend it and run the same command again", 1
+    else:
+        raise error
+    print(f"error: {said}", file=sys.stderr)
+    sys.exit(status)
 
 
 def record(known: Sequence[Mapping[str, Any]], again: bool = False) -> None:
@@ -273,10 +239,8 @@ def split(given: Sequence[str], job: str, places: str) -> tuple[dict[str, str], 
             found.append(word)
         elif "=" not in word or word.startswith("="):
             said = _astray(word, found, rest, places)
-            lost = (
-                "" if "such as" in said or not places else "; no file or folder here has this name"
-            )
-            raise UsageError(said + lost)
+            lost = places and "such as" not in said
+            raise UsageError(said + ("; no file or folder here has this name" if lost else ""))
         else:
             while rest and "=" not in rest[0] and unfinished(word.partition("=")[2]):
                 word = f"{word} {rest.pop(0)}"
@@ -285,28 +249,34 @@ def split(given: Sequence[str], job: str, places: str) -> tuple[dict[str, str], 
         each = [QuotedString(text=word, quote=Quote.single).with_quotes() for word in alone]
         value = alone[0] if len(alone) == 1 else f"[{','.join(each)}]"
         found.insert(0, f"{places}={value}")
-    _check(job, found)
+    for one, other in pairwise(found):
+        if one.partition("=")[0] == other.partition("=")[0]:
+            _check_twice(one, other)
+    for one in found:
+        if one.startswith("experiment="):
+            _check_experiments(job, one.removeprefix("experiment=").strip("[]").split(","))
     return flags, found
 
 
-def _check(job: str, overrides: Sequence[str]) -> None:
-    """Refuse what Hydra would take without a word."""
-    for one, other in pairwise(overrides):
-        (key, _, value), (same, _, last) = one.partition("="), other.partition("=")
-        suffix = re.search(r"\.[a-z]\w*$", value)
-        if key == same and value != last and suffix and last.endswith(suffix[0]):
+def _check_twice(one: str, other: str) -> None:
+    """Refuse a setting that is given for two files, of which Hydra would take the last."""
+    (key, _, value), last = one.partition("="), other.partition("=")[2]
+    suffix = re.search(r"\.[a-z]\w*$", value)
+    if value != last and suffix and last.endswith(suffix[0]):
+        raise UsageError(
+            f"{key} is given as {value} and as {last}; if the shell expanded braces or a *, "
+            f"quote them: '{key}=...{{0..9}}...'"
+        )
+
+
+def _check_experiments(job: str, names: Sequence[str]) -> None:
+    """Refuse those of other jobs."""
+    for name in names:
+        jobs = mistakes.jobs_of(CONF / "experiment" / f"{name}.yaml")
+        if jobs and job not in jobs:
             raise UsageError(
-                f"{key} is given as {value} and as {last}; if the shell expanded braces or a *, "
-                f"quote them: '{key}=...{{0..9}}...'"
+                f"experiment={name} is not for {job}: pixel-quorum {jobs[0]} experiment={name}"
             )
-    for override in overrides:
-        key, _, value = override.partition("=")
-        for name in value.strip("[]").split(",") if key == "experiment" else ():
-            jobs = mistakes.jobs_of(CONF / "experiment" / f"{name}.yaml")
-            if jobs and job not in jobs:
-                raise UsageError(
-                    f"experiment={name} is not for {job}: pixel-quorum {jobs[0]} experiment={name}"
-                )
 
 
 def _long(flag: str, rest: Sequence[str]) -> str:

@@ -8,7 +8,9 @@ import dataclasses
 import os
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
+from pathlib import Path
 from typing import Any
 
 import hydra
@@ -31,6 +33,7 @@ from pipeline.earlier import aliases
 from pipeline.host.failures import one_line
 
 OmegaConf.register_new_resolver("stem", named.stem, replace=True)
+NAME = "command.txt"
 ERRORS = (HydraException, OmegaConfBaseException, ValueError)
 """What Hydra says of a composition that fails."""
 OWN = {
@@ -40,9 +43,13 @@ OWN = {
 """Models of one's own, and the setting that names what is imported."""
 
 
-def compose(job: str, schema: type, given: Sequence[str], *, earlier: bool = False) -> DictConfig:
-    """A job's settings, and in the node `hydra` Hydra's own; `earlier`: with the defaults of
-    earlier releases. Raises UsageError."""
+def compose(
+    job: str, schema: type, given: Sequence[str], *, earlier: bool | None = False
+) -> DictConfig:
+    """A job's settings, and in the node `hydra` Hydra's own. `earlier`: with the defaults of
+    earlier releases; None: where the run directory was begun with these. Raises UsageError."""
+    if earlier is None and job == "evaluate" and any(map(aliases.THEN.match, given)):
+        earlier = not any(one.startswith("methods=") for one in given) or None
     choices, values = chosen(given, schema)
     if not any(one.startswith("hydra/job_logging=") for one in choices):
         choices.append("hydra/job_logging=stdout")
@@ -50,7 +57,7 @@ def compose(job: str, schema: type, given: Sequence[str], *, earlier: bool = Fal
     if own:
         composed.cache_clear()  # somebody may have changed these files
     try:
-        config = copy.deepcopy(composed(job, *choices, earlier=earlier))
+        config = copy.deepcopy(composed(job, *choices, earlier=bool(earlier)))
     except ERRORS as error:
         raise mistakes.explained(error, job, plain(composed(job, *own))) from None
     settings = plain(config)
@@ -76,7 +83,28 @@ def compose(job: str, schema: type, given: Sequence[str], *, earlier: bool = Fal
         package, dot, _ = path.partition(".")
         if key == imported and dot and package.isidentifier() and package not in config.plugins:
             config.plugins = [*config.plugins, package]
+
+    before = ""
+    with suppress(Exception):  # a setting that is missing, a store that does not answer: told later
+        if earlier is None and "model" in config and "out" in config:
+            before = commands(str(config.out))
+    if before and aliases.begun_earlier(before):
+        return compose(job, schema, given, earlier=True)
     return config
+
+
+def commands(out: str) -> str:
+    """What has made a run directory so far, a line a command."""
+    if "://" not in out:  # without what a store takes a second to import
+        try:
+            return Path(out, NAME).expanduser().read_text("utf8", "surrogateescape")
+        except (OSError, RuntimeError):
+            return ""
+    from pipeline.rows import Storage
+
+    run = Storage(out)
+    there = run.fs.exists(run.path(NAME))
+    return run.fs.cat_file(run.path(NAME)).decode("utf8", "surrogateescape") if there else ""
 
 
 def chosen(given: Sequence[str], schema: type) -> tuple[list[str], list[str]]:
@@ -96,9 +124,11 @@ def chosen(given: Sequence[str], schema: type) -> tuple[list[str], list[str]]:
             continue
         text = re.sub(r"""^(['"])(.*)\1$""", r"\2", text)  # quoted once too often
         if group in named.GROUPS:
+            word = len(text.encode(errors="replace")) < 200 and not re.search(r"/|\.ya?ml$", text)
             with reading(given) as loader:
-                own = None if text in loader.get_group_options(group) else named.named(group, text)
-            if own:
+                files = loader.get_sources() if word else ()
+                is_choice = any(source.is_config(f"{group}/{text}") for source in files)
+            if own := None if is_choice else named.named(group, text):
                 text = own.choice
                 below = place or group
                 implied += [f"{below}.{name}={value}" for name, value in own.settings.items()]
@@ -165,8 +195,8 @@ def resolve(config: DictConfig, schema: type, *, here: bool = True) -> dict[str,
     if here:
         settings = at_home(settings)
     limits.check(settings, schema=schema, anywhere=not here)
-    plugins = settings.get("plugins", [])
-    check_plugins(plugins)
+    if plugins := settings.get("plugins", []):
+        check_plugins(plugins)
     check_targets(settings, plugins)
     return aliases.current(settings)
 

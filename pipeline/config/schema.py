@@ -19,17 +19,16 @@ _CLUSTER, _UNTIL, _TRACKING = (
 )
 
 
-def directory() -> Limit:
-    """A folder that is there or can be made, or a URL, whose store has its own say."""
-    return Limit("a directory that can be written to; this is none", _can_write, here=True)
-
-
 def _can_write(out: str) -> bool:
     if "://" in out and not out.startswith("file://"):
         return True
     path = Path(out.removeprefix("file://")).absolute()
     there = next(place for place in (path, *path.parents) if place.exists())
     return there.is_dir() and os.access(there, os.W_OK | os.X_OK)
+
+
+DIRECTORY = Limit("a directory that can be written to; this is none", _can_write, here=True)
+"""A folder that is there or can be made, or a URL, whose store has its own say."""
 
 
 def _answers(address: str) -> bool:

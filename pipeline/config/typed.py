@@ -195,7 +195,7 @@ class Stated(NamedTuple):
 def stated(target: str) -> Mapping[str, Stated] | None:
     """The arguments of a dataclass of ours, those of its bases first; None for another class."""
     place, _, name = target.rpartition(".")
-    names = _module(place)[1]
+    lines, names = _module(place)
     made = names.get(name)
     if not isinstance(made, ast.ClassDef):
         return None
@@ -211,34 +211,28 @@ def stated(target: str) -> Mapping[str, Stated] | None:
             continue
         if "init=False" in ast.unparse(one):
             found.pop(ast.unparse(one.target), None)
-        else:
-            found[ast.unparse(one.target)] = _field(one, place)
+            continue
+        kind, written, value = _evaluated(one.annotation, object, place), one.value, NONE
+        if isinstance(written, ast.Call) and ast.unparse(written.func) in ("setting", "field"):
+            factory = next((o.value for o in written.keywords if o.arg == "default_factory"), None)
+            if isinstance(factory, ast.Name):
+                value = {"list": [], "dict": {}}.get(factory.id, NONE)
+            written = factory.body if isinstance(factory, ast.Lambda) else [*written.args, None][0]
+        if written is not None:
+            value = _evaluated(written, NONE)
+            held = value if isinstance(value, list | tuple) else [value]
+            if not all(isinstance(each, str | int | float | NoneType) for each in held):
+                value = NONE
+
+        first, end = one.lineno - 1, one.end_lineno or one.lineno  # comments above and behind it
+        while lines[first - 1].lstrip().startswith("#"):
+            first -= 1
+        behind = lines[end - 1].encode()[one.end_col_offset :].decode()
+        said = [line.strip().lstrip("# ") for line in [*lines[first : one.lineno - 1], behind]]
+        options = [get_args(o) for o in (kind, *get_args(kind)) if get_origin(o) is Literal]
+        comment = " ".join(filter(None, said)) or " | ".join(map(str, [*options, ()][0]))
+        found[ast.unparse(one.target)] = Stated(kind, value, comment)
     return found
-
-
-def _field(field: ast.AnnAssign, place: str) -> Stated:
-    """What a field says, and the comments above and behind it."""
-    kind = _evaluated(field.annotation, object, place)
-    written, value = field.value, NONE
-    if isinstance(written, ast.Call) and ast.unparse(written.func) in ("setting", "field"):
-        factory = next((o.value for o in written.keywords if o.arg == "default_factory"), None)
-        if isinstance(factory, ast.Name):
-            value = {"list": [], "dict": {}}.get(factory.id, NONE)
-        written = factory.body if isinstance(factory, ast.Lambda) else [*written.args, None][0]
-    if written is not None:
-        value = _evaluated(written, NONE)
-        held = value if isinstance(value, list | tuple) else [value]
-        if not all(isinstance(one, str | int | float | NoneType) for one in held):
-            value = NONE
-    lines = _module(place)[0]
-    first, end = field.lineno - 1, field.end_lineno or field.lineno
-    while lines[first - 1].lstrip().startswith("#"):
-        first -= 1
-    behind = lines[end - 1].encode()[field.end_col_offset :].decode()
-    said = [one.strip().lstrip("# ") for one in [*lines[first : field.lineno - 1], behind]]
-    options = [get_args(one) for one in (kind, *get_args(kind)) if get_origin(one) is Literal]
-    choices = " | ".join(map(str, options[0])) if options else ""
-    return Stated(kind, value, " ".join(filter(None, said)) or choices)
 
 
 def _evaluated(written: ast.expr, unclear: Any, place: str = "") -> Any:

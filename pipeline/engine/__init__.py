@@ -8,6 +8,7 @@ greedy search stay in step, and their batches stay full.
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -204,7 +205,7 @@ class Engine:
         """Rows that may share a batch, by program and length; first come, first served."""
         self._current: Any = None
         self._flops_per_row: defaultdict[Program, dict[int, float]] = defaultdict(dict)
-        self._in_flight = 0
+        self.in_flight = 0
         self._forwards: defaultdict[Task, float] = defaultdict(float)  # of those in flight
         self._launched: deque[_Batch] = deque()
         self._depth = 1 if on_cpu else 2
@@ -221,20 +222,20 @@ class Engine:
         source, results = iter(tasks), deque()
         exhausted = False
         while True:
-            while not exhausted and self._in_flight < in_flight:
+            while not exhausted and self.in_flight < in_flight:
                 task = next(source, None)
                 exhausted = task is None
                 if task is not None:
                     self.add(task, results.append)
             while results:
                 yield results.popleft()
-            if not self.step() and exhausted and not self._in_flight:
+            if not self.step() and exhausted and not self.in_flight:
                 yield from results
                 return
 
     def add(self, task: Task, done: Callable[[Any], None]) -> None:
         """Take on a task; `done` is called with what it returns."""
-        self._in_flight += 1
+        self.in_flight += 1
         self._advance(task, done, None)
 
     def step(self) -> bool:
@@ -258,7 +259,7 @@ class Engine:
                 failed = isinstance(reply, Exception)
                 request = task.throw(reply) if failed else task.send(reply)  # type: ignore[arg-type]
             except StopIteration as stop:
-                self._in_flight -= 1
+                self.in_flight -= 1
                 self.counters.images += 1
                 self.counters.finished += round(self._forwards.pop(task, 0))
                 done(stop.value)
@@ -300,30 +301,23 @@ class Engine:
         if not pool:
             del self._pools[self._current]
         start, before = moment(self.model.device), self.counters.forwards
-        try:
-            landed = self._run(program, length, pieces)
+        counted, size = self._flops_per_row[program], sum(map(len, pieces))
+        new = length not in counted and len(counted) < 3  # counting slows a batch down
+        flops = FlopCounterMode(display=False, custom_mapping=COUNTED) if new else None
+        try:  # a program finds gradients on, whatever the caller has around it
+            with torch.inference_mode(False), torch.enable_grad(), flops or nullcontext():
+                landed = program.launch(self.model, pieces, self._spent)
         except Exception as error:
             self._failed(program, length, entries, error)
             return
+        if flops is not None:
+            counted[length] = flops.get_total_flops() / size
+        per_row = counted[length] if length in counted else quadratic(counted, length)
+        self.counters.flops += round(size * per_row)
         end, spent = moment(self.model.device), self.counters.forwards - before
         self._launched.append(
             _Batch(program, length, entries, pieces, landed, start, end, forwards=spent)
         )
-
-    @torch.inference_mode(False)
-    @torch.enable_grad()
-    def _run(self, program: Program, length: int, pieces: list[BatchRows]) -> Any:
-        """A program finds gradients on, whatever the caller has around it."""
-        counted = self._flops_per_row[program]
-        rows = sum(map(len, pieces))
-        if length not in counted and len(counted) < 3:  # counting slows a batch down
-            with FlopCounterMode(display=False, custom_mapping=COUNTED) as flops:
-                landed = program.launch(self.model, pieces, self._spent)
-            counted[length] = flops.get_total_flops() / rows
-        else:
-            landed = program.launch(self.model, pieces, self._spent)
-        self.counters.flops += round(rows * quadratic(counted, length))
-        return landed
 
     def _spent(self, forwards: int) -> None:
         self.counters.forwards += forwards

@@ -14,7 +14,7 @@ import os
 import sys
 import tempfile
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial, wraps
@@ -66,7 +66,12 @@ def write(path: str, content: bytes, *, new: bool = False) -> None:
             file.write(content)
             file.flush()
             _sync(file.fileno())
-        (_link if new else os.replace)(temporary, path)
+        try:
+            (os.link if new else os.replace)(temporary, path)
+        except OSError as error:  # exFAT, Windows shares and mounted drives have no hard links
+            if not new or isinstance(error, FileExistsError | FileNotFoundError):
+                raise
+            _rename_once(temporary, path)
     except OSError as error:
         if error.errno and not error.filename:
             error.filename = path  # which a full disk does not say
@@ -113,7 +118,10 @@ def settle() -> None:
 def writable(folder: str) -> str:
     """A folder in which all can be written, else one in the temporary folder with links to what
     is there."""
-    if folder[:1] != "~" and all(map(can_write, _shared(folder))):
+    shared = [folder]
+    for place in shared:  # and those in it that several programs write into
+        shared += filter(os.path.isdir, (os.path.join(place, name) for name in SHARED))
+    if folder[:1] != "~" and all(map(can_write, shared)):
         return folder
     name = folder.strip("/~").replace("/", "-") or "home"
     with suppress(OSError):
@@ -121,7 +129,7 @@ def writable(folder: str) -> str:
         os.makedirs(ours, 0o700, exist_ok=True)
         if os.lstat(ours).st_uid != os.getuid():  # somebody else was there first
             ours = tempfile.mkdtemp()
-        for place in _shared(folder):
+        for place in shared:
             here = os.path.join(ours, name, os.path.relpath(place, folder))
             os.makedirs(here, exist_ok=True)
             _, folders, files = next(os.walk(place if place != "/" else ""), ("", [], []))
@@ -130,14 +138,6 @@ def writable(folder: str) -> str:
                     os.symlink(os.path.join(place, entry), os.path.join(here, entry))
         return os.path.join(ours, name)
     return folder
-
-
-def _shared(folder: str) -> Iterator[str]:
-    """A folder and those in it that several programs write into."""
-    yield folder
-    for name in SHARED:
-        if os.path.isdir(below := os.path.join(folder, name)):
-            yield from _shared(below)
 
 
 def _sync(handle: int) -> None:
@@ -149,19 +149,14 @@ def _sync(handle: int) -> None:
             raise
 
 
-def _link(there: str, path: str) -> None:
-    """Give a file a name that none has, which a renaming would replace."""
+def _rename_once(there: str, path: str) -> None:
+    """Give a file a name that none has, which a renaming would replace, without a hard link."""
+    os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY))  # empty for a moment
     try:
-        os.link(there, path)
-    except (FileExistsError, FileNotFoundError):
+        os.replace(there, path)
+    except OSError:
+        os.unlink(path)
         raise
-    except OSError:  # exFAT, Windows shares and mounted drives have no hard links
-        os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY))  # empty for a moment
-        try:
-            os.replace(there, path)
-        except OSError:
-            os.unlink(path)
-            raise
 
 
 LATER: Mapping[str, str] = {
@@ -180,15 +175,9 @@ class _Unloaded(ModuleType):
         return getattr(import_module(self.__name__), name)
 
 
-def _standing_for(module: str, name: str) -> Any:
-    """For a function or, as its name begins with a capital, a class."""
-    if name.lstrip("_")[:1].isupper():
-        return type(name, (), {})
-
-    def call(*arguments: Any, **named: Any) -> Any:
-        return getattr(import_module(module), name)(*arguments, **named)
-
-    return call
+def _call(module: str, name: str, /, *arguments: Any, **named: Any) -> Any:
+    """A function of a module that is imported only now."""
+    return getattr(import_module(module), name)(*arguments, **named)
 
 
 def not_compiled(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -223,7 +212,8 @@ def _import(
     """What an import statement does in a module that needs `later` later."""
     if name == later and name not in sys.modules:
         if fromlist:
-            return SimpleNamespace(**{one: _standing_for(name, one) for one in fromlist})
+            classes = {one: type(one, (), {}) for one in fromlist if one.lstrip("_")[:1].isupper()}
+            return SimpleNamespace(**{one: partial(_call, name, one) for one in fromlist} | classes)
         if "." not in name and find_spec(name) is not None:
             return _Unloaded(name)
     return builtins.__import__(name, globals, locals, fromlist or (), level)

@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO, TypeVar
 from urllib.parse import quote
@@ -88,15 +89,18 @@ def retried(
     return action()
 
 
-def reasons(failures: Mapping[str, int]) -> list[tuple[str, int]]:
-    """Rows by what is common to their reasons; most first."""
-    return [(common, sum(alike.values())) for common, alike in _alike(failures)]
+def reasons(failures: Mapping[str, int]) -> list[tuple[str, Counter[str]]]:
+    """What is common to some reasons, and these with their rows; most rows first."""
+    by_common: dict[str, Counter[str]] = {}
+    for reason, rows in failures.items():
+        by_common.setdefault(_common(reason), Counter())[reason] += rows
+    return sorted(by_common.items(), key=lambda pair: -pair[1].total())
 
 
 def grouped(failures: Mapping[str, int]) -> str:
     """The most frequent reasons with their counts, in one line; of those that differ in what is one
     image's own, one that is whole."""
-    found = [alike for _, alike in _alike(failures)]
+    found = [alike for _, alike in reasons(failures)]
     shown = []
     for alike in found[:SHOWN]:
         example = one_line(min(alike, key=lambda reason: (-alike[reason], reason)))
@@ -110,14 +114,6 @@ def told(failures: Mapping[str, int], rows: int) -> str:
     """A line of it: how many of all rows, and why; empty where none failed."""
     failed = sum(failures.values())
     return f"{failed} of {rows} rows failed: {grouped(failures)}" if failed else ""
-
-
-def _alike(failures: Mapping[str, int]) -> list[tuple[str, Counter[str]]]:
-    """What is common to some reasons, and these with their rows; most rows first."""
-    found: dict[str, Counter[str]] = {}
-    for reason, rows in failures.items():
-        found.setdefault(_common(reason), Counter())[reason] += rows
-    return sorted(found.items(), key=lambda pair: -pair[1].total())
 
 
 def _common(reason: str) -> str:
@@ -173,40 +169,40 @@ def guard_output() -> None:
             setattr(sys, name, Guarded(stream or nobody))
 
 
+@dataclass(eq=False)
 class Guarded:
     """A text stream like another, behind `redacted`, that never fails."""
 
-    def __init__(self, stream: TextIO):
-        self._stream = stream
+    _stream: TextIO
 
     def write(self, text: str) -> int:
         """Write what may be seen of it; the length that was given counts as written."""
         said = redacted(text)
-        with self._reader():
+        try:
             try:
                 self._stream.write(said)
             except UnicodeEncodeError as error:  # a terminal that has not all letters
                 known = said.encode(error.encoding, "backslashreplace")
                 self._stream.write(known.decode(error.encoding))
+        except OSError as error:
+            self._unread(error)
         return len(text)
 
     def flush(self) -> None:
         """Python calls it once more at the very end."""
-        with self._reader():
+        try:
             self._stream.flush()
+        except OSError as error:
+            self._unread(error)
 
-    @contextmanager
-    def _reader(self) -> Iterator[None]:
+    def _unread(self, error: OSError) -> None:
         """Whoever reads may leave early, as `head` does or a terminal that is closed, and a log's
         disk may be full: the job goes on and prints to nobody."""
-        try:
-            yield
-        except OSError as error:
-            handle = os.open(os.devnull, os.O_WRONLY)
-            os.dup2(handle, self._stream.fileno())
-            os.close(handle)
-            if not isinstance(error, BrokenPipeError) and self is not sys.stderr:
-                print(f"the output cannot be written: {error.strerror}", file=sys.stderr)
+        handle = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(handle, self._stream.fileno())
+        os.close(handle)
+        if not isinstance(error, BrokenPipeError) and self is not sys.stderr:
+            print(f"the output cannot be written: {error.strerror}", file=sys.stderr)
 
     def writelines(self, lines: Any) -> None:
         """Each of them."""

@@ -1,8 +1,9 @@
 """What parts hold, compactly: for resuming, a few bytes a row, whatever the columns of a kind."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -12,6 +13,9 @@ import pyarrow.compute as pc
 from pipeline.earlier.rows import MARK
 from pipeline.rows import parts
 from pipeline.rows.directory import RunDir
+
+Pairs = Sequence[tuple[str, Any]]
+"""An address and a facet each."""
 
 
 class Part(NamedTuple):
@@ -50,11 +54,6 @@ class CommittedRows:
     parts: Sequence[Part]
     strange: int
 
-    @property
-    def done_nW(self) -> np.ndarray:
-        """Which rows are there, failed ones included."""
-        return self.rows_nW > 0
-
 
 @dataclass(frozen=True)
 class Committed:
@@ -78,22 +77,13 @@ class Committed:
         `orders`: the order fingerprint of each wanted row. Raises UsageError for a part that is
         damaged or somebody else's.
         """
-        rows = _Pairs(run, "fingerprint", wanted)
         held = [(order, facet) for order, (_, facet) in zip(orders, wanted, strict=False)]
-        holders = _Pairs(run, "order_fingerprint", held) if held else None
         columns = [*run.kind.identity, "status", *(["order_fingerprint"] if held else [])]
         chunks: dict[str, list[Chunk]] = defaultdict(list)
-
-        def of_part(name: str, table: pa.Table) -> tuple[bool, list[tuple[str, Chunk]]]:
-            row_R = rows.places(table)
-            order_R = holders.places(table) if holders else np.full_like(row_R, -1)
-            found = _chunks(Part(run.out, name), table, row_R, order_R)
-            return bool((row_R < 0).any()), list(found)
-
         others = False
-        for more, found in run.each(columns, of_part, names):
+        for more, by_shard in run.each(columns, partial(_chunks, run, wanted, held), names):
             others |= more
-            for shard, chunk in found:
+            for shard, chunk in by_shard.items():
                 chunks[shard].append(chunk)
         return cls(len(wanted), chunks, others=others)
 
@@ -137,42 +127,39 @@ class Committed:
         return CommittedRows(rows_nW, (rows_nW > 0) & (ok_nW == 0), holder_nW, parts, strange)
 
 
-class _Pairs:
-    """Distinct pairs of (text, facet): a column's text and the kind's facet."""
-
-    def __init__(self, run: RunDir, column: str, pairs: Sequence[tuple[str, Any]]):
-        self.column, self.facet = column, run.kind.facet
-        texts, facets = (list(dict.fromkeys(pair[i] for pair in pairs)) for i in (0, 1))
-        self.texts = pa.array(texts, pa.string())
-        self.facets = pa.array(facets, run.kind.schema.field(self.facet).type)
-        self.place = np.full((len(texts) + 1, len(facets) + 1), -1, np.int16)
-        for place, (text, facet) in enumerate(pairs):
-            self.place[texts.index(text), facets.index(facet)] = place
-
-    def places(self, table: pa.Table) -> np.ndarray:
-        """Which of the pairs each row has, -1 for none."""
-        text_R = pc.index_in(table[self.column], value_set=self.texts)
-        facet_R = pc.index_in(table[self.facet], value_set=self.facets)
-        return self.place[
-            np.asarray(pc.fill_null(text_R, len(self.texts))),
-            np.asarray(pc.fill_null(facet_R, len(self.facets))),
-        ]
+def _places(table: pa.Table, columns: tuple[str, str], pairs: Pairs) -> np.ndarray:
+    """Which of distinct pairs each row has in two columns, -1 for none."""
+    if not pairs:
+        return np.full(len(table), -1, np.int16)
+    values = [list(dict.fromkeys(pair[i] for pair in pairs)) for i in (0, 1)]
+    place = np.full([len(known) + 1 for known in values], -1, np.int16)
+    for number, (text, facet) in enumerate(pairs):
+        place[values[0].index(text), values[1].index(facet)] = number
+    text_R, facet_R = (
+        pc.fill_null(pc.index_in(table[name], pa.array(known, table[name].type)), len(known))
+        for name, known in zip(columns, values, strict=True)
+    )
+    return place[np.asarray(text_R), np.asarray(facet_R)]
 
 
 def _chunks(
-    part: Part, table: pa.Table, row_R: np.ndarray, order_R: np.ndarray
-) -> Iterator[tuple[str, Chunk]]:
-    """A part's rows that say something of wanted ones, by shard."""
+    run: RunDir, wanted: Pairs, held: Pairs, name: str, table: pa.Table
+) -> tuple[bool, dict[str, Chunk]]:
+    """Whether a part has other rows than the `wanted` ones; and by shard those that are wanted, or
+    hold the order of one."""
+    row_R = _places(table, ("fingerprint", run.kind.facet), wanted)
+    order_R = _places(table, ("order_fingerprint", run.kind.facet), held)
     earlier = MARK in (table.schema.metadata or {})
     ok_R = np.asarray(pc.fill_null(pc.equal(table["status"], "ok"), False))
     order_R = np.where(ok_R, order_R, -1).astype(np.int16)
     named_R = np.asarray(pc.and_(pc.is_valid(table["shard"]), pc.is_valid(table["key"])))
     kept_R = np.flatnonzero(((row_R >= 0) | (order_R >= 0)) & named_R)
-    if not len(kept_R):
-        return
-    shards, shard_R = parts.coded(table["shard"].take(pa.array(kept_R)))
-    ends = np.cumsum(np.bincount(shard_R, minlength=len(shards)))[:-1]
-    of_shards = np.split(kept_R[np.argsort(shard_R, kind="stable")], ends)
-    for shard, at in zip(shards.to_pylist(), of_shards, strict=True):
-        keys, key_R = parts.coded(table["key"].take(pa.array(at)))
-        yield shard, Chunk(part, keys, key_R, row_R[at], order_R[at], ok_R[at], earlier)
+    part, chunks = Part(run.out, name), dict[str, Chunk]()
+    if len(kept_R):
+        shards, shard_R = parts.coded(table["shard"].take(pa.array(kept_R)))
+        ends = np.cumsum(np.bincount(shard_R, minlength=len(shards)))[:-1]
+        of_shards = np.split(kept_R[np.argsort(shard_R, kind="stable")], ends)
+        for shard, at in zip(shards.to_pylist(), of_shards, strict=True):
+            keys, key_R = parts.coded(table["key"].take(pa.array(at)))
+            chunks[shard] = Chunk(part, keys, key_R, row_R[at], order_R[at], ok_R[at], earlier)
+    return bool((row_R < 0).any()), chunks

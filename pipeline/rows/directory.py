@@ -200,15 +200,15 @@ class RunDir(Storage):
     ) -> list[Result]:
         """What `look` makes of each part, given its name and just these columns of the kind, null
         where it is older; of all parts, or those of `names`."""
+        return self.look(
+            lambda path: look(posixpath.basename(path), self._columns(path, columns)), names
+        )
+
+    def _columns(self, path: str, columns: Sequence[str]) -> pa.Table:
         schema = pa.schema([self.kind.schema.field(name) for name in columns])
-
-        def of_part(path: str) -> Result:
-            table = self.table(path, columns)
-            mark = {MARK: b"1"} if MARK in (table.schema.metadata or {}) else None
-            fitted = parts.fitted([(path, table)], schema, only=True)
-            return look(posixpath.basename(path), fitted.replace_schema_metadata(mark))
-
-        return self.look(of_part, names)
+        table = parts.read(self.fs, path, columns, earlier=self.kind.earlier)
+        mark = {MARK: b"1"} if MARK in (table.schema.metadata or {}) else None
+        return parts.fitted([(path, table)], schema, only=True).replace_schema_metadata(mark)
 
     def batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
         """Just these columns of a part, null where it is older, so many rows at a time."""

@@ -47,7 +47,10 @@ class Worker:
 
         gc.freeze()  # nor does a device wait later while all that is looked through
         gc.enable()
-        _stand(folder, settings["out"])
+        try:  # relative paths mean the same here as to the driver, wherever this Ray was started
+            os.chdir(folder)
+        except OSError:
+            _check_absolute(folder, settings["out"])
         device = "cuda" if torch.cuda.is_available() and ray.get_gpu_ids() else "cpu"
         torch.set_num_threads(threads)
         self.threads = threads
@@ -93,16 +96,13 @@ class Worker:
         return await asyncio.to_thread(self.pipeline.close)
 
 
-def _stand(folder: str, out: str) -> None:
-    """Relative paths mean the same here as to the driver, wherever this Ray was started."""
-    try:
-        os.chdir(folder)
-    except OSError:
-        if "://" not in out and not os.path.isabs(out):
-            raise UsageError(
-                f"out={out}: {socket.gethostname()} has no {folder}, so give an absolute path that "
-                "all nodes see, or a URL"
-            ) from None
+def _check_absolute(folder: str, out: str) -> None:
+    """Refuse a run directory that is found from a folder which this host has not."""
+    if "://" not in out and not os.path.isabs(out):
+        raise UsageError(
+            f"out={out}: {socket.gethostname()} has no {folder}, so give an absolute path that "
+            "all nodes see, or a URL"
+        ) from None
 
 
 def _end(error: BaseException) -> None:
@@ -127,26 +127,32 @@ class PoolActor:
 
 
 @dataclass
-class RunTotals:
-    """What has been spent, durable rows and why some failed, over all actors, fallen ones too."""
+class PoolJob:
+    """The run that a pool works on. What has been spent on it, durable rows and why some failed,
+    over all actors; `ended`: the writers of those that are no more."""
 
+    run: RunDir
+    settings: Mapping[str, Any]
     counters: Counters = field(default_factory=Counters)
     rows: int = 0
     failures: Counter[str] = field(default_factory=Counter)
+    ended: list[str] = field(default_factory=list)
 
 
+@dataclass(eq=False)
 class ActorPool:
     """Members by name; what they answer arrives in `inbox` as (name, what was asked, answer).
 
-    Actors that have no run are `idle`: they have loaded the model, and wait for the next one.
+    `settings`: of the model, and of what all actors are like. Actors that have no `job` are `idle`:
+    they have loaded the model, and wait for the next one.
     """
 
-    def __init__(self, settings: Mapping[str, Any], plan: ActorLayout):
-        """`settings`: of the model, and of what all actors are like."""
-        self.settings, self.plan = settings, plan
-        self.idle: list[tuple[Any, ActorGroup]] = []
-        self.members: dict[str, PoolActor] = {}
-        self.inbox: queue.SimpleQueue[tuple[str, str, Future]] = queue.SimpleQueue()
+    settings: Mapping[str, Any]
+    plan: ActorLayout
+    idle: list[tuple[Any, ActorGroup]] = field(default_factory=list)
+    members: dict[str, PoolActor] = field(default_factory=dict)
+    inbox: queue.SimpleQueue[tuple[str, str, Future]] = field(default_factory=queue.SimpleQueue)
+    job: PoolJob = field(init=False)
 
     def load(self) -> None:
         """One more idle actor, of the group that lacks most."""
@@ -162,22 +168,16 @@ class ActorPool:
         actor = made.remote(dict(self.settings), self.plan.threads, os.getcwd())
         self.idle.append((actor, group))
 
-    def serve(self, run: RunDir, settings: Mapping[str, Any]) -> None:
-        """A run for which members are started from now on."""
-        self.run, self.asked = run, dict(settings)
-        self.spent = RunTotals()
-        self._left: list[str] = []  # writers of members that are no more
-
     def start(self, count: int, now: float) -> None:
         """More members, idle actors first."""
-        with write_errors_named(self.run.out), ThreadPoolExecutor(AT_ONCE) as pool:
-            names = list(pool.map(lambda _: register(self.run), range(count)))
+        with write_errors_named(self.job.run.out), ThreadPoolExecutor(AT_ONCE) as pool:
+            names = list(pool.map(lambda _: register(self.job.run), range(count)))
         for name in names:
             if not self.idle:
                 self.load()
             handle, group = self.idle.pop(0)
             member = self.members[name] = PoolActor(name, handle, group, now)
-            self.ask(member, "begin", self.run.kind.study, self.asked, name)
+            self.ask(member, "begin", self.job.run.kind.study, self.job.settings, name)
 
     def ask(self, member: PoolActor, what: str, *given: Any) -> Any:
         """Call a method of a member's `Worker`, whose answer will arrive."""
@@ -191,21 +191,23 @@ class ActorPool:
 
     def reported(self, member: PoolActor, report: ActorReport) -> None:
         """Add up what is new since its last report."""
-        spent, before = self.spent, member.report.counters if member.report else Counters()
-        spent.rows += report.rows
-        spent.failures.update(report.failures)
+        job, before = self.job, member.report.counters if member.report else Counters()
+        job.rows += report.rows
+        job.failures.update(report.failures)
         for name, value in vars(report.counters).items():
-            value += getattr(spent.counters, name) - getattr(before, name)
-            setattr(spent.counters, name, value)
+            value += getattr(job.counters, name) - getattr(before, name)
+            setattr(job.counters, name, value)
         member.report, member.call = report, None
 
     def end(self, member: PoolActor) -> set[Identity]:
         """A member is no more, or shall be: rows that it made durable without having told."""
         ray.kill(member.handle)
         del self.members[member.name]
-        self._left.append(member.name)
-        with write_errors_named(self.run.out):
-            return take_over(self.run, member.name, member.report.sealed if member.report else 0)
+        self.job.ended.append(member.name)
+        with write_errors_named(self.job.run.out):
+            return take_over(
+                self.job.run, member.name, member.report.sealed if member.report else 0
+            )
 
     def close(
         self, members: Collection[PoolActor], *, whole: bool
@@ -243,9 +245,9 @@ class ActorPool:
             else:
                 ray.kill(member.handle)
         if whole:
-            with write_errors_named(self.run.out):
-                for name in self._left:
-                    forget(self.run, name)
+            with write_errors_named(self.job.run.out):
+                for name in self.job.ended:
+                    forget(self.job.run, name)
         return found
 
     def kill(self) -> None:

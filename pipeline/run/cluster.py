@@ -12,11 +12,12 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -30,7 +31,7 @@ from ray.util.client import ray as client
 
 from pipeline import UsageError, host
 from pipeline.host.failures import one_line, ray_token
-from pipeline.run.lock import LostError, interrupts_ignored
+from pipeline.run.lock import LostError
 from pipeline.run.settings import ENVIRONMENT, ClusterSettings
 
 logger = logging.getLogger(__name__)
@@ -71,7 +72,23 @@ def session(cluster: ClusterSettings) -> Iterator[None]:
 
     An embedded one leaves no process behind, nor, where all went well, its session's folder.
     """
-    _connect(cluster)
+    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
+    address = cluster["address"]
+    options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
+    if "://" not in str(address):
+        options["job_config"] = job = JobConfig()
+        job._py_driver_sys_path = _Ours()
+    if address is None:
+        os.environ.update(SETTINGS | os.environ | ENVIRONMENT)  # which workers inherit
+        options |= {"include_dashboard": False, "resources": {PREPARED: 1}}
+        usual = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
+        if not (len(usual) <= LONGEST and PLAIN.fullmatch(usual) and host.can_write(usual)):
+            options["_temp_dir"] = short(usual)
+    try:
+        with _alone() if address is None else nullcontext():
+            ray.init(address=address or "local", **options)
+    except Exception as error:  # a node that starts too slowly is told as a plain one
+        raise _refused(address, error) from None
     ray_token()  # so that nobody else reads it
     try:
         yield
@@ -81,39 +98,19 @@ def session(cluster: ClusterSettings) -> Iterator[None]:
     except BaseException:
         ray.shutdown()
         raise
-    node: Any = worker._global_node
-    if cluster["address"] is not None or node is None:
+    if address is None and worker._global_node is not None:
+        _stop(worker._global_node)
+    else:
         ray.shutdown()
-        return
-    folder = node.get_session_dir_path()
-    _stop()
-    shutil.rmtree(folder, ignore_errors=True)
 
 
-def _connect(cluster: ClusterSettings) -> None:
-    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
-    address = cluster["address"]
-    options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
-    if "://" not in str(address):
-        options["job_config"] = job = JobConfig()
-        job._py_driver_sys_path = _Ours()
-    try:
-        if address is None:
-            os.environ.update(SETTINGS | os.environ | ENVIRONMENT)  # which workers inherit
-            options |= {"include_dashboard": False, "resources": {PREPARED: 1}, **short()}
-            with interrupts_ignored(), _alone():
-                ray.init(address="local", **options)
-        else:
-            ray.init(address=address, **options)
-    except UsageError:
-        raise
-    except Exception as error:  # a node that starts too slowly is told as a plain one
-        locked = address is not None and os.environ.get("RAY_AUTH_MODE") != "token"
-        hint = "; if it has a token, export RAY_AUTH_MODE=token" if locked else ""
-        raise UsageError(
-            f"cluster.address={address}: cannot start or join Ray ({one_line(error)}){hint}; "
-            "check it, or leave it out to run on this machine"
-        ) from None
+def _refused(address: str | None, error: Exception) -> UsageError:
+    locked = address is not None and os.environ.get("RAY_AUTH_MODE") != "token"
+    hint = "; if it has a token, export RAY_AUTH_MODE=token" if locked else ""
+    return UsageError(
+        f"cluster.address={address}: cannot start or join Ray ({one_line(error)}){hint}; "
+        "check it, or leave it out to run on this machine"
+    )
 
 
 class _Ours(list[str]):
@@ -128,7 +125,8 @@ class _Ours(list[str]):
 @contextmanager
 def _alone() -> Iterator[None]:
     """A node that starts in this context has nothing of a cluster. Ray has no setting for that; a
-    release that calls these steps otherwise starts all."""
+    release that calls these steps otherwise starts all. Its processes do not hear SIGTERM: where
+    all of a job are told to end at once, this one needs them to finish what is under way."""
     nothing: Callable[..., None] = lambda *_, **__: None  # noqa: E731
     steps: list[tuple[Any, str, Callable[..., Any]]] = [
         (Node, "start_api_server", nothing),
@@ -141,9 +139,11 @@ def _alone() -> Iterator[None]:
     for place, name, instead in steps:
         if hasattr(place, name):
             setattr(place, name, instead)
+    heard = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     try:
         yield
     finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, heard)
         for place, name, step in before:
             if step is not None:
                 setattr(place, name, step)
@@ -166,52 +166,39 @@ def _without_agents(
     return start(command, *more, **options)
 
 
-def short() -> dict[str, str]:
-    """Another folder for Ray's sockets where the usual one is none for them: their paths may not be
-    longer than 107 bytes, as those of Slurm and macOS are, and Ray knows plain letters only."""
-    usual = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
-    if len(usual) <= LONGEST and PLAIN.fullmatch(usual) and host.can_write(usual):
-        return {}
+def short(usual: str) -> str:
+    """Another folder for Ray's sockets than the usual one: their paths may not be longer than 107
+    bytes, as those of Slurm and macOS are, and Ray knows plain letters only."""
     for other in ("/tmp", "/var/tmp", "/dev/shm"):
         if host.can_write(other):
-            return {"_temp_dir": f"{other}/ray_{os.getuid()}"}
+            return f"{other}/ray_{os.getuid()}"
     raise UsageError(
         f"TMPDIR={usual}: Ray needs a folder for its sockets that can be written, of at most "
         f"{LONGEST} plain letters: give one, RAY_TMPDIR=<folder>"
     )
 
 
-def _stop() -> None:
+def _stop(node: Any) -> None:
     """Leave it, its work being done, and end it at once: Ray gives each of its processes a second
     to take its leave, which they need longer for. What a node has started ends with it only then,
     so that is ended here."""
     import psutil  # which Ray brings, and can be found since `import ray`
 
-    node: Any = worker._global_node
     ours = [one.process.pid for every in node.all_processes.values() for one in every]
     alive = [psutil.Process(pid) for pid in ours if psutil.pid_exists(pid)]
     begun = [child for process in alive for child in process.children(recursive=True)]
-    node.kill_all_processes = partial(_killed, node)
+    folder, kill = node.get_session_dir_path(), node.kill_all_processes
+    node.kill_all_processes = lambda **_: kill(check_alive=False, allow_graceful=False)
     ray.shutdown()
     for process in begun:
         with suppress(psutil.NoSuchProcess):
             process.kill()
     late = time.monotonic() + ENDING_S
-    while any(map(_lives, [*alive, *begun])) and time.monotonic() < late:
-        time.sleep(0.01)
-
-
-def _lives(process: Any) -> bool:
-    """Whether it has not ended; one that nobody has buried has."""
-    import psutil
-
-    with suppress(psutil.NoSuchProcess):
-        return process.status() != psutil.STATUS_ZOMBIE
-    return False
-
-
-def _killed(node: Node, **_: Any) -> None:
-    Node.kill_all_processes(node, check_alive=False, allow_graceful=False)
+    for process in (*alive, *begun):
+        with suppress(psutil.NoSuchProcess):  # one that nobody has buried has ended too
+            while process.status() != psutil.STATUS_ZOMBIE and time.monotonic() < late:
+                time.sleep(0.01)
+    shutil.rmtree(folder, ignore_errors=True)
 
 
 def _abandon() -> None:
@@ -249,11 +236,6 @@ class ActorLayout:
 
     groups: tuple[ActorGroup, ...]
     threads: int
-
-    @property
-    def actors(self) -> int:
-        """Of all groups."""
-        return sum(group.actors for group in self.groups)
 
 
 def plan(
@@ -323,7 +305,8 @@ def _check(groups: list[ActorGroup], total: Mapping[str, float], cluster: Cluste
 
 
 class Health:
-    """Looks at the cluster on a thread of its own, since a dead one may never answer."""
+    """Looks at the cluster on a thread of its own, since a dead one may never answer, until
+    `stop` is called."""
 
     def __init__(self) -> None:
         self._node = ray.get_runtime_context().get_node_id()
@@ -334,6 +317,7 @@ class Health:
             _DrainingNodes() if client.is_connected() else state.state.get_draining_nodes
         )
         self._over = threading.Event()
+        self.stop = self._over.set
         threading.Thread(target=self._look, name="health", daemon=True).start()
 
     def check(self) -> frozenset[str]:
@@ -347,10 +331,6 @@ class Health:
                 "the rest"
             )
         return self._leaving
-
-    def stop(self) -> None:
-        """Look no more."""
-        self._over.set()
 
     def _look(self) -> None:
         node: Any = worker._global_node

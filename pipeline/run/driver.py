@@ -14,20 +14,19 @@ from ray.exceptions import RayError, RayTaskError
 from pipeline import RunError, UsageError
 from pipeline.rows import RunDir, Writer
 from pipeline.rows.writer import Identity, register
-from pipeline.run.actors import ActorPool, PoolActor, reason_of
+from pipeline.run.actors import ActorPool, PoolActor, PoolJob, reason_of
 from pipeline.run.cluster import Health
 from pipeline.run.lock import StopSignal
 from pipeline.run.outcome import write_errors_named
 from pipeline.run.progress import ActorStatus, Status
 from pipeline.run.schedule import (
+    CrashBisection,
     Image,
     Schedule,
     Span,
-    patience,
-    watermark,
 )
 from pipeline.run.settings import ClusterSettings
-from pipeline.run.worklist import CrashHistory, Worklist, expected
+from pipeline.run.worklist import SUSPECTS, CrashHistory, Worklist
 from pipeline.work import provenance
 
 if TYPE_CHECKING:
@@ -58,9 +57,10 @@ class Driver:
         self.cluster: ClusterSettings = settings["cluster"]
         self.progress, self.check, self.stop, self.take = progress, check, stop, take
         self.run = RunDir(settings["out"], worklist.work.kind)
-        tries, deadline = self.cluster["tries"], self.cluster["image_deadline_s"]
-        self.schedule = Schedule(tries=tries, deadline_s=deadline)
-        self.crashes = CrashHistory(self.run, self.schedule.suspects, worklist)
+        suspects, before = CrashBisection(self.cluster["tries"]), self.run.noted(SUSPECTS, list)
+        self.schedule = Schedule(suspects, self.cluster["image_deadline_s"])
+        self.crashes = CrashHistory(self.run, suspects, worklist, before, kept=bool(before))
+        self._places = sum(group.actors for group in pool.plan.groups)
         self._started = time.monotonic()
         self._early_deaths = 0  # in a row, of actors that were never ready
         self._unfilled = 0  # places for actors that cannot start
@@ -80,10 +80,10 @@ class Driver:
 
         Raises UsageError or RunError where it cannot be done: then no actor is left.
         """
-        self.pool.serve(self.run, self.settings)
+        self.pool.job = PoolJob(self.run, dict(self.settings))
         self.health = Health()
         try:
-            while not self._over():
+            while not (self.finished if self._grace_ends is None else self._grace_over()):
                 if time.monotonic() - self._ticked > TICK_S:
                     self._tick()
                 try:
@@ -95,7 +95,7 @@ class Driver:
             actors = self.status().actors
             self._close(list(self.pool.members.values()), whole=self.finished)
             if self.finished and self.crashes.kept:
-                self.run.remove(self.run.path("suspects.json"))
+                self.run.remove(self.run.path(SUSPECTS))
             last = replace(self.status(), actors=actors)
             self.progress(last)
             return last
@@ -107,12 +107,12 @@ class Driver:
 
     def status(self) -> Status:
         """What an operator sees."""
-        members, found, spent = self.pool.members.values(), self.worklist.found, self.pool.spent
-        now, patient_s, actors = time.monotonic(), 5 * patience(len(members)), list[ActorStatus]()
+        members, found, job = self.pool.members.values(), self.worklist.found, self.pool.job
+        now, actors = time.monotonic(), list[ActorStatus]()
         for member in members:
             known, report = self.schedule.states.get(member.name), member.report
             state = "starting" if known is None else "draining" if known.leaving else "working"
-            if known is not None and known.held and now - known.heard > patient_s:
+            if known is not None and known.held and now - known.heard > 5 * known.patience_s:
                 state = "silent"
             one = ActorStatus(
                 name=member.name,
@@ -126,61 +126,77 @@ class Driver:
             actors.append(one)
         oldest = [m.report.oldest for m in members if m.report and m.report.oldest]
         image, seconds = max(oldest, key=lambda one: one[1], default=(None, 0.0))
+        # searches tell only their usual forwards: images that are done say what others will take,
+        # and count for more the more they are
+        usual, counters = found.forwards / max(1, found.missing_images), job.counters
+        forwards = found.missing_images * (usual + counters.finished) / (1 + counters.images)
         return Status(
             images=found.missing_images,
             known=self.worklist.complete,
             done=self.schedule.done,
-            failures=dict(spent.failures),
+            rows=found.missing_rows,
+            rows_done=job.rows,
+            failures=dict(job.failures),
             in_flight=sum(actor.in_flight for actor in actors),
-            forwards=expected(found, spent.counters),
-            counters=spent.counters,
+            forwards=max(round(forwards), counters.forwards),
+            counters=job.counters,
             actors=actors,
             slowest=image and ("/".join(self.worklist.place(image)), seconds),
         )
 
-    def _over(self) -> bool:
-        if self._grace_ends is None:
-            return self.finished
+    def _grace_over(self) -> bool:
         held = any(state.held for state in self.schedule.states.values())
-        return not held or time.monotonic() > self._grace_ends
+        return self._grace_ends is not None and (not held or time.monotonic() > self._grace_ends)
 
     def _tick(self) -> None:
         """What is looked after again and again."""
         now = self._ticked = time.monotonic()
-        members = self.pool.members
+        members, schedule = self.pool.members, self.schedule
         self.check()
-        self.schedule.more = not self.worklist.complete
+        schedule.more = not self.worklist.complete
         spans = self.take(self.worklist)
         for span in self.crashes.without_suspects(spans) if self.crashes.before else spans:
-            self.schedule.offer(span)
+            schedule.offer(span)
         leaving = self.health.check()
         if self._grace_ends is None and self.stop.reason is not None:
-            grace = self.cluster["grace_s"]
-            logger.warning(
-                "%s: finishing what is under way, for %g s at most", self.stop.reason, grace
-            )
-            self._grace_ends = now + grace
-            self.schedule.stopping = True
-            for member in members.values():
-                self._leave(member)
-        if self._grace_ends is None:
-            self._fill_places(now)
+            self._begin_grace(now)
 
-        # Ray never notices a hung actor; ending it makes it a death like any other
+        if self._grace_ends is None:  # more actors, while there are places and work for them
+            at_work = sum(1 for state in schedule.states.values() if state.held)
+            needed = at_work + schedule.waiting + len(schedule.suspects.groups)
+            places = self._places - self._unfilled
+            if (lacking := (places if schedule.more else min(places, needed)) - len(members)) > 0:
+                self.pool.start(lacking, now)
+            starting = (member for member in members.values() if not member.up)
+            schedule.coming = sum(now - member.started_at < COMING_S for member in starting)
+            if not self._placed and now - self._started > self.cluster["placement_timeout_s"]:
+                raise self._unplaced(now - self._started)
+
         longest = {name: one.report.longest for name, one in members.items() if one.report}
-        for name in self.schedule.late(longest, now):
-            limit = self.cluster["image_deadline_s"]
-            report, silent = members[name].report, now - self.schedule.states[name].heard
-            old = report.old if report and silent < limit / 2 else None
-            reason = f"an image took longer than image_deadline_s={limit:g}"
-            self._died(members[name], reason, among=old)
-
+        for name in schedule.late(longest, now):
+            self._end_late(members[name], now)
         for member in list(members.values()):
             if member.node in leaving:
                 self._leave(member, "its node is about to go")
             if member.up and member.call is None:
                 self._call(member)
         self.progress(self.status())
+
+    def _begin_grace(self, now: float) -> None:
+        """Nobody gets anything more."""
+        grace = self.cluster["grace_s"]
+        logger.warning("%s: finishing what is under way, for %g s at most", self.stop.reason, grace)
+        self._grace_ends = now + grace
+        self.schedule.stopping = True
+        for member in self.pool.members.values():
+            self._leave(member)
+
+    def _end_late(self, member: PoolActor, now: float) -> None:
+        """Ray never notices a hung actor; ending it makes it a death like any other."""
+        limit = self.cluster["image_deadline_s"]
+        silent = now - self.schedule.states[member.name].heard
+        old = member.report.old if member.report and silent < limit / 2 else None
+        self._died(member, f"an image took longer than image_deadline_s={limit:g}", among=old)
 
     def _leave(self, member: PoolActor, reason: str = "") -> None:
         """A member finishes what it has begun, and no more."""
@@ -191,27 +207,19 @@ class Driver:
         self.schedule.states[member.name].leaving = True
         self.pool.ask(member, "drain")
 
-    def _fill_places(self, now: float) -> None:
-        """Start actors while there are places and work for them."""
-        wanted = min(self.pool.plan.actors - self._unfilled, self.schedule.actors_needed)
-        if (lacking := wanted - len(self.pool.members)) > 0:
-            self.pool.start(lacking, now)
-        starting = (member for member in self.pool.members.values() if not member.up)
-        self.schedule.coming = sum(now - member.started_at < COMING_S for member in starting)
-        waited = now - self._started
-        if not self._placed and waited > self.cluster["placement_timeout_s"]:
-            needs = " or ".join(str(dict(group.resources)) for group in self.pool.plan.groups)
-            raise UsageError(
-                f"no actor could be placed in {waited:.0f} s: the cluster lacks {needs}; lower "
-                "cluster.actors, cluster.threads or add nodes"
-            )
+    def _unplaced(self, waited_s: float) -> UsageError:
+        needs = " or ".join(str(dict(group.resources)) for group in self.pool.plan.groups)
+        return UsageError(
+            f"no actor could be placed in {waited_s:.0f} s: the cluster lacks {needs}; lower "
+            "cluster.actors, cluster.threads or add nodes"
+        )
 
     def _call(self, member: PoolActor) -> None:
         """Give a member more and have it report, unless there is nothing to give or to hear of."""
         leases = list(self.worklist.leases(self.schedule.give(member.name, time.monotonic())))
         state = self.schedule.states[member.name]
         if state.held:
-            low, patience_s = watermark(state), patience(len(self.pool.members))
+            low, patience_s = self.schedule.next_report(member.name)
             member.call = self.pool.ask(member, "exchange", leases, low, patience_s)
         elif state.leaving and self._grace_ends is None:
             self._close([member])  # a node that goes, before the run ends
@@ -253,7 +261,7 @@ class Driver:
         if isinstance(error, UsageError):
             raise UsageError(f"a worker cannot go on: {reason}") from None
         self._refusals[member.node] += 1
-        often = self._refusals.total() >= self.cluster["tries"] * self.pool.plan.actors
+        often = self._refusals.total() >= self.cluster["tries"] * self._places
         others = {one.node for one in self.pool.members.values() if one.up} - {*self._refusals}
         if not at_work or (often and not others):
             raise RunError(
@@ -275,7 +283,8 @@ class Driver:
         rows = self.pool.end(member)
         if member.name in self.schedule.states:
             logger.info("a worker died: %s", reason)
-            poison = self._down(member.name, rows, guilty=guilty, among=among)
+            durable = self._durable(member.name, rows)
+            poison = self.schedule.down(member.name, durable, guilty=guilty, among=among)
             if poison is not None:
                 self._give_up(poison, reason)
             self.crashes.keep()
@@ -288,32 +297,31 @@ class Driver:
             self._unfilled += 1
             logger.warning("workers cannot start (%s); going on with %d", reason, ready)
 
-    def _down(self, name: str, rows: Collection[Identity], **why: Any) -> Image | None:
-        """An actor is no more, of whose images those are done whose rows were found. Returns the
-        one to give up, if there is one (see `Schedule.down`)."""
+    def _durable(self, name: str, rows: Collection[Identity]) -> set[Image]:
+        """Images of an actor that is no more which are done, by the rows that were found."""
         places = {row[:2] for row in rows}
         held = self.schedule.states[name].held if rows else ()
         theirs = [image for image in held if self.worklist.place(image) in places]
         lacking = sum(len(self.worklist.wanted(image)) for image in theirs)
         durable = {image for image in theirs if self.worklist.settle(image, rows)}
-        self.pool.spent.rows += lacking - sum(len(self.worklist.wanted(image)) for image in theirs)
-        return self.schedule.down(name, durable, **why)
+        self.pool.job.rows += lacking - sum(len(self.worklist.wanted(image)) for image in theirs)
+        return durable
 
     def _give_up(self, image: Image, reason: str) -> None:
         """Failed rows for an image that kills its workers."""
         said = f"its worker process died {self.cluster['tries']} times: {reason}"
-        work, spent = self.worklist.work, self.pool.spent
+        work, job = self.worklist.work, self.pool.job
         with write_errors_named(self.run.out):
             writer = Writer(self.run, register(self.run), provenance(self.settings, work))
             rows = work.failures(*self.worklist.place(image), self.worklist.wanted(image), said)
             writer.stage(rows)
             writer.close()
-        spent.rows += len(rows)
-        spent.failures[said] += len(rows)
+        job.rows += len(rows)
+        job.failures[said] += len(rows)
 
     def _close(self, members: list[PoolActor], *, whole: bool = False) -> None:
         """Members end in order; `whole`: so does the run."""
         for name, (done, rows) in self.pool.close(members, whole=whole).items():
             if name in self.schedule.states:
                 self.schedule.heard(name, done, time.monotonic())
-                self._down(name, rows, guilty=False)
+                self.schedule.down(name, self._durable(name, rows) if rows else (), guilty=False)

@@ -146,23 +146,20 @@ class ImagePipeline:
 
     def _compute(self) -> None:
         torch.set_num_threads(self.threads)  # OpenMP's setting belongs to the thread
-        inside = 0
-
-        def finished(image: Image, rows: Sequence[Row]) -> None:
-            nonlocal inside
-            inside -= 1
-            self._rows.put((image, rows))
-
+        engine, hand_on = self.engine, self._rows.put
         try:
             while True:
-                while inside < self.in_engine and (not inside or not self._ready.empty()):
+                while not engine.in_flight or (
+                    engine.in_flight < self.in_engine and not self._ready.empty()
+                ):
                     if (ready := self._ready.get()) is None:
                         return
                     image, task = ready
-                    inside += 1
-                    self.engine.add(task, partial(finished, image))
-                began, sharing = time.monotonic(), max(1, inside)
-                self.engine.step()
+                    engine.add(task, lambda rows, image=image: hand_on((image, rows)))
+                if self._closed:  # the engine may be the next run's by now
+                    return
+                began, sharing = time.monotonic(), engine.in_flight
+                engine.step()
                 # counted once a step is over: one that hangs is everybody's own time
                 self._waited += (time.monotonic() - began) * (1 - 1 / sharing)
         except BaseException as error:

@@ -12,6 +12,7 @@ need not agree. A holder that was silent for so long finds a higher generation, 
 
 import json
 import logging
+import math
 import os
 import re
 import shlex
@@ -21,8 +22,9 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -35,33 +37,40 @@ from pipeline.rows.directory import Storage
 
 logger = logging.getLogger(__name__)
 
-GENERATION = re.compile(r"(\d{6,})\.json")
+NAME, GENERATION = "{:06d}.json", re.compile(r"(\d{6,})\.json")
 ECHO_S = 2.0
 """A SIGTERM so soon after another is the same one: Slurm's scancel sends it to every process of a
 job, and the job's script hands its own on."""
+MACHINE: str | None = None
+"""What pids are unique in: one boot of a machine and a namespace; None if it does not say."""
+with suppress(OSError):
+    _BOOT = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
+    MACHINE = f"{_BOOT} {os.readlink('/proc/self/ns/pid')}"
 
 
+@dataclass(eq=False)
 class Lock:
     """A context in which nobody else's Lock on the same folder is held.
 
     Waits up to `wait_s`, saying once for whom, then raises UsageError.
     """
 
-    def __init__(
-        self,
-        place: Storage,
-        *,
-        wait_s: float,
-        beat_s: float = 5.0,
-        expiry_s: float = 30.0,
-        say: Callable[[str], None] = print,
-    ):
-        self.place, self.say = place, say
-        self.wait_s, self.beat_s, self.expiry_s = wait_s, beat_s, expiry_s
+    place: Storage
+    wait_s: float
+    beat_s: float = 5.0
+    expiry_s: float = 30.0
+    say: Callable[[str], None] = print
+    _waited: bool = False
+    _taker: dict[str, Any] | None = None
+    _trouble: Exception | None = None
+    _busy: threading.Lock = field(default_factory=threading.Lock)
+    _stop: threading.Event = field(default_factory=threading.Event)
+
+    def __enter__(self) -> Self:
         self._me: dict[str, Any] = {
             "token": uuid.uuid4().hex,
             "host": socket.gethostname(),
-            "machine": _machine(),
+            "machine": MACHINE,
             "pid": os.getpid(),
             "started": started(os.getpid()),
             "since": datetime.now(UTC).isoformat(" ", "seconds"),
@@ -69,22 +78,33 @@ class Lock:
             "beats": 0,
             "released": False,
         }
-        self._number = 0
-        self._renewed = 0.0
-        self._taker: dict[str, Any] | None = None
-        self._trouble: Exception | None = None
-        self._busy = threading.Lock()
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._beat, name="lock", daemon=True)
-
-    def __enter__(self) -> Self:
+        content = json.dumps(self._me, indent=1).encode()
+        began = changed = time.monotonic()
+        seen: tuple[int, dict[str, Any]] = (0, {})
         try:
-            self._number = self._acquire()
+            while (highest := retried(self._highest))[1].get("token") != self._me["token"]:
+                (number, holder), now = highest, time.monotonic()
+                if highest != seen:
+                    seen, changed = highest, now
+                expired = now - changed > self.expiry_s
+                if number and not (holder.get("released") or self._is_dead(holder) or expired):
+                    self._wait(holder, now - began)
+                    continue
+                path = self.place.path("lock", NAME.format(number + 1))
+                try:
+                    retried(partial(self.place.create, path, content))
+                except FileExistsError:  # another has made it
+                    pass
+                except FileNotFoundError:  # whoever has made one sweeps what is half written
+                    if self._highest()[0] <= number:
+                        raise
         except OSError as error:
             raise UsageError(
                 f"out={self.place.out} cannot be written ({error}); mend it or give another out="
             ) from None
-        self._renewed = time.monotonic()
+        self._number, self._renewed = highest[0], time.monotonic()
+        self._path = self.place.path("lock", NAME.format(self._number))
+        self._thread = threading.Thread(target=self._beat, name="lock", daemon=True)
         self._thread.start()
         return self
 
@@ -95,8 +115,7 @@ class Lock:
             try:
                 retried(partial(self._write, released=True))
             except Exception as trouble:
-                path = self._path(self._number)
-                logger.warning("%s is not released, it will expire: %s", path, trouble)
+                logger.warning("%s is not released, it will expire: %s", self._path, trouble)
 
     def check(self) -> None:
         """Raise RunError if another run holds the lock by now, or nobody could tell for `wait_s`.
@@ -117,39 +136,18 @@ class Lock:
                 f"({self._trouble}); run the same command to do the rest"
             )
 
-    def _acquire(self) -> int:
-        """Wait for the lock, take it, return its generation."""
-        began = changed = time.monotonic()
-        seen: tuple[int, dict[str, Any]] = (0, {})
-        told = False
-        while True:
-            number, holder = found = retried(self._highest)
-            now = time.monotonic()
-            if holder.get("token") == self._me["token"]:
-                return number
-            if found != seen:
-                seen, changed = found, now
-            expired = now - changed > self.expiry_s
-            if number == 0 or holder.get("released") or self._is_dead(holder) or expired:
-                try:
-                    content = json.dumps(self._me, indent=1).encode()
-                    retried(partial(self.place.create, self._path(number + 1), content))
-                except FileExistsError:  # another has made it
-                    pass
-                except FileNotFoundError:  # whoever has made one sweeps what is half written
-                    if self._highest()[0] <= number:
-                        raise
-                continue
-            used = f"out={self.place.out} is in use by {_who(holder)}"
-            if now - began >= self.wait_s:
-                raise UsageError(
-                    f"{used}, still so after {self.wait_s:g} s: wait longer (lock.wait_s), stop "
-                    "that run, or give another out="
-                )
-            if not told:
-                self.say(f"{used}; waiting up to {self.wait_s:g} s (lock.wait_s)")
-                told = True
-            time.sleep(min(1.0, self.beat_s))
+    def _wait(self, holder: dict[str, Any], waited_s: float) -> None:
+        """A moment longer for whoever holds it. Raises UsageError after `wait_s`."""
+        used = f"out={self.place.out} is in use by {_who(holder)}"
+        if waited_s >= self.wait_s:
+            raise UsageError(
+                f"{used}, still so after {self.wait_s:g} s: wait longer (lock.wait_s), stop "
+                "that run, or give another out="
+            )
+        if not self._waited:
+            self.say(f"{used}; waiting up to {self.wait_s:g} s (lock.wait_s)")
+            self._waited = True
+        time.sleep(min(1.0, self.beat_s))
 
     def _beat(self) -> None:
         while not self._stop.wait(self.beat_s):
@@ -166,13 +164,13 @@ class Lock:
                     return
                 self._write(beats=self._me["beats"] + 1)
                 for name in self.place.names("lock", unfinished=True):
-                    if name < os.path.basename(self._path(self._number)):  # dots are first
+                    if name < NAME.format(self._number):  # dots are first
                         with suppress(FileNotFoundError):
                             self.place.fs.rm_file(self.place.path("lock", name))
                 self._renewed = time.monotonic()
             except Exception as error:
                 self._trouble = error
-                logger.warning("%s could not be renewed: %s", self._path(self._number), error)
+                logger.warning("%s could not be renewed: %s", self._path, error)
 
     def _highest(self) -> tuple[int, dict[str, Any]]:
         """The highest generation and what its file says; nothing where it is being written at this
@@ -183,7 +181,8 @@ class Lock:
             if (match := GENERATION.fullmatch(name))
         ]:
             with suppress(FileNotFoundError):  # swept since it was listed: there is a higher one
-                content: Any = self.place.fs.cat_file(self._path(max(numbers)))
+                path = self.place.path("lock", NAME.format(max(numbers)))
+                content: Any = self.place.fs.cat_file(path)
                 with suppress(ValueError):
                     return max(numbers), json.loads(content)
                 return max(numbers), {}
@@ -191,10 +190,7 @@ class Lock:
 
     def _write(self, **said: Any) -> None:
         self._me |= said
-        self.place.write(self._path(self._number), json.dumps(self._me, indent=1).encode())
-
-    def _path(self, number: int) -> str:
-        return self.place.path("lock", f"{number:06d}.json")
+        self.place.write(self._path, json.dumps(self._me, indent=1).encode())
 
     def _is_dead(self, holder: dict[str, Any]) -> bool:
         """Whether the holder was a process of this machine that is no more."""
@@ -216,15 +212,6 @@ def _who(holder: dict[str, Any]) -> str:
     return f"{holder['host']} pid {holder['pid']} since {holder['since']}"
 
 
-def _machine() -> str | None:
-    """What pids are unique in: one boot of a machine and a namespace; None if it does not say."""
-    try:
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
-        return f"{boot} {os.readlink('/proc/self/ns/pid')}"
-    except OSError:
-        return None
-
-
 def started(pid: int) -> str | None:
     """When a process began, which tells it from another of the same pid; None if it has ended."""
     try:
@@ -239,52 +226,27 @@ class LostError(RunError):
     """Ray has died under the run, and would not answer a farewell."""
 
 
-@contextmanager
-def interrupts_ignored() -> Iterator[None]:
-    """Processes that are started in this context, by this thread, do not hear SIGTERM: where all of
-    a job are told to end at once, this one still needs them to finish what is under way."""
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
-
-
+@dataclass(eq=False)
 class StopSignal:
-    """A context in which signals ask for an orderly end; a second one ends at once.
+    """What asks for an orderly end: one of `signals`, or the clock at `until`, by the time limit.
+    A second signal ends at once."""
 
-    `reason` says what asked first, if anything has. Elsewhere than in the main thread, where Python
-    takes no signals, only the time limit counts.
-    """
-
-    def __init__(self, time_limit_s: float | None = None, *, grace_s: float = 0.0):
-        """The limit is kept with the grace in it: work ends `grace_s` before."""
-        self._signal: str | None = None
-        self._terminated = float("-inf")
-        self._until = None if time_limit_s is None else time.monotonic() + time_limit_s - grace_s
-        self._limit = time_limit_s
-        self._before: dict[int, Any] = {}
+    signals: Sequence[int] = ()
+    until: float = math.inf
+    limit_s: float | None = None
+    _signal: str | None = None
+    _terminated: float = -math.inf
 
     @property
     def reason(self) -> str | None:
-        """What asked for the end."""
-        if self._signal is None and self._until is not None and time.monotonic() > self._until:
-            return f"the time limit of {self._limit:g} s"
+        """What asked first, if anything has."""
+        if self._signal is None and time.monotonic() > self.until:
+            return f"the time limit of {self.limit_s:g} s"
         return self._signal
 
-    def __enter__(self) -> Self:
-        if threading.current_thread() is threading.main_thread():
-            for number in (signal.SIGTERM, signal.SIGINT):
-                self._before[number] = signal.signal(number, self._asked)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for number, handler in self._before.items():
-            signal.signal(number, handler)
-
-    def again(self) -> None:
-        """Take the signals back from whoever has taken them since, as starting Ray does."""
-        for number in self._before:
+    def listen(self) -> None:
+        """Take the signals from whoever has them."""
+        for number in self.signals:
             signal.signal(number, self._asked)
 
     def _asked(self, number: int, frame: FrameType | None) -> None:
@@ -296,3 +258,20 @@ class StopSignal:
         if self._signal is not None:
             raise KeyboardInterrupt(name)
         self._signal = name
+
+
+@contextmanager
+def stop_of(settings: Mapping[str, Any]) -> Iterator[StopSignal]:
+    """What may end a run early, in this context. The time limit is kept with the grace in it.
+    Python takes signals in the main thread alone: elsewhere only the time limit counts."""
+    limit_s, grace_s = settings["cluster"]["time_limit_s"], settings["cluster"]["grace_s"]
+    until = math.inf if limit_s is None else time.monotonic() + limit_s - grace_s
+    main = threading.current_thread() is threading.main_thread()
+    stop = StopSignal((signal.SIGTERM, signal.SIGINT) if main else (), until, limit_s)
+    before = {number: signal.getsignal(number) for number in stop.signals}
+    stop.listen()
+    try:
+        yield stop
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)

@@ -152,7 +152,7 @@ def counted(run: RunDir, *asked: Requested) -> RowCounts:
     for index, wanted_nW in shards.values():
         there = committed.of(index.shard, index.keys)
         expected += int(wanted_nW.sum())
-        present += int((there.done_nW & wanted_nW).sum())
+        present += int(np.count_nonzero(there.rows_nW[wanted_nW]))
         duplicates += int(np.maximum(there.rows_nW - 1, 0)[wanted_nW].sum())
         for place, j in np.argwhere(there.failed_nW & wanted_nW).tolist():
             failed.append((index.shard, index.keys[place].as_py(), *pairs[j]))
@@ -217,10 +217,18 @@ def origin_of(study: str, settings: Mapping[str, Any]) -> str | None:
     rest = {name: value for name, value in asked.items() if name not in ("model", "dataset")}
     rest |= {name: data.get(name) for name in ("keys", "class_names", "labels")}
     rest["model"] = model | {"name": "", "weights": "" if released else model["weights"]}
-    digest = hashlib.blake2b(digest_size=16)
     named = None if data.get("class_names") else dataset(settings).names()
-    followed = [study, asked, named, _program()]
-    digest.update(json.dumps(followed, sort_keys=True, default=str).encode())
+
+    root = Path(pipeline.__file__).parent
+    files = [(str(path.relative_to(root)), path.stat()) for path in root.rglob("*.py")]
+    program = sorted((name, stat.st_size, stat.st_mtime_ns) for name, stat in files)
+    # not where a command happens to start, which Python may look through too
+    folders = [place for place in sys.path if place.endswith("-packages") and os.path.isdir(place)]
+    packages = {name for folder in folders for name in os.listdir(folder) if "-info" in name}
+    followed = [study, asked, named, platform.python_version(), program, sorted(packages)]
+    text = json.dumps(followed, sort_keys=True, default=str)
+    digest = hashlib.blake2b(text.encode(), digest_size=16)
+
     values: list[Any] = [rest]
     while values:
         value = values.pop()
@@ -256,14 +264,3 @@ def keep(place: Storage, origin: str | None, found: Addresses) -> None:
             place.write(place.path(FILE), json.dumps(last).encode())
     except Exception as error:
         logger.debug("%s is not kept: %s", FILE, error)
-
-
-def _program() -> list[Any]:
-    """This program's files, and the releases of all packages."""
-    root = Path(pipeline.__file__).parent
-    files = [(str(path.relative_to(root)), path.stat()) for path in root.rglob("*.py")]
-    # not where a command happens to start, which Python may look through too
-    folders = [place for place in sys.path if place.endswith("-packages") and os.path.isdir(place)]
-    packages = {name for folder in folders for name in os.listdir(folder) if "-info" in name}
-    own = sorted((name, stat.st_size, stat.st_mtime_ns) for name, stat in files)
-    return [platform.python_version(), own, sorted(packages)]

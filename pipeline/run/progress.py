@@ -11,10 +11,11 @@ import sys
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from itertools import pairwise
-from types import TracebackType
-from typing import Any, Self, TextIO
+from typing import Any, TextIO
 
 from tqdm import tqdm
 
@@ -64,13 +65,15 @@ class CellStatus:
 
 @dataclass(frozen=True, kw_only=True)
 class Status:
-    """Where a run is. `images`: to compute, so far as is `known`; `failures`: rows by reason;
-    `forwards`: expected in all; `slowest`: shard/key and its seconds in flight; `cells`: of a
-    sweep, as far as they have begun, and how many are `coming`."""
+    """Where a run is. `images` and their `rows`: to compute, so far as is `known`; `failures`:
+    rows by reason; `forwards`: expected in all; `slowest`: shard/key and its seconds in flight;
+    `cells`: of a sweep, as far as they have begun, and how many are `coming`."""
 
     images: int
     known: bool = True
     done: int = 0
+    rows: int = 0
+    rows_done: int = 0
     failures: Mapping[str, int] = field(default_factory=dict)
     in_flight: int = 0
     forwards: int = 0
@@ -80,8 +83,11 @@ class Status:
     cells: Sequence[CellStatus] = ()
     coming: int = 0
 
-    def after(self, before: "Status", *, coming: int) -> "Status":
-        """This and what was done before it, of a sweep of which so many cells are coming."""
+    def after(self, before: "Status", name: str, *, coming: int) -> "Status":
+        """This and what was done before it; with a `name` it is a cell of a sweep, of which so many
+        more are coming."""
+        failed = sum(self.failures.values())
+        cell = CellStatus(name=name, rows=self.rows, done=self.rows_done, failed=failed)
         spent = zip(vars(before.counters).values(), vars(self.counters).values(), strict=True)
         return replace(
             self,
@@ -92,7 +98,7 @@ class Status:
             forwards=before.forwards + self.forwards,
             counters=Counters(*(one + other for one, other in spent)),
             actors=self.actors or before.actors,
-            cells=before.cells,
+            cells=[*before.cells, cell] if name else (),
             coming=coming,
         )
 
@@ -104,149 +110,130 @@ class Status:
         return replace(self, images=images, forwards=forwards)
 
 
-class Progress:
+@dataclass
+class Pace:
+    """How fast a run is: by marks from the first forward on, less that before the first batches,
+    which are slow.
+
+    `rate`: forwards a second over the last five minutes. `percent`: a hundred only when every image
+    is done. `to_go`: seconds at the least and at the most, by the rate plus and minus two of its
+    standard errors, at least 5 %; None while there is no telling.
+    """
+
+    rate: float = 0.0
+    percent: float = 0.0
+    to_go: tuple[float, float] | None = None
+    _marks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=RATES))
+    _warm: bool = False
+
+    def add(self, now: float, status: Status) -> None:
+        """So far it is."""
+        forwards, marks = status.counters.forwards, self._marks
+        whole = status.known and status.done >= status.images
+        self.percent = 100.0 if whole else min(99.0, 100 * forwards / max(1, status.forwards))
+        if not marks or now - marks[-1][0] >= SECONDS_PER_LINE / 2:
+            if not forwards:
+                marks.clear()
+            marks.append((now, forwards))
+            if len(marks) == 3 and not self._warm:
+                marks.popleft()
+                self._warm = True
+        (began, before), spread, self.to_go = marks[0], 0.5, None
+        self.rate = max(0, forwards - before) / (now - began) if now > began else 0.0
+        if self.rate and now - began >= SURE_S:
+            rates = [(n1 - n0) / (t1 - t0) for (t0, n0), (t1, n1) in pairwise(marks)]
+            if len(rates) > 2:
+                error = statistics.stdev(rates) / len(rates) ** 0.5
+                spread = min(0.5, max(0.05, 2 * error / self.rate))
+            seconds = max(0, status.forwards - forwards) / self.rate
+            self.to_go = seconds / (1 + spread), seconds / (1 - spread)
+
+
+@dataclass(eq=False)
+class Progress(AbstractContextManager["Progress"]):
     """A bar on a terminal, else lines: at once when something first happens, then every ten
-    seconds, none twice. Tell it a Status at least every few seconds; it never waits."""
+    seconds, none twice. Tell it a Status at least every few seconds; it never waits.
 
-    def __init__(
-        self,
-        out: str | None = None,
-        *,
-        clock: Callable[[], float] = time.monotonic,
-        stream: TextIO | None = None,
-    ):
-        """`out`: the run directory that gets progress.json."""
-        self._place = None if out is None else Storage(out)
-        self._clock, self._stream = clock, stream or sys.stderr
-        self._started = clock()
-        self._told = self._written = -SECONDS_PER_LINE
-        self._line = ""
-        self._stage, self._over = (), False
-        self._pace = Pace()
-        self._status = Status(images=0)
-        self._bar: Any = None
+    `out`: the run directory that gets progress.json; `started`: when the run has, by the clock.
+    """
 
-    def __call__(self, status: Status) -> None:
-        """Tell how far the run is."""
-        now, worked = self._clock(), status.counters.forwards
+    out: str | None = None
+    started: float = field(default_factory=time.monotonic)
+    clock: Callable[[], float] = time.monotonic
+    stream: TextIO = field(default_factory=lambda: sys.stderr)
+    _told: float = -SECONDS_PER_LINE
+    _written: float = -SECONDS_PER_LINE
+    _line: str = ""
+    _stage: tuple[bool, ...] = ()
+    _over: bool = False
+    _pace: Pace = field(default_factory=Pace)
+    _status: Status = field(default_factory=partial(Status, images=0))
+    _bar: Any = None
+
+    def __call__(self, status: Status, state: str = "running") -> None:
+        """Tell how far the run is, or in which `state` it has ended."""
+        now, worked, ended = self.clock(), status.counters.forwards, state != "running"
         over = status.known and status.done >= status.images > 0
         begun = status.in_flight > 0 or status.done > 0
         stage = (status.known, begun, worked > 0, status.done > 0, bool(status.failures), over)
-        first, self._stage = stage != self._stage, stage
-        self._status = status
-        self._pace.add(now, worked)
-        if self._stream.isatty():
-            self._draw(status)
-        elif first or now - self._told >= (
-            AT_FIRST if now - self._started < 60 else SECONDS_PER_LINE
-        ):
-            self._tell(now)
-        if first or now - self._written >= SECONDS_PER_LINE:
-            self._write(now, "running")
+        pause_s = AT_FIRST if now - self.started < 60 else SECONDS_PER_LINE
+        if ended:
+            first, due = True, bool(self._stage) and not self._over
+        else:
+            first, self._stage, self._status = stage != self._stage, stage, status
+            due = first or now - self._told >= pause_s
+            self._pace.add(now, status)
 
-    def __enter__(self) -> Self:
-        return self
+        if self.stream.isatty():
+            self._draw(status, ended)
+        elif due:
+            self._told, self._over = now, status.known and status.done >= status.images
+            images, *remarks = _remarks(status, self._pace)
+            share = [f"{self._pace.percent:.0f} %"] if self._pace.rate else []
+            line = ", ".join([images, *share, *remarks])
+            if not worked:
+                line = line if status.known else f"indexing shards: {status.images} images found"
+                line += f", {now - self.started:.0f} s so far"
+            if line != self._line:
+                self._line = line
+                print(line, file=self.stream, flush=True)
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        now = self._clock()
-        if self._bar is not None:
-            self._bar.close()
-        elif self._stage and not self._over:
-            self._tell(now)
+        if self.out is not None and (first or now - self._written >= SECONDS_PER_LINE):
+            self._written = now
+            said = report(status, self._pace, state) | {"seconds": round(now - self.started, 1)}
+            try:
+                place = Storage(self.out)
+                place.write(
+                    place.path("progress.json"), json.dumps(redacted(said), indent=1).encode()
+                )
+            except Exception as error:  # which never fails a run
+                logger.debug("progress.json: %s", error)
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         done = self._status.done >= self._status.images
         # somebody, not a fault, ended it; one that nothing ended lacks images only
         asked = error is None or isinstance(error, KeyboardInterrupt | SystemExit | UsageError)
         ended = "finished" if done and error is None else "stopped" if asked else "failed"
-        self._write(now, ended)
+        self(self._status, ended)
 
-    def _tell(self, now: float) -> None:
-        line, self._told = text(self._status, self._pace), now
-        if not self._status.counters.forwards:
-            line += f", {now - self._started:.0f} s so far"
-        self._over = self._status.known and self._status.done >= self._status.images
-        if line != self._line:
-            self._line = line
-            print(line, file=self._stream, flush=True)
-
-    def _draw(self, status: Status) -> None:
+    def _draw(self, status: Status, ended: bool) -> None:
+        if ended:
+            if self._bar is not None:
+                self._bar.close()
+            return
         if self._bar is None:
-            self._bar = tqdm(file=self._stream, dynamic_ncols=True, bar_format=BAR)
+            self._bar = tqdm(file=self.stream, dynamic_ncols=True, bar_format=BAR)
         self._bar.total = max(status.forwards, 1)
         self._bar.n = min(status.counters.forwards, self._bar.total)
-        self._bar.set_description_str(_images(status), refresh=False)
-        self._bar.set_postfix_str(", ".join(_remarks(status, self._pace)), refresh=False)
+        images, *remarks = _remarks(status, self._pace)
+        self._bar.set_description_str(images, refresh=False)
+        self._bar.set_postfix_str(", ".join(remarks), refresh=False)
         self._bar.refresh()
-
-    def _write(self, now: float, state: str) -> None:
-        """An error here never fails a run."""
-        self._written = now
-        if self._place is None:
-            return
-        told = report(self._status, self._pace, state) | {"seconds": round(now - self._started, 1)}
-        try:
-            path = self._place.path("progress.json")
-            self._place.write(path, json.dumps(redacted(told), indent=1).encode())
-        except Exception as error:
-            logger.debug("progress.json: %s", error)
-
-
-@dataclass
-class Pace:
-    """Forwards a second of late, and how much that varies: by marks from the first forward on, less
-    that before the first batches, which are slow."""
-
-    _marks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=RATES))
-    _last: tuple[float, int] = (0.0, 0)
-    _warm: bool = False
-
-    def add(self, now: float, forwards: int) -> None:
-        """So many forwards are done."""
-        self._last = (now, forwards)
-        if not self._marks or now - self._marks[-1][0] >= SECONDS_PER_LINE / 2:
-            if not forwards:
-                self._marks.clear()
-            self._marks.append(self._last)
-            if len(self._marks) == 3 and not self._warm:
-                self._marks.popleft()
-                self._warm = True
-
-    @property
-    def rate(self) -> float:
-        """Forwards a second over the last five minutes."""
-        began, before = self._marks[0] if self._marks else self._last
-        seconds = self._last[0] - began
-        return max(0, self._last[1] - before) / seconds if seconds > 0 else 0.0
-
-    def to_go(self, forwards: int) -> tuple[float, float] | None:
-        """Seconds at the least and at the most until so many are done: the mean of recent rates,
-        plus and minus two of its standard errors, at least 5 %. None while there is no telling."""
-        rate, spread = self.rate, 0.5
-        if not rate or self._last[0] - self._marks[0][0] < SURE_S:
-            return None
-        rates = [(n1 - n0) / (t1 - t0) for (t0, n0), (t1, n1) in pairwise(self._marks)]
-        if len(rates) > 2:
-            error = statistics.stdev(rates) / len(rates) ** 0.5
-            spread = min(0.5, max(0.05, 2 * error / rate))
-        left = max(0, forwards - self._last[1])
-        return left / (rate * (1 + spread)), left / (rate * (1 - spread))
-
-
-def text(status: Status, pace: Pace) -> str:
-    """One line of it all."""
-    if not status.known and not status.counters.forwards:
-        return f"indexing shards: {status.images} images found"
-    share = [f"{_share(status):.0f} %"] if pace.rate else []
-    return ", ".join([_images(status), *share, *_remarks(status, pace)])
 
 
 def report(status: Status, pace: Pace, state: str) -> dict[str, Any]:
     """What progress.json holds; docs/running.md explains the keys."""
-    span = pace.to_go(status.forwards) if state == "running" else None
+    span = pace.to_go if state == "running" else None
     return {
         "state": state,
         "images": status.images,
@@ -254,9 +241,9 @@ def report(status: Status, pace: Pace, state: str) -> dict[str, Any]:
         "done": status.done,
         "in_flight": status.in_flight,
         "failed_rows": sum(status.failures.values()),
-        "failures": dict(reasons(status.failures)),
+        "failures": {common: alike.total() for common, alike in reasons(status.failures)},
         "forwards": status.forwards,
-        "share": round(_share(status) / 100, 4),
+        "share": round(pace.percent / 100, 4),
         "forwards_per_s": round(pace.rate, 2),
         "to_go_s": None if span is None else [round(seconds, 1) for seconds in span],
         "spent": asdict(status.counters),
@@ -273,23 +260,11 @@ def spoken(low_s: float, high_s: float) -> str:
     return f"{high} {name}" if low == high else f"{low} to {high} {name}"
 
 
-def _images(status: Status) -> str:
-    total = f"{status.images}" if status.known else f"{status.images} or more"
-    return f"{status.done}/{total} images"
-
-
-def _share(status: Status) -> float:
-    """Per cent; a hundred only when every image is done."""
-    if status.known and status.done >= status.images:
-        return 100.0
-    return min(99.0, 100 * status.counters.forwards / max(1, status.forwards))
-
-
 def _remarks(status: Status, pace: Pace) -> list[str]:
-    """The time to go, and what is out of the ordinary."""
-    said = []
+    """Images that are done, the time to go, and what is out of the ordinary."""
+    said = [f"{status.done}/{status.images}{'' if status.known else ' or more'} images"]
     if status.known and status.done < status.images:
-        if span := pace.to_go(status.forwards):
+        if span := pace.to_go:
             said.append(f"{spoken(*span)} to go")
         elif not pace.rate:
             said.append("starting")

@@ -37,11 +37,6 @@ class Span(NamedTuple):
     start: int
     stop: int
 
-    @property
-    def size(self) -> int:
-        """How many."""
-        return self.stop - self.start
-
     def images(self) -> list[Image]:
         """Each."""
         return [(self.shard, place) for place in range(self.start, self.stop)]
@@ -90,6 +85,7 @@ class ActorState:
     held: dict[Image, None] = field(default_factory=dict)
     done: int = 0
     speed: float = 0.0
+    patience_s: float = PATIENCE_S
     suspect: bool = False
     leaving: bool = False  # it gets nothing more
     since: float = 0.0
@@ -141,39 +137,32 @@ class CrashBisection:
         return None
 
 
+@dataclass(eq=False)
 class Schedule:
     """Gives images to actors until each is done or given up."""
 
-    def __init__(self, *, tries: int, deadline_s: float):
-        self.deadline_s = deadline_s
-        self.suspects = CrashBisection(tries)
-        self.states: dict[str, ActorState] = {}
-        self.waiting = 0
-        self.done = 0
-        self.more = False  # whether images will be offered, nobody knows how many
-        self.coming = 0  # actors that will be up soon
-        self.stopping = False  # nobody gets anything more
-        self._todo: deque[Span] = deque()
-        self._held = 0  # by all states
-        self._speed = 0.0  # of all states
-        self._measured = 0  # states whose speed is known
+    suspects: CrashBisection
+    deadline_s: float
+    states: dict[str, ActorState] = field(default_factory=dict)
+    waiting: int = 0
+    done: int = 0
+    more: bool = False  # whether images will be offered, nobody knows how many
+    coming: int = 0  # actors that will be up soon
+    stopping: bool = False  # nobody gets anything more
+    _todo: deque[Span] = field(default_factory=deque)
+    _held: int = 0  # by all states
+    _speed: float = 0.0  # of all states
+    _measured: int = 0  # states whose speed is known
 
     @property
     def finished(self) -> bool:
         """Nothing waits and nothing is under way, of all that was offered."""
         return not (self.waiting or self.suspects.groups or self._held)
 
-    @property
-    def actors_needed(self) -> int:
-        """Actors that would find something to do now, those at work among them."""
-        holders = sum(1 for state in self.states.values() if state.held)
-        waiting = self.waiting + len(self.suspects.groups)
-        return holders + waiting + (10**6 if self.more else 0)
-
     def offer(self, span: Span) -> None:
         """More to do."""
         self._todo.append(span)
-        self.waiting += span.size
+        self.waiting += span.stop - span.start
 
     def up(self, actor: str, window: int, now: float) -> None:
         """An actor is ready for work, of which `window` images can be under way."""
@@ -199,19 +188,33 @@ class Schedule:
         if state.suspect:
             taken = _spans(self.suspects.groups.popleft())
         else:
-            taken, count = list[Span](), min(self.waiting, self._level(state) - len(state.held))
+            unmeasured = len(self.states) - self._measured + self.coming
+            mean = self._speed / self._measured if self._measured else 1.0
+            share = (state.speed or mean) / (self._speed + mean * unmeasured)
+            level = state.window + math.ceil(state.speed * AHEAD_S)  # what it should hold now
+            if not self.more:
+                level = max(1, min(level, math.ceil(self.waiting * share)))
+            taken, count = list[Span](), min(self.waiting, level - len(state.held))
             while count > 0:
                 span = self._todo.popleft()
-                if span.size > count:
-                    self._todo.appendleft(span._replace(start=span.start + count))
-                    span = span._replace(stop=span.start + count)
-                taken.append(span)
-                count -= span.size
-                self.waiting -= span.size
-        for span in taken:
-            self._held += span.size
-            state.held.update(dict.fromkeys(span.images()))
+                stop = min(span.stop, span.start + count)
+                if stop < span.stop:
+                    self._todo.appendleft(span._replace(start=stop))
+                taken.append(span._replace(stop=stop))
+                count -= stop - span.start
+                self.waiting -= stop - span.start
+        images = [(shard, place) for shard, start, stop in taken for place in range(start, stop)]
+        self._held += len(images)
+        state.held.update(dict.fromkeys(images))
         return taken
+
+    def next_report(self, actor: str) -> tuple[int, float]:
+        """When an actor is to report: with so many images left, so that it never waits for more, or
+        else after so many seconds."""
+        state = self.states[actor]
+        state.patience_s = max(PATIENCE_S, len(self.states) / REPORTS_PER_S)
+        low = min(len(state.held) - 1, state.window + int(state.speed * AHEAD_S / 2))
+        return low, state.patience_s
 
     def heard(self, actor: str, done: Collection[Image], now: float) -> None:
         """An actor has made these images durable, and is alive."""
@@ -250,6 +253,8 @@ class Schedule:
         self._measured -= bool(state.speed)
         lost = [image for image in state.held if image not in durable]
         self.done += len(state.held) - len(lost)
+        if not lost:
+            return None
         if not guilty and not state.suspect:
             begun, rest = [], lost
         elif among and not state.suspect:
@@ -274,29 +279,11 @@ class Schedule:
             if state.held and now - state.heard + longest.get(name, 0.0) > self.deadline_s
         ]
 
-    def _level(self, state: ActorState) -> int:
-        """Images that an actor should hold now."""
-        others = len(self.states) - self._measured + self.coming
-        mean = self._speed / self._measured if self._measured else 1.0
-        share = (state.speed or mean) / (self._speed + mean * others)
-        enough = state.window + math.ceil(state.speed * AHEAD_S)
-        return enough if self.more else max(1, min(enough, math.ceil(self.waiting * share)))
-
     def _return(self, images: Sequence[Image]) -> None:
         """To the front: whatever was begun first ends first."""
         for span in reversed(_spans(images)):
             self._todo.appendleft(span)
         self.waiting += len(images)
-
-
-def patience(actors: int) -> float:
-    """Seconds after which each of so many actors reports in any case."""
-    return max(PATIENCE_S, actors / REPORTS_PER_S)
-
-
-def watermark(state: ActorState) -> int:
-    """Images that an actor may have left when it asks for more, which it does not wait for then."""
-    return min(len(state.held) - 1, state.window + int(state.speed * AHEAD_S / 2))
 
 
 def _spans(images: Sequence[Image]) -> list[Span]:

@@ -9,13 +9,12 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pipeline import RunError, studies
 from pipeline.data import dataset
 from pipeline.rows import RunDir
-from pipeline.run.lock import Lock, StopSignal
+from pipeline.run.lock import Lock, StopSignal, stop_of
 from pipeline.run.outcome import (
     Addresses,
     Outcome,
@@ -28,7 +27,7 @@ from pipeline.run.outcome import (
     together,
     write_errors_named,
 )
-from pipeline.run.progress import CellStatus, Progress, Status
+from pipeline.run.progress import Progress, Status
 from pipeline.run.resume import drop_replaced
 from pipeline.run.worklist import Stamps, Worklist, chosen_of, resumed
 
@@ -84,12 +83,7 @@ def run(
         return replace(session.total(), max_failed=outcome.max_failed) if first else outcome
 
 
-def stop_of(settings: Settings) -> StopSignal:
-    """What may end a run early, by its settings."""
-    return StopSignal(settings["cluster"]["time_limit_s"], grace_s=settings["cluster"]["grace_s"])
-
-
-class RunSession:
+class RunSession(ExitStack):
     """A context in which rows of one study are completed, run after run: the lock is held while the
     run directory is the same, actors are kept while the model is."""
 
@@ -105,12 +99,14 @@ class RunSession:
     ):
         """`cells`: runs that will come, as far as is known; `look`: is shown what each is going to
         compute, and says so; `images`: of all runs, where the first has but some of them."""
+        super().__init__()
+        # workers end first, then Ray, then the lock
+        self._locked, self._ray, self._actors = (self.enter_context(ExitStack()) for _ in range(3))
         self.study, self.stop, self.record, self.coming = study, stop, record, cells
         self.look, self.images = look, images
         self.outcomes: list[Outcome] = []
         """Of runs that computed anything."""
-        self._kind = next(kind for kind in studies.row_kinds() if kind.study == study)
-        self._stack, self._locked = ExitStack(), ExitStack()
+        self._kind = studies.row_kind(study)
         self._out, self._recorded = "", list[Settings]()
         self._lock: Lock
         self._requested: dict[str, list[Requested]] = {}
@@ -122,28 +118,14 @@ class RunSession:
         self._starter = ThreadPoolExecutor(1, "start")  # Ray ends with the thread that started it
         self._joined = False
 
-    def __enter__(self) -> Self:
-        self._stack.enter_context(self._locked)
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        try:
-            self._dismiss()
-        finally:
-            self._stack.__exit__(kind, error, trace)
-
     def complete(self, settings: Settings, name: str = "") -> Outcome:
         """Compute the rows that settings ask for and `out` lacks; `name`: of a cell of a sweep.
 
         Raises UsageError for settings that cannot work, before any image is computed, and RunError
         where work cannot go on. That it was ended early, or too many rows failed, the outcome says.
         """
-        self._raise_if_stopped()
+        if self.stop.reason is not None:
+            raise self._stopped()
         self.coming, self._before = max(0, self.coming - 1), self._now
         run, retry = RunDir(settings["out"], self._kind), settings["retry"] == "failed"
         origin = origin_of(self.study, settings)
@@ -156,10 +138,15 @@ class RunSession:
             # they load the model while it is tried here, once begun: two who import at once wait
             wait([self._start_workers(settings)], timeout=BEGUN_S)
 
-        work = studies.build(self.study, settings, model=self._loaded(settings))
+        if self._model is None or self._model[0] != model_settings(settings):
+            from pipeline.work import load
+
+            self._model, self._addresses = None, {}  # never two in memory
+            self._model = (model_settings(settings), load(settings, "cpu"))
+        work = studies.build(self.study, settings, model=self._model[1])
         work.check()
         chosen = chosen_of(work, settings)
-        self._accept(settings)
+        self.hold(settings)
 
         stamps, until = Stamps(run), None
         if (settings.get("until") or {}).get("method"):
@@ -168,7 +155,7 @@ class RunSession:
             until = EarlyStopping(run, work, settings["until"], self.stop)
         with write_errors_named(run.out):
             worklist = resumed(run, work, chosen, stamps, retry=retry, say=_say)
-        scan = threading.Thread(target=worklist.scan, args=(stamps.see,), name="index", daemon=True)
+        scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
         scan.start()
         lacking, done = worklist.wait(), Outcome()
         if not lacking:
@@ -184,17 +171,19 @@ class RunSession:
             keep(run, origin, Addresses(work.wanted, work.fingerprints))
         return outcome
 
-    def hold(self, settings: Settings) -> None:
-        """Hold the lock of a run directory, that of these settings alone."""
-        if settings["out"] == self._out:
-            return
-        self._locked.close()
-        self._out, self._recorded, self._progress = "", [], None
-        self._before = self._now = Status(images=0)
-        run = RunDir(settings["out"], self._kind)
-        lock = Lock(run, wait_s=settings["lock"]["wait_s"], say=_say)
-        self._lock = self._locked.enter_context(lock)
-        self._out = settings["out"]
+    def hold(self, settings: Settings, *, work: bool = True) -> None:
+        """Hold the lock of these settings' run directory alone, and record that they `work`."""
+        if settings["out"] != self._out:
+            self._locked.close()
+            self._out, self._recorded, self._progress = "", [], None
+            self._before = self._now = Status(images=0)
+            run = RunDir(settings["out"], self._kind)
+            lock = Lock(run, wait_s=settings["lock"]["wait_s"], say=_say)
+            self._lock = self._locked.enter_context(lock)
+            self._out = settings["out"]
+        if work:
+            self.record([*self._recorded, settings], bool(self._recorded))
+            self._recorded.append(settings)
 
     def total(self) -> Outcome:
         """All that was done here, rows that several runs ask for counted once."""
@@ -211,7 +200,7 @@ class RunSession:
         rows = counted(run, (known, chosen))
         if not rows.expected or rows.lacking or rows.duplicates or (retry and rows.failures):
             return None
-        self._accept(settings)
+        self.hold(settings)
         self._nothing_to_do(run.out, rows.there, name)
         self._requested.setdefault(run.out, []).append((known, chosen))
         return Outcome(
@@ -225,28 +214,14 @@ class RunSession:
         _say(f"{out}: {rows} of {rows} rows are there; nothing to compute")
         self._tell(Status(images=0), name)
 
-    def _accept(self, settings: Settings) -> None:
-        """Hold the lock, and tell that these settings work."""
-        self.hold(settings)
-        self.record([*self._recorded, settings], bool(self._recorded))
-        self._recorded.append(settings)
-
-    def _loaded(self, settings: Settings) -> "Model":
-        """The model, which the run before may have had too."""
-        from pipeline.work import load
-
-        key = model_settings(settings)
-        if self._model is None or self._model[0] != key:
-            self._model = None
-            self._model, self._addresses = (key, load(settings, "cpu")), {}
-        return self._model[1]
-
     def _start_workers(self, settings: Settings) -> "Future[ActorPool]":
         """Workers with the model that is asked for, or soon."""
         key = model_settings(settings)
         if self._workers is None or self._workers[0] != key:
-            self._dismiss()
-            self._workers = (key, self._starter.submit(self._new_pool, settings))
+            self._actors.close()
+            pool = self._starter.submit(self._new_pool, settings)
+            self._actors.callback(lambda: pool.exception() or pool.result().kill())
+            self._workers = (key, pool)
         return self._workers[1]
 
     def _new_pool(self, settings: Settings) -> "ActorPool":
@@ -255,18 +230,11 @@ class RunSession:
         from pipeline.run.cluster import plan, session
 
         if not self._joined:
-            self._stack.enter_context(session(settings["cluster"]))
+            self._ray.enter_context(session(settings["cluster"]))
             self._joined = True
         pool = ActorPool(settings, plan(settings["cluster"]))
         pool.load()
         return pool
-
-    def _dismiss(self) -> None:
-        """End the workers, if any."""
-        if self._workers is not None:
-            workers, self._workers = self._workers[1], None
-            if workers.exception() is None:
-                workers.result().kill()
 
     def _computed(
         self, settings: Settings, worklist: Worklist, until: "EarlyStopping | None", name: str
@@ -290,18 +258,16 @@ class RunSession:
             self._workers = None
             started = self._start_workers(settings)
         pool = started.result()
-        self.stop.again()
-        self._raise_if_stopped()
+        self.stop.listen()  # starting Ray takes the signals
+        if self.stop.reason is not None:
+            raise self._stopped()
         if self._progress is None:
             self._progress = self._locked.enter_context(Progress(out))
-
-        def tell(status: Status) -> None:
-            failed = pool.spent.failures.total()
-            self._tell(status, name, rows=found.missing_rows, done=pool.spent.rows, failed=failed)
 
         if until is not None:
             until.begin()
         stop, take = (until, until.take) if until is not None else (self.stop, Worklist.take)
+        tell = partial(self._tell, name=name)
         driver = Driver(settings, worklist, pool, tell, self._lock.check, stop, take)
         driver.evaluate()
         error = None
@@ -314,7 +280,7 @@ class RunSession:
         return Outcome(
             computed=driver.schedule.done,
             rows=found.missing_rows,
-            counters=pool.spent.counters,
+            counters=pool.job.counters,
             seconds=time.monotonic() - began,
             error=error,
         )
@@ -329,7 +295,7 @@ class RunSession:
     ) -> Outcome:
         """What was `done`, and the rows that are there by now."""
         # else a shard that is still to be indexed, or cannot be, would not count as lacking
-        known = worklist.complete and worklist.trouble is None
+        indexed = worklist.complete and worklist.trouble is None
         work, chosen = worklist.work, [(one.index, one.places) for one in worklist.shards]
         enough = until is not None and until.decided
         with write_errors_named(run.out):
@@ -338,6 +304,7 @@ class RunSession:
             if over and (dropped := drop_replaced(run, settings, work, self._addresses)):
                 _say(f"{run.out}: {dropped} outdated rows were replaced")
         self._requested.setdefault(run.out, []).append((work, chosen))
+        whole = enough or (indexed and rows.there == rows.expected)
         outcome = replace(
             done,
             images=worklist.found.images,
@@ -345,25 +312,22 @@ class RunSession:
             counted=rows,
             fingerprints=work.fingerprints,
             max_failed=settings.get("max_failed", 1.0),
-            error=None if enough or (known and not rows.lacking) else done.error or rows.lacking,
+            error=None if whole else done.error or rows.lacking,
         )
         self.outcomes += [outcome] if done.computed or done.error else []
         return outcome
 
-    def _tell(self, status: Status, name: str, **rows: int) -> None:
+    def _tell(self, status: Status, name: str) -> None:
         """How far a run is, and those before it, each of which was a cell if it has a name."""
-        cells = [*self._before.cells, CellStatus(name=name, **rows)] if name else ()
-        before = replace(self._before, cells=cells)
-        self._now = status.after(before, coming=self.coming)
+        alone = not (name or self.coming or self._before.images)
+        self._now = status if alone else status.after(self._before, name, coming=self.coming)
         if self._progress is not None:
             more = 0 < self._now.images < self.images
             self._progress(self._now.of(self.images) if more else self._now)
 
-    def _raise_if_stopped(self) -> None:
-        if self.stop.reason is not None:
-            raise RunError(
-                f"stopped by {self.stop.reason} before work began; run the same command again"
-            )
+    def _stopped(self) -> RunError:
+        reason = self.stop.reason
+        return RunError(f"stopped by {reason} before work began; run the same command again")
 
 
 def model_settings(settings: Settings) -> str:

@@ -4,7 +4,6 @@ Nothing else says what is done. Shards are looked at one after another, on a thr
 that images of the first are computed while the last are still being indexed.
 """
 
-import itertools
 import json
 import logging
 import threading
@@ -12,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -19,7 +19,6 @@ import numpy as np
 from pipeline import UsageError
 from pipeline.data.index import ShardIndex
 from pipeline.data.shards import READ_AS
-from pipeline.host import Counters
 from pipeline.host.failures import retried
 from pipeline.rows import Committed, Part, RunDir, Storage, writer
 from pipeline.rows.writer import Identity
@@ -32,6 +31,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 KEEP_S = 10.0
+SUSPECTS = "suspects.json"
 LOOKED_AT = 3
 """Samples whose labels are looked for before work begins."""
 Chosen = tuple[ShardIndex, np.ndarray]
@@ -60,16 +60,6 @@ class Count:
     forwards: int = 0
 
 
-def expected(found: Count, spent: Counters) -> int:
-    """Forwards that what is missing takes in all, of which searches tell only the usual number:
-    images that are done say what others will take, and count for more the more they are."""
-    if not found.missing_images:
-        return found.forwards
-    usual = found.forwards / found.missing_images
-    whole = round(found.missing_images * (usual + spent.finished) / (1 + spent.images))
-    return max(whole, spent.forwards)
-
-
 @dataclass
 class Worklist:
     """Images that lack rows of a work, by number of the shard and place in it. `spans`: those that
@@ -85,12 +75,38 @@ class Worklist:
     spans: list[Span] = field(default_factory=list)
     _changed: threading.Condition = field(default_factory=threading.Condition)
 
-    def scan(self, seen: Callable[[ShardIndex], None] = lambda index: None) -> None:
-        """Look at every shard; `seen` is told of each. To be run on a thread of its own."""
+    def scan(self, stamps: "Stamps | None" = None) -> None:
+        """Look at every shard, and note its stamp. To be run on a thread of its own."""
         try:
             for index, places in self.chosen:
-                seen(index)
-                self._look(index, places)
+                if stamps is not None:
+                    stamps.now[index.shard] = index.stamp
+                    if time.monotonic() - stamps.kept_at > KEEP_S:
+                        stamps.keep()
+                there = self.committed.of(index.shard, index.keys)
+                missing_nW = np.zeros(there.rows_nW.shape, bool)
+                missing_nW[places] = there.rows_nW[places] == 0
+                todo = np.flatnonzero(missing_nW.any(1))
+                runs = np.split(todo, np.flatnonzero(np.diff(todo) > 1) + 1) if len(todo) else []
+
+                # images that lack the same cost the same; sorting would hold up all threads
+                alike = np.hstack([missing_nW, missing_nW & (there.holder_nW >= 0)])[todo]
+                forwards, wanted = 0, self.work.wanted
+                for both, images in Counter(map(bytes, alike)).items():
+                    known = frozenset(compress(wanted, both[len(wanted) :]))
+                    forwards += images * self.work.forwards(list(compress(wanted, both)), known)
+
+                shard = LookedAt(index, places, missing_nW, there.holder_nW, there.parts)
+                with self._changed:
+                    number = len(self.shards)
+                    self.shards.append(shard)
+                    self.spans += [Span(number, int(run[0]), int(run[-1]) + 1) for run in runs]
+                    self.found.images += len(places)
+                    self.found.rows += len(places) * len(wanted)
+                    self.found.missing_images += len(todo)
+                    self.found.missing_rows += int(missing_nW.sum())
+                    self.found.forwards += forwards
+                    self._changed.notify_all()
         except BaseException as error:
             self.trouble = error
         with self._changed:
@@ -120,21 +136,20 @@ class Worklist:
             shard = self.shards[span.shard]
             places = np.arange(span.start, span.stop)
             for place, ref in zip(places.tolist(), shard.index.refs(places), strict=True):
-                held = shard.holder_nW[place]
-                known = np.flatnonzero(held >= 0).tolist()
-                orders = {self.work.wanted[j]: shard.parts[held[j]] for j in known}
-                image = (span.shard, place)
-                yield Lease(image, ref, self.wanted(image), orders)
+                wanted = list(compress(self.work.wanted, shard.missing_nW[place]))
+                holders = zip(self.work.wanted, shard.holder_nW[place].tolist(), strict=True)
+                orders = {row: shard.parts[part] for row, part in holders if part >= 0}
+                yield Lease((span.shard, place), ref, wanted, orders)
 
     def place(self, image: Image) -> tuple[str, str]:
         """Shard and key."""
-        ref = self.shards[image[0]].index.ref(image[1])
-        return ref.shard, ref.key
+        index = self.shards[image[0]].index
+        return index.shard, index.keys[image[1]].as_py()
 
     def wanted(self, image: Image) -> "Wanted":
         """Rows that an image lacks."""
         missing_W = self.shards[image[0]].missing_nW[image[1]]
-        return [self.work.wanted[j] for j in np.flatnonzero(missing_W).tolist()]
+        return list(compress(self.work.wanted, missing_W))
 
     def settle(self, image: Image, durable: Collection[Identity]) -> bool:
         """Take note of an image's rows that are durable after all; whether all of them are."""
@@ -144,32 +159,6 @@ class Worklist:
             missing_W[j] = (*place, self.work.fingerprints[method], facet) not in durable
         return not missing_W.any()
 
-    def _look(self, index: ShardIndex, places: np.ndarray) -> None:
-        there = self.committed.of(index.shard, index.keys)
-        missing_nW = np.zeros_like(there.done_nW)
-        missing_nW[places] = ~there.done_nW[places]
-        shard = LookedAt(index, places, missing_nW, there.holder_nW, there.parts)
-        todo = np.flatnonzero(missing_nW.any(1))
-        runs = np.split(todo, np.flatnonzero(np.diff(todo) > 1) + 1) if len(todo) else []
-        held_nW = missing_nW & (there.holder_nW >= 0)
-        forwards, alike = 0, np.concatenate([missing_nW, held_nW], 1)[todo]
-        for both, images in Counter(map(bytes, alike)).items():  # sorting would hold up all threads
-            lacking, known = (
-                [self.work.wanted[j] for j in np.flatnonzero(some_W).tolist()]
-                for some_W in np.split(np.frombuffer(both, bool), 2)
-            )
-            forwards += images * self.work.forwards(lacking, frozenset(known))
-        with self._changed:
-            number = len(self.shards)
-            self.shards.append(shard)
-            self.spans += [Span(number, int(run[0]), int(run[-1]) + 1) for run in runs]
-            self.found.images += len(places)
-            self.found.rows += len(places) * missing_nW.shape[1]
-            self.found.missing_images += len(todo)
-            self.found.missing_rows += int(missing_nW.sum())
-            self.found.forwards += forwards
-            self._changed.notify_all()
-
 
 def chosen_of(work: "Work", settings: Mapping[str, Any]) -> Iterable[Chosen]:
     """The samples asked for, indexed up to the first, whose label is looked for. Raises UsageError
@@ -178,8 +167,9 @@ def chosen_of(work: "Work", settings: Mapping[str, Any]) -> Iterable[Chosen]:
     for index, places in rest:
         seen.append((index, places))
         if len(places):
-            work.check_labels(index.refs(places[:LOOKED_AT]))
-            return itertools.chain(seen, rest)
+            if work.classes.doubt or work.target == "label" or work.data.label != "cls":
+                work.check_labels(index.refs(places[:LOOKED_AT]))
+            return chain(seen, rest)
     data = settings["dataset"]
     keys, name = data["keys"], "path" if "path" in data else "shards"
     which = f"none of the samples that dataset.keys={keys} lists is" if keys else "no samples"
@@ -194,28 +184,22 @@ class Stamps:
         self.run = run
         folder = run.kind.folder
         self._file = "shards.json" if folder == "results" else f"shards-{folder}.json"
-        self._kept, self._kept_at = run.noted(self._file, dict), time.monotonic()
-        self._stamps: dict[str, Any] = dict(self._kept)
+        self._kept, self.kept_at = run.noted(self._file, dict), time.monotonic()
+        self.now: dict[str, Any] = dict(self._kept)
         if not self._kept and folder != "results":  # earlier releases had one file for all
-            self._stamps = run.noted("shards.json", dict)
-
-    def see(self, index: ShardIndex) -> None:
-        """Note a shard's stamp; it is kept from time to time."""
-        self._stamps[index.shard] = index.stamp
-        if time.monotonic() - self._kept_at > KEEP_S:
-            self.keep()
+            self.now = run.noted("shards.json", dict)
 
     def keep(self) -> None:
         """Write the stamps down."""
-        stamps = dict(sorted(self._stamps.items()))
+        stamps = dict(sorted(self.now.items()))
         if stamps != self._kept:
             content = json.dumps(stamps, indent=0).encode()
             retried(lambda: self.run.write(self.run.path(self._file), content))
-        self._kept, self._kept_at = stamps, time.monotonic()
+        self._kept, self.kept_at = stamps, time.monotonic()
 
     def changed(self, index: ShardIndex) -> bool:
         """Whether a shard is another than when its rows were computed."""
-        before = self._stamps.get(index.shard, "")
+        before = self.now.get(index.shard, "")
         if "" in (before, index.stamp):  # not known, or the store does not tell
             return False
         if isinstance(before, int):  # as older runs noted it: the size alone
@@ -224,7 +208,7 @@ class Stamps:
 
     def same_file(self, index: ShardIndex) -> bool:
         """Whether only the way its images are read is another."""
-        before = str(self._stamps.get(index.shard, ""))
+        before = str(self.now.get(index.shard, ""))
         return before.partition(READ_AS)[0] == index.stamp.partition(READ_AS)[0]
 
 
@@ -261,15 +245,17 @@ def resumed(
     return Worklist(work, committed, chosen)
 
 
+@dataclass(eq=False)
 class CrashHistory:
     """Which images may kill their workers, for the next driver: <out>/suspects.json. `before`: what
     an earlier one left, groups of suspects by shard and key, and the deaths of one that was alone;
     `kept`: whether there is such a file."""
 
-    def __init__(self, run: Storage, suspects: CrashBisection, worklist: Worklist):
-        self.run, self.suspects, self.worklist = run, suspects, worklist
-        self.before: list[tuple[list[Sequence[str]], int]] = run.noted("suspects.json", list)
-        self.kept = bool(self.before)
+    run: Storage
+    suspects: CrashBisection
+    worklist: Worklist
+    before: list[tuple[list[Sequence[str]], int]] = field(default_factory=list)
+    kept: bool = False
 
     def keep(self) -> None:
         """Write down who is suspected."""
@@ -279,7 +265,7 @@ class CrashHistory:
         alone = [([place(image)], count) for image, count in found.deaths.items()]
         if self.kept or groups or alone:
             content = json.dumps([*groups, *alone, *self.before]).encode()
-            retried(lambda: self.run.write(self.run.path("suspects.json"), content))
+            retried(lambda: self.run.write(self.run.path(SUSPECTS), content))
             self.kept = True
 
     def without_suspects(self, spans: Sequence[Span]) -> Iterator[Span]:

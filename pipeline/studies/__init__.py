@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from pipeline.statistics import Band
     from pipeline.work import Work
 
+NAMES = [module.name for module in pkgutil.iter_modules(__path__) if module.ispkg]
+
 
 @dataclass(frozen=True, kw_only=True)
 class Chart:
@@ -103,34 +105,27 @@ def study_of(settings: Mapping[str, Any]) -> str:
     return "masks" if "trials" in settings else "curves"
 
 
-def studies() -> list[Study]:
-    """Every folder here; they are imported when they are asked for, so that workers stay lean."""
-    return [study_called(name) for name in _folders()]
-
-
 def row_kinds() -> list[RowKind]:
-    """What rows of each study are like, without what is found in them, which takes PyTorch."""
-    modules = [importlib.import_module(f"{__name__}.{name}.rows") for name in _folders()]
-    return [one for rows in modules for one in vars(rows).values() if isinstance(one, RowKind)]
+    """Those of all studies."""
+    return [row_kind(name) for name in NAMES]
 
 
-def _folders() -> list[str]:
-    return [module.name for module in pkgutil.iter_modules(__path__) if module.ispkg]
+def row_kind(study: str) -> RowKind:
+    """What a study's rows are like, without what is found in them, which takes PyTorch."""
+    rows = importlib.import_module(f"{__name__}.{study}.rows")
+    return next(one for one in vars(rows).values() if isinstance(one, RowKind))
 
 
 def study_called(name: str) -> Study:
-    """The study of a folder here."""
+    """The study of a folder here, imported only now, so that workers stay lean."""
     return importlib.import_module(f"{__name__}.{name}.study").STUDY
 
 
 def findings(settings: Mapping[str, Any]) -> list[Findings]:
     """What each study finds in settings["out"]. Raises UsageError where no study has rows."""
-    found, jobs = [], []
-    for study in studies():
-        run = RunDir(settings["out"], study.kind)
-        jobs.append(study.kind.job)
-        if run.sealed():
-            found.append(study.aggregate(run, settings))
+    runs = [RunDir(settings["out"], row_kind(name)) for name in NAMES]
+    found = [study_called(run.kind.study).aggregate(run, settings) for run in runs if run.sealed()]
     if not found:
-        raise UsageError(f"out={settings['out']}: no rows there; run {' or '.join(jobs)} first")
+        jobs = " or ".join(run.kind.job for run in runs)
+        raise UsageError(f"out={settings['out']}: no rows there; run {jobs} first")
     return found

@@ -9,9 +9,9 @@ from pipeline.components import component
 from pipeline.host.failures import one_line
 from pipeline.report.tables import ruled
 from pipeline.rows import RowKind, RunDir, Storage
-from pipeline.run.lock import LostError
+from pipeline.run.lock import LostError, stop_of
 from pipeline.run.outcome import Outcome
-from pipeline.run.session import Record, RunSession, model_settings, stop_of
+from pipeline.run.session import Record, RunSession, model_settings
 from pipeline.studies import study_called
 from pipeline.sweep import CellRecord, Combination, Sweep, named, remember
 from pipeline.sweep.adaptive import Adaptive
@@ -118,7 +118,7 @@ class _Runner:
             stop_of(first.settings) as stop,
             RunSession(self.study, stop, record=self.record) as session,
         ):
-            session.hold(first.settings)
+            session.hold(first.settings, work=False)
 
             def worth(options: Mapping[str, str]) -> float | None:
                 print(f"trial: {named(options)}", flush=True)

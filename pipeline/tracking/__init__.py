@@ -6,7 +6,8 @@ wrong here fails a run.
 """
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.util import find_spec
 from types import TracebackType
@@ -77,6 +78,18 @@ def check(settings: Mapping[str, Any]) -> None:
             )
 
 
+@contextmanager
+def evaluation(settings: Mapping[str, Any]) -> Iterator[Callable[["Outcome"], None]]:
+    """Track what is computed in this context, if that is wanted; what is to be told its outcome.
+    Raises as `check` does."""
+    if settings["tracking"]["mode"] == "disabled":
+        yield lambda outcome: None
+        return
+    check(settings)
+    with Evaluation(settings) as tracked:
+        yield tracked.tell
+
+
 @dataclass
 class Evaluation:
     """Tells of an evaluation from its first word in progress.json on, and `tell`s its outcome."""
@@ -88,9 +101,8 @@ class Evaluation:
     _follower: Follower | None = None
 
     def __enter__(self) -> Self:
-        if self.settings["tracking"]["mode"] != "disabled":
-            self._follower = Follower(self.settings["out"], self._progress)
-            self._follower.start()
+        self._follower = Follower(self.settings["out"], self._progress)
+        self._follower.start()
         return self
 
     def tell(self, outcome: "Outcome") -> None:

@@ -247,7 +247,7 @@ def _compare(
     """Count what is wrong with one shard."""
     verdict.expected += int(wanted_nW.sum())
     for tally, wrong_nW in (
-        (verdict.missing, wanted_nW & ~found.done_nW),
+        (verdict.missing, wanted_nW & (found.rows_nW == 0)),
         (verdict.duplicate, np.maximum(found.rows_nW - 1, 0)),
         (verdict.failed, found.failed_nW),
     ):
