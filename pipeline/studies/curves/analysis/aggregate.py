@@ -233,7 +233,8 @@ def aggregate(run: RunDir, settings: Mapping[str, Any]) -> Aggregate:
     for i, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
         summary = summaries.summary(i, key, named[fingerprint].title)
-        summary |= beside(printed.get(fingerprint, {}), objective)
+        if fingerprint in printed:
+            summary |= beside(printed[fingerprint], objective)
         groups[fingerprint, objective] = summaries.group(summary, named[fingerprint], [i])
     judged = Judged(
         scan=scan,
