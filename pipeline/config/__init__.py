@@ -99,6 +99,9 @@ class Command:
         guard_output()
         host.install()
         sys.path.append(os.getcwd())  # where a package of one's own may be, after all others
+        # at its end Python would look through all of PyTorch once more for what nobody needs;
+        # Triton wants that, or it tells users at length what it has leaked
+        atexit.register(lambda: "triton._C.libtriton" in sys.modules or gc.freeze())
         try:
             flags, given = split(self.translate(sys.argv[1:]), self.name, self.places)
             swept = ["-m"] if "--multirun" in flags else []
@@ -133,11 +136,6 @@ class Command:
                 self.job(settings)
         except (Exception, KeyboardInterrupt) as error:
             _exit(error)
-        finally:
-            # at its end Python would look through all of PyTorch once more for what nobody needs;
-            # Triton wants that, or it tells users at length what it has leaked
-            if "triton._C.libtriton" not in sys.modules:
-                atexit.register(gc.freeze)
 
     def _swept(self, found: Sweep) -> int:
         if self.sweep:
