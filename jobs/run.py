@@ -140,7 +140,7 @@ class Look:
         work: Any = worklist.work
         found, data = worklist.found, self.data
         done = found.images - found.missing_images
-        some = "" if worklist.complete else " or more"
+        some = "" if worklist.scanned else " or more"
         print(
             f"{data.name}: {self.images or found.images}{some} images, {work.model.name}\n"
             f"which of {work.n_players} patches carry its decision? "

@@ -22,7 +22,9 @@ from pipeline.run import actors
 from pipeline.run import driver as module
 from pipeline.run.cluster import ActorGroup, ActorLayout
 from pipeline.run.driver import Driver
+from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import ActorReport
+from pipeline.run.session import RunSession
 from pipeline.run.worklist import Worklist
 from pipeline.studies.curves.rows import CURVES
 
@@ -384,3 +386,17 @@ def test_an_actor_waits_for_the_next_run_unless_it_is_still_busy(closing, under_
     pool, member = closing(in_flight=under_way)
     pool.close([member], whole=True)
     assert len(pool.idle) == idle and not pool.members
+
+
+def test_a_run_that_is_stopped_has_computed_the_rows_that_are_durable(make, monkeypatch):
+    driver = make(images=4, window=4)
+    answer(driver, "a", "exchange", report(0))
+    monkeypatch.setattr(driver, "evaluate", Mock())
+    monkeypatch.setattr(module, "Driver", lambda *_: driver)
+    started = Mock(**{"result.return_value": driver.pool})
+    settings = {"out": driver.run.out, "cluster": {"address": "auto"}, "lock": {"wait_s": 0}}
+    with RunSession("curves", StopSignal(), record=Mock()) as session:
+        monkeypatch.setattr(session, "_start_workers", lambda _: started)
+        session.hold(settings)
+        outcome = session._computed(settings, driver.worklist, None, "")
+    assert (outcome.computed, outcome.rows) == (1, 1) and "1 of 4 images" in str(outcome.error)

@@ -8,7 +8,7 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from pipeline.engine import Engine, ObjectRows, PerRow, Request
 from pipeline.engine.device import TokenBudget
-from pipeline.game.session import Hands, Reads, SetGame, read_out
+from pipeline.game.session import Reads, SetGame, SetRows, read_out
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
 from pipeline.models import Model
@@ -27,7 +27,7 @@ def asks(model, masking, image_CHW, queries, classes=(3,)):
     ready = prepared(model, masking, image_CHW, PatchGrid(grid=4).cut(160, 160))
     values = []
     for coalitions_CN in queries:
-        rows = Hands(ready, coalitions_CN, Reads(classes))
+        rows = SetRows(ready, coalitions_CN, Reads(classes))
         outputs, *_ = yield Request(SetGame(masking), rows)
         values.append(outputs.log_odds_CT)
     return torch.cat(values)

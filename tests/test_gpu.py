@@ -5,7 +5,7 @@ import torch
 from conftest import moxi, prepared
 
 from pipeline.engine import Engine, ObjectRows
-from pipeline.game.session import Hands, ImageSession, Reads, SetGame
+from pipeline.game.session import ImageSession, Reads, SetGame, SetRows
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
 from pipeline.methods.undesirable import Loss, Undesirable, optimise
@@ -116,7 +116,7 @@ def test_set_games_are_launched_without_waiting_for_the_device(name, masking):
     def answers(model):
         regions_HW = PatchGrid(grid=7).cut(224, 224)
         ready = [prepared(model, masking, image_CHW, regions_HW) for image_CHW in pictures()[:2]]
-        pieces = [Hands(*each) for each in zip(ready, (one_NN, one_NN[:9]), reads, strict=True)]
+        pieces = [SetRows(*each) for each in zip(ready, (one_NN, one_NN[:9]), reads, strict=True)]
         return launched(SetGame(masking), model, pieces)
 
     cpu, gpu = answers(load(name, "cpu")), answers(load(name, "cuda"))

@@ -102,6 +102,20 @@ def test_just_what_is_missing_is_leased(tmp_path, shards):
     assert count.forwards == 110
 
 
+def test_a_list_whose_run_is_over_is_looked_at_no_further(tmp_path, shards):
+    of, run = work(shards), RunDir(str(tmp_path / "run"), CURVES)
+
+    def chosen():
+        for shard in of.data.indexed():
+            yield shard
+            worklist.over = True
+
+    stamps = Stamps(run)
+    worklist = resumed(run, of, chosen(), stamps, retry=False, say=print)
+    worklist.scan(stamps)
+    assert len(worklist.shards) == len(stamps.now) == 1 and not worklist.scanned
+
+
 def test_orders_that_others_judged_are_known(tmp_path, shards):
     of = work(shards)
     other = row("x", "b", "one", of, fingerprint="judged otherwise")

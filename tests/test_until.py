@@ -64,10 +64,10 @@ def until(out, work, **asked) -> EarlyStopping:
 
 def test_images_are_begun_in_an_order_that_is_random_and_always_the_same(tmp_path, work):
     one = until(tmp_path, work)
-    backlog = Mock(complete=False, place=lambda image: ("s.tar", KEYS[image[1]]))
+    backlog = Mock(scanned=False, place=lambda image: ("s.tar", KEYS[image[1]]))
     backlog.take.return_value = [Span(0, 0, 70), Span(0, 70, 120)]
     assert one.take(backlog) == []  # the first image may be one that is not known yet
-    backlog.complete = True
+    backlog.scanned = True
     spans = one.take(backlog)
     assert sorted(span.start for span in spans) == list(range(120))
     assert all(len(span.images()) == 1 for span in spans) and spans != sorted(spans)

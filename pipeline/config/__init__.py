@@ -32,12 +32,11 @@ from pipeline.config.composition import NAME, chosen, commands, compose, resolve
 from pipeline.config.files import CONF
 from pipeline.config.sweeps import parsed
 from pipeline.config.typed import unfinished
-from pipeline.earlier import aliases
 from pipeline.host.failures import guard_output, one_line, redacted
 from pipeline.sweep import Sweep
 from pipeline.sweep.grid import combinations
 
-__all__ = ["CONF", "Command", "aliases", "entry_point", "record"]
+__all__ = ["CONF", "Command", "entry_point", "record"]
 
 OF_HYDRA = {"--hydra-help", "--version", "--info", "--shell-completion", "--experimental-rerun"}
 """Flags that tell of Hydra itself, which serves them."""

@@ -47,9 +47,11 @@ def compose(
     job: str, schema: type, given: Sequence[str], *, earlier: bool | None = False
 ) -> DictConfig:
     """A job's settings, and in the node `hydra` Hydra's own. `earlier`: with the defaults of
-    earlier releases; None: where the run directory was begun with these. Raises UsageError."""
-    if earlier is None and job == "evaluate" and any(map(aliases.THEN.match, given)):
-        earlier = not any(one.startswith("methods=") for one in given) or None
+    earlier releases; None: where the run directory was begun with these, or a method of then is
+    set. Raises UsageError."""
+    usual = job == "evaluate" and not any(one.startswith("methods=") for one in given)
+    if earlier is None and usual and any(map(aliases.THEN.match, given)):
+        earlier = True
     choices, values = chosen(given, schema)
     if not any(one.startswith("hydra/job_logging=") for one in choices):
         choices.append("hydra/job_logging=stdout")
@@ -124,7 +126,9 @@ def chosen(given: Sequence[str], schema: type) -> tuple[list[str], list[str]]:
             continue
         text = re.sub(r"""^(['"])(.*)\1$""", r"\2", text)  # quoted once too often
         if group in named.GROUPS:
-            word = len(text.encode(errors="replace")) < 200 and not re.search(r"/|\.ya?ml$", text)
+            word = len(text.encode(errors="replace")) < 200 and not re.search(
+                r"[/\0]|\.ya?ml$", text
+            )
             with reading(given) as loader:
                 files = loader.get_sources() if word else ()
                 is_choice = any(source.is_config(f"{group}/{text}") for source in files)

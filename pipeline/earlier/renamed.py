@@ -305,7 +305,7 @@ NAMES: Mapping[str, Mapping[str, str]] = {
         "OnRough": "ReducedProgram",
         "rough": "reduced",
     },
-    "game.session": {"Arena": "ImageSession", "Bill": "Cost"},
+    "game.session": {"Arena": "ImageSession", "Bill": "Cost", "Hands": "SetRows"},
     "host.failures": {"find": "ray_token", "protect": "ray_token"},
     "earlier.functions": {"MoxiMinus": "methods.moxi_minus.MoxiMinus"},
     "judges.curves": {
@@ -359,7 +359,7 @@ NAMES: Mapping[str, Mapping[str, str]] = {
         "run": "run.session.run",
         "stop_of": "run.lock.stop_of",
     },
-    "run.actors": {"Crew": "ActorPool", "Member": "PoolActor"},
+    "run.actors": {"Crew": "ActorPool", "Member": "PoolActor", "Spent": "PoolJob"},
     "run.cluster": {"Group": "ActorGroup", "Plan": "ActorLayout"},
     "run.early_stopping": {"Until": "EarlyStopping"},
     "run.lock": {"Stop": "StopSignal"},

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 
 from pipeline.engine import Around, Request, Spent
 from pipeline.game import Coalitions, GameContext
-from pipeline.game.session import Hands, SetGame
+from pipeline.game.session import SetGame, SetRows
 from pipeline.models import Model
 
 
@@ -39,10 +39,10 @@ class InReducedPrecision:
 class ReducedProgram(Around):
     """A program over prepared images that runs the copy."""
 
-    def launch(self, model: Model, pieces: list[Hands], spent: Spent) -> Any:
+    def launch(self, model: Model, pieces: list[SetRows], spent: Spent) -> Any:
         """On the other model, with images in its dtype."""
         other = reduced(model)
-        cast = [Hands(_cast(p.prepared, other.dtype), *p[1:]) for p in pieces]
+        cast = [SetRows(_cast(p.prepared, other.dtype), *p[1:]) for p in pieces]
         return self.program.launch(other, cast, spent)
 
 

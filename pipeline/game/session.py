@@ -35,7 +35,7 @@ class Reads(NamedTuple):
     features: bool = False
 
 
-class Hands(NamedTuple):
+class SetRows(NamedTuple):
     """Rows of one prepared image: coalitions (C, N) and what to read of them."""
 
     prepared: Any
@@ -45,10 +45,10 @@ class Hands(NamedTuple):
     def __len__(self) -> int:
         return self.coalitions_CN.shape[0]
 
-    def take(self, places: np.ndarray) -> "Hands":
+    def take(self, places: np.ndarray) -> "SetRows":
         """Some of the rows."""
         some_CN = torch.from_numpy(self.coalitions_CN.numpy()[places])
-        return Hands(self.prepared, some_CN, self.reads)
+        return SetRows(self.prepared, some_CN, self.reads)
 
 
 class Landed(NamedTuple):
@@ -65,11 +65,11 @@ class SetGame:
 
     masking: Masking
 
-    def lengths(self, model: Model, rows: Hands) -> int | np.ndarray:
+    def lengths(self, model: Model, rows: SetRows) -> int | np.ndarray:
         """As the masking says."""
         return self.masking.lengths(model, rows.prepared, rows.coalitions_CN)
 
-    def launch(self, model: Model, pieces: list[Hands], spent: Spent) -> Landed:
+    def launch(self, model: Model, pieces: list[SetRows], spent: Spent) -> Landed:
         """One forward a row."""
         shown = [Shown(piece.prepared, piece.coalitions_CN) for piece in pieces]
         rows, widest = sum(map(len, pieces)), max(len(piece.reads.classes) for piece in pieces)
@@ -89,7 +89,7 @@ class SetGame:
         spent(rows)
         return Landed(read_BR, features_BD, logits_BK.shape[1])
 
-    def answer(self, landed: Landed, pieces: list[Hands]) -> list[Outputs | UsageError]:
+    def answer(self, landed: Landed, pieces: list[SetRows]) -> list[Outputs | UsageError]:
         """Outputs of each piece, read out for its own classes, or what is wrong with it."""
         read_BR, features_BD, n_classes = landed.read_BR.numpy(), *landed[1:]
         widest = (read_BR.shape[1] - 2) // 2
@@ -296,4 +296,4 @@ class _GameContext(NamedTuple):
 
     def request(self, asked: Coalitions) -> Request:
         reads = Reads(self.classes, asked.entropy, asked.features)
-        return Request(self.program, Hands(self.prepared, asked.coalitions_CN, reads))
+        return Request(self.program, SetRows(self.prepared, asked.coalitions_CN, reads))

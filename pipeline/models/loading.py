@@ -268,7 +268,8 @@ def fuse_activations(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn
 
     fitting = [pairs for pairs in kinds.values() if not apart & {one.activation for one in pairs}]
     scale, every = float(logits_BK.abs().max()), [pair for pairs in fitting for pair in pairs]
-    for pairs in [every, *fitting] if every else ():
+    attempts = [every] if every else []
+    for pairs in attempts:
         for pair in pairs:
             setattr(pair.parent, pair.name, FusedConv(pair.conv, pair.activation))
             setattr(pair.holder, pair.called, nn.Identity())
@@ -276,9 +277,11 @@ def fuse_activations(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn
             same = torch.allclose(module(x_BCHW), logits_BK, rtol=1e-4, atol=1e-4 * scale)
         except RuntimeError:  # a build of PyTorch without this call, or a shape it does not take
             same = False
-        if same and pairs is every:
-            break
-        for pair in () if same else reversed(pairs):
+        if same:
+            continue
+        if pairs is every:  # then each kind by itself
+            attempts += fitting
+        for pair in reversed(pairs):
             setattr(pair.parent, pair.name, pair.conv)
             setattr(pair.holder, pair.called, pair.activation)
     return module

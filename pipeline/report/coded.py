@@ -57,8 +57,8 @@ def _text(values: np.ndarray, kind: str) -> str:
     return base64.b64encode(np.rint(np.nan_to_num(values)).astype(kind).tobytes()).decode()
 
 
-def _uri(levels: np.ndarray, form: str, **options: Any) -> str:
+def _uri(pixels: np.ndarray, form: str, **options: Any) -> str:
     buffer = io.BytesIO()
-    Image.fromarray(levels.round().clip(0, 255).astype(np.uint8)).save(buffer, form, **options)
+    Image.fromarray(pixels.round().clip(0, 255).astype(np.uint8)).save(buffer, form, **options)
     body = base64.b64encode(buffer.getvalue()).decode()
     return f"data:image/{form.lower()};base64,{body}"

@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, cast
 
@@ -253,7 +254,8 @@ class ActorPool:
     def kill(self) -> None:
         """End all; what they have staged is for the next run to seal."""
         for handle in [*(m.handle for m in self.members.values()), *(h for h, _ in self.idle)]:
-            ray.kill(handle)
+            with suppress(Exception):  # of a Ray that is gone: what ended the run says more
+                ray.kill(handle)
         self.members, self.idle = {}, []
 
 

@@ -72,7 +72,7 @@ class Driver:
     @property
     def finished(self) -> bool:
         """Every image is done or given up; not where shards are unread, which `take` tells."""
-        whole = self.worklist.complete and self.worklist.trouble is None
+        whole = self.worklist.scanned and self.worklist.trouble is None
         return whole and not self.worklist.spans and self.schedule.finished
 
     def evaluate(self) -> Status:
@@ -132,7 +132,7 @@ class Driver:
         forwards = found.missing_images * (usual + counters.finished) / (1 + counters.images)
         return Status(
             images=found.missing_images,
-            known=self.worklist.complete,
+            known=self.worklist.scanned,
             done=self.schedule.done,
             rows=found.missing_rows,
             rows_done=job.rows,
@@ -153,7 +153,7 @@ class Driver:
         now = self._ticked = time.monotonic()
         members, schedule = self.pool.members, self.schedule
         self.check()
-        schedule.more = not self.worklist.complete
+        schedule.more = not self.worklist.scanned
         spans = self.take(self.worklist)
         for span in self.crashes.without_suspects(spans) if self.crashes.before else spans:
             schedule.offer(span)

@@ -64,7 +64,7 @@ class EarlyStopping:
 
     def take(self, worklist: Worklist) -> list[Span]:
         """What there is to do, every image alone, in random order: once all of it is known."""
-        if not worklist.complete:
+        if not worklist.scanned:
             return []
 
         def key(image: Image) -> int:

@@ -226,7 +226,7 @@ class LostError(RunError):
     """Ray has died under the run, and would not answer a farewell."""
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, kw_only=True)
 class StopSignal:
     """What asks for an orderly end: one of `signals`, or the clock at `until`, by the time limit.
     A second signal ends at once."""
@@ -267,8 +267,9 @@ def stop_of(settings: Mapping[str, Any]) -> Iterator[StopSignal]:
     limit_s, grace_s = settings["cluster"]["time_limit_s"], settings["cluster"]["grace_s"]
     until = math.inf if limit_s is None else time.monotonic() + limit_s - grace_s
     main = threading.current_thread() is threading.main_thread()
-    stop = StopSignal((signal.SIGTERM, signal.SIGINT) if main else (), until, limit_s)
-    before = {number: signal.getsignal(number) for number in stop.signals}
+    signals = (signal.SIGTERM, signal.SIGINT) if main else ()
+    stop = StopSignal(signals=signals, until=until, limit_s=limit_s)
+    before = {number: signal.getsignal(number) for number in signals}
     stop.listen()
     try:
         yield stop

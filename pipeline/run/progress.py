@@ -94,6 +94,8 @@ class Status:
             images=before.images + self.images,
             known=self.known and not coming,
             done=before.done + self.done,
+            rows=before.rows + self.rows,
+            rows_done=before.rows_done + self.rows_done,
             failures=Counter(before.failures) + Counter(self.failures),
             forwards=before.forwards + self.forwards,
             counters=Counters(*(one + other for one, other in spent)),

@@ -212,7 +212,7 @@ class Schedule:
         """When an actor is to report: with so many images left, so that it never waits for more, or
         else after so many seconds."""
         state = self.states[actor]
-        state.patience_s = max(PATIENCE_S, len(self.states) / REPORTS_PER_S)
+        state.patience_s = max(PATIENCE_S, (len(self.states) + self.coming) / REPORTS_PER_S)
         low = min(len(state.held) - 1, state.window + int(state.speed * AHEAD_S / 2))
         return low, state.patience_s
 

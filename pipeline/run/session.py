@@ -132,7 +132,7 @@ class RunSession(ExitStack):
         with write_errors_named(run.out):
             known = remembered(run, origin)
             begun = run.sealed()
-        if known and (whole := self._whole(run, settings, known, name, retry=retry)):
+        if known and (whole := self._done_before(run, settings, known, name, retry=retry)):
             return whole
         if settings["cluster"]["address"] is None and (known or not begun):
             # they load the model while it is tried here, once begun: two who import at once wait
@@ -164,6 +164,7 @@ class RunSession(ExitStack):
             scan.join(timeout=SCAN_S)  # most data sets are indexed by then
             done = self._computed(settings, worklist, until, name)
 
+        worklist.over = True  # the next run may have another lock
         with write_errors_named(run.out):
             stamps.keep()
         outcome = self._concluded(run, settings, worklist, done, until)
@@ -190,7 +191,7 @@ class RunSession(ExitStack):
         each = (counted(RunDir(out, self._kind), *of) for out, of in self._requested.items())
         return together(self.outcomes, sum(each, RowCounts()))
 
-    def _whole(
+    def _done_before(
         self, run: RunDir, settings: Settings, known: Addresses, name: str, *, retry: bool
     ) -> Outcome | None:
         """What there is to say of a run whose rows are all there, as is seen without its model."""
@@ -248,7 +249,7 @@ class RunSession(ExitStack):
         else:
             there = f"{found.rows - found.missing_rows} of {found.rows} rows"
             todo = f"computing {found.missing_rows} rows of {found.missing_images} images"
-            more = "" if worklist.complete else " (shards are still being indexed)"
+            more = "" if worklist.scanned else " (shards are still being indexed)"
             _say(f"{out}: {there} are there; {todo}{more}")
         started, here = self._start_workers(settings), settings["cluster"]["address"] is None
         if not started.done():
@@ -279,7 +280,7 @@ class RunSession(ExitStack):
             )
         return Outcome(
             computed=driver.schedule.done,
-            rows=found.missing_rows,
+            rows=pool.job.rows,
             counters=pool.job.counters,
             seconds=time.monotonic() - began,
             error=error,
@@ -295,7 +296,7 @@ class RunSession(ExitStack):
     ) -> Outcome:
         """What was `done`, and the rows that are there by now."""
         # else a shard that is still to be indexed, or cannot be, would not count as lacking
-        indexed = worklist.complete and worklist.trouble is None
+        indexed = worklist.scanned and worklist.trouble is None
         work, chosen = worklist.work, [(one.index, one.places) for one in worklist.shards]
         enough = until is not None and until.decided
         with write_errors_named(run.out):

@@ -63,13 +63,14 @@ class Count:
 @dataclass
 class Worklist:
     """Images that lack rows of a work, by number of the shard and place in it. `spans`: those that
-    nobody has taken yet."""
+    nobody has taken yet; `scanned`: whether all shards were looked at; `over`: no more need be."""
 
     work: "Work"
     committed: Committed
     chosen: Iterable[Chosen]
     found: Count = field(default_factory=Count)
-    complete: bool = False
+    scanned: bool = False
+    over: bool = False
     trouble: BaseException | None = None
     shards: list[LookedAt] = field(default_factory=list)
     spans: list[Span] = field(default_factory=list)
@@ -79,6 +80,8 @@ class Worklist:
         """Look at every shard, and note its stamp. To be run on a thread of its own."""
         try:
             for index, places in self.chosen:
+                if self.over:
+                    return
                 if stamps is not None:
                     stamps.now[index.shard] = index.stamp
                     if time.monotonic() - stamps.kept_at > KEEP_S:
@@ -110,14 +113,14 @@ class Worklist:
         except BaseException as error:
             self.trouble = error
         with self._changed:
-            self.complete = True
+            self.scanned = True
             self._changed.notify_all()
 
     def wait(self) -> bool:
         """Until something is missing or all was looked at; whether something is. Raises what went
         wrong."""
         with self._changed:
-            self._changed.wait_for(lambda: self.spans or self.complete)
+            self._changed.wait_for(lambda: self.spans or self.scanned)
         if self.trouble is not None:
             raise self.trouble
         return bool(self.spans)

@@ -21,7 +21,7 @@ from pipeline.components.limits import at_least, setting
 from pipeline.engine import ObjectRows, Request, Spent
 from pipeline.engine.device import to_device, to_host
 from pipeline.game import Ask, Coalitions, GameContext, Outputs
-from pipeline.game.session import Hands, read_out
+from pipeline.game.session import SetRows, read_out
 from pipeline.masking.token_drop import Embedded, TokenDrop
 from pipeline.models import Model
 from pipeline.searches.probes.frozen_tokens import Probed, Toggles, checked, toggles
@@ -75,7 +75,7 @@ class Nudged:
 class Removed(NamedTuple):
     """An image's coalitions, and the set that each is a player less of."""
 
-    hands: Hands
+    hands: SetRows
     toggles: Toggles
 
 

@@ -21,7 +21,7 @@ from pipeline import UsageError
 from pipeline.engine import ObjectRows, Request, Spent
 from pipeline.engine.device import to_device
 from pipeline.game import Coalitions, GameContext, Outputs
-from pipeline.game.session import Hands, Landed, SetGame
+from pipeline.game.session import Landed, SetGame, SetRows
 from pipeline.masking import Shown
 from pipeline.masking.token_drop import Embedded, TokenDrop, reads_frozen_tokens
 from pipeline.models import Model
@@ -46,7 +46,7 @@ class Probed:
 
 @dataclass(frozen=True)
 class FrozenGame(SetGame):
-    """An image's coalitions are one row, a `Hands`, and cost one forward."""
+    """An image's coalitions are one row, a `SetRows`, and cost one forward."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         return self.masking.tokens(model, *rows[0][:2])  # type: ignore[attr-defined]
@@ -58,7 +58,7 @@ class FrozenGame(SetGame):
         return super().answer(landed, _hands(pieces))
 
 
-def _hands(pieces: list[ObjectRows]) -> list[Hands]:
+def _hands(pieces: list[ObjectRows]) -> list[SetRows]:
     return [hands for (hands,) in pieces]
 
 

@@ -16,7 +16,7 @@ import torch
 from pipeline import UsageError
 from pipeline.engine import Around, Engine, Spent
 from pipeline.game import Ask
-from pipeline.game.session import Hands, ImageSession, Landed, SetGame, Turn
+from pipeline.game.session import ImageSession, Landed, SetGame, SetRows, Turn
 from pipeline.host.failures import one_line
 from pipeline.judges import Judge
 from pipeline.masking import Masking
@@ -41,10 +41,10 @@ class Guesses(SetGame):
     # equal programs would share a count
     __eq__, __hash__ = object.__eq__, object.__hash__  # type: ignore[assignment]
 
-    def lengths(self, model: Model, rows: Hands) -> int:
+    def lengths(self, model: Model, rows: SetRows) -> int:
         return 1
 
-    def launch(self, model: Model, pieces: list[Hands], spent: Spent) -> Landed:
+    def launch(self, model: Model, pieces: list[SetRows], spent: Spent) -> Landed:
         rows, wide = sum(map(len, pieces)), max(len(piece.reads.classes) for piece in pieces)
         read_BR = self.rng.normal(size=(rows, 2 * wide + 2))
         read_BR[:, -2] = 1  # the prediction; class 0 is explained
