@@ -1,10 +1,16 @@
+import rare_collections  # noqa: F401
+
+# isort: split
+import atexit
 import functools
+import gc
 import io
 import tarfile
 from pathlib import Path
 
 import pytest
 import torch
+from forked_workers import forked_workers
 from PIL import Image
 from processes import ROOT, ray_cluster
 
@@ -30,6 +36,18 @@ def starts_jobs(path: str) -> bool:
 def pytest_collection_modifyitems(items):
     """Modules that start jobs come first: among several testers they would end last."""
     items.sort(key=lambda item: not starts_jobs(item.nodeid.split("::")[0]))
+
+
+def pytest_collection_finish():
+    """What is imported stays: nobody needs to look for garbage in it."""
+    gc.freeze()
+    atexit.register(gc.unfreeze)  # or DuckDB and Triton tell at length what they have leaked
+
+
+def pytest_sessionfinish():
+    """Nor at the end, where pytest looks through all that there is five times."""
+    gc.collect()  # what has gone wrong unseen is still told
+    gc.freeze()
 
 
 def pytest_fixture_setup():
@@ -88,9 +106,16 @@ def demo_shards(tmp_path_factory) -> str:
 
 
 @pytest.fixture(scope="session")
-def shared_ray():
+def forked():
+    """The environment of a job whose own Ray has forked workers, which find the plugins of tests."""
+    with forked_workers(str(ROOT / "tests" / "data")) as env:
+        yield env
+
+
+@pytest.fixture(scope="session")
+def shared_ray(forked):
     """The setting by which a job joins a Ray that many tests share: to start one takes longer."""
-    for address in ray_cluster():
+    for address in ray_cluster(forked):
         yield f"cluster.address={address}"
 
 

@@ -1,8 +1,12 @@
 """Workers of Ray are forked from a process that has imported PyTorch, which would take each of them
-longer than its work. For clusters that tests share; a job with a Ray of its own starts real ones.
+longer than its work. A job whose Ray has not this environment starts real ones.
 """
 
+import rare_collections  # noqa: F401
+
+# isort: split
 import ctypes
+import gc
 import json
 import os
 import runpy
@@ -11,12 +15,20 @@ import socket
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from importlib import import_module
 from pathlib import Path
 from subprocess import Popen
 from tempfile import TemporaryDirectory
 
 from pipeline.run.settings import ENVIRONMENT
+
+IMPORTED = """
+    pipeline.run.image_pipeline pipeline.models.timm pipeline.models.tokens
+    pipeline.studies.curves.evaluate.build pipeline.studies.masks.image
+    torch.fx.experimental.symbolic_shapes grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
+""".split()
+"""What workers import first, and what they put off until they need it."""
 
 
 @contextmanager
@@ -29,7 +41,7 @@ def forked_workers(*places: str) -> Iterator[dict[str, str]]:
     with TemporaryDirectory(dir="/tmp") as folder, socket.socket(socket.AF_UNIX) as door:
         door.bind(name := f"{folder}/workers")
         door.listen()
-        serve = [sys.executable, "-P", __file__, str(door.fileno())]
+        serve = [sys.executable, __file__, str(door.fileno())]
         env = os.environ | ENVIRONMENT | {"OMP_NUM_THREADS": "1"}
         with Popen(serve, pass_fds=[door.fileno()], env=env) as server:
             try:
@@ -41,9 +53,12 @@ def forked_workers(*places: str) -> Iterator[dict[str, str]]:
 
 def _serve(door: socket.socket) -> None:
     parent = os.getppid()
-    import pipeline.run.image_pipeline  # noqa: F401
-
+    del sys.path[0]  # tests, which a worker has only where its job has them
+    for name in IMPORTED:
+        with suppress(ImportError):  # the worker that needs it says so
+            import_module(name)
     assert "ray" not in sys.modules, "it reads a worker's environment as it is imported"
+    gc.freeze()  # a fork that looks through it has to copy it
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
     door.settimeout(1)
     while os.getppid() == parent:

@@ -18,18 +18,8 @@ from subprocess import CompletedProcess, TimeoutExpired
 from unittest.mock import patch
 
 import psutil
-from forked_workers import forked_workers
 
 ROOT = Path(__file__).resolve().parent.parent
-IMPORTED = """
-    pytest jobs.evaluate jobs.undesirable jobs.aggregate jobs.reevaluate
-    pipeline.run.session pipeline.run.driver pipeline.run.image_pipeline pipeline.tracking.live
-    pipeline.sweep.running pipeline.sweep.comparison pipeline.questions.reevaluation.judging
-    pipeline.studies.curves.evaluate.build pipeline.studies.curves.report.section
-    pipeline.studies.masks.image pipeline.studies.masks.section
-    pipeline.models.timm pipeline.models.tokens pipeline.report.page pipeline.statistics.decision
-""".split()
-"""What jobs import first, and what they put off until they need it."""
 LIMIT_S = 500.0
 forks = multiprocessing.get_context("forkserver")
 RAY = {"RAY_AUTH_MODE": "token", "RAY_worker_niceness": "0"}
@@ -40,11 +30,19 @@ waits for is not to be slower than what runs beside it."""
 class Started:
     """A job under way, with the methods of Popen that tests need; output is what it has said."""
 
-    def __init__(self, name: str, *arguments: str, cwd: Path = ROOT, env: dict | None = None):
+    def __init__(
+        self,
+        name: str,
+        *arguments: str,
+        cwd: Path = ROOT,
+        env: dict | None = None,
+        patched: dict[str, object] | None = None,
+    ):
+        """`patched`: other values of constants, by their whole names."""
         self._folder = tempfile.TemporaryDirectory()
         self._said = [Path(self._folder.name) / stream for stream in ("stdout", "stderr")]
         asked = ([name, *arguments], str(cwd), os.environ | RAY | (env or {}), self._said)
-        self._process = fork(_job, *asked)
+        self._process = fork(_job, *asked, patched or {})
         self.pid: int = self._process.pid  # type: ignore[assignment]
 
     @property
@@ -111,11 +109,11 @@ def _runs(process: psutil.Process) -> bool:
         return False
 
 
-def ray_cluster():
+def ray_cluster(env: dict[str, str]):
     """The address of a Ray on this machine that stays for many jobs, then its end: a generator."""
     for _ in range(3):  # where a machine has too much to do, Ray gives itself up
         mine, its = forks.Pipe()
-        process = fork(_ray, its)
+        process = fork(_ray, its, env)
         its.close()
         with suppress(EOFError):
             address = mine.recv()
@@ -130,8 +128,9 @@ def ray_cluster():
 def fork(function, *arguments) -> multiprocessing.process.BaseProcess:
     """A process that calls a function of this module."""
     process = forks.Process(target=function, args=arguments)
-    with chdir(ROOT), patch.dict(os.environ, RAY):  # for the process that is forked from
-        forks.set_forkserver_preload(IMPORTED)
+    places = os.pathsep.join([str(ROOT / "tests"), str(ROOT)])
+    with patch.dict(os.environ, RAY, PYTHONPATH=places), chdir(ROOT):  # for the one forked from
+        forks.set_forkserver_preload(["preloaded"])
         process.start()
     return process
 
@@ -152,7 +151,13 @@ def one_start_at_a_time():
         yield
 
 
-def _job(arguments: list[str], cwd: str, env: dict[str, str], said: list[Path]) -> None:
+def _job(
+    arguments: list[str],
+    cwd: str,
+    env: dict[str, str],
+    said: list[Path],
+    patched: dict[str, object],
+) -> None:
     from jobs.__main__ import main
 
     for number, path in enumerate(said, start=1):
@@ -163,6 +168,8 @@ def _job(arguments: list[str], cwd: str, env: dict[str, str], said: list[Path]) 
     os.chdir(cwd)
     sys.path[:0] = [cwd, *filter(None, env.get("PYTHONPATH", "").split(os.pathsep))]
     sys.argv = ["pixel-quorum", *arguments]
+    for name, value in patched.items():
+        patch(name, value).start()
     try:
         with one_start_at_a_time():
             main()
@@ -170,17 +177,12 @@ def _job(arguments: list[str], cwd: str, env: dict[str, str], said: list[Path]) 
         atexit._run_exitfuncs()  # which processes of multiprocessing leave out
 
 
-def _ray(tests) -> None:
+def _ray(tests, env: dict[str, str]) -> None:
     import ray
 
     from pipeline.run.cluster import session
 
-    with (
-        forked_workers() as env,
-        patch.dict(os.environ, env),
-        one_start_at_a_time(),
-        session({"address": None}),
-    ):
+    with patch.dict(os.environ, env), one_start_at_a_time(), session({"address": None}):
         tests.send(ray.get_runtime_context().gcs_address)
         with suppress(EOFError):
             tests.recv()

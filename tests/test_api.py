@@ -3,6 +3,7 @@
 import re
 import sys
 import tempfile
+from hashlib import sha1
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -17,6 +18,7 @@ from pipeline import UsageError
 from pipeline.api import explain, judge
 from pipeline.methods.random import Random
 from pipeline.methods.subset import Subset
+from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from pipeline.players import assigned_values, both_ways
 from pipeline.scores.target import Target
@@ -62,12 +64,28 @@ def test_a_picture_is_shown_wherever_one_is(place, linear, monkeypatch, capsys, 
     assert len(files) == (place == "headless") and "".join(files) in capsys.readouterr().out
 
 
+def remembered(encode):
+    """`Model.encode` that computes an image once for the same weights."""
+    known: dict[tuple, torch.Tensor] = {}
+
+    def once(model: Model, x_BCHW: torch.Tensor) -> torch.Tensor:
+        if torch.is_grad_enabled():
+            return encode(model, x_BCHW)
+        keys = [(model.weights_hash, sha1(x.numpy().tobytes()).digest()) for x in x_BCHW]
+        if not all(key in known for key in keys):
+            known.update(zip(keys, encode(model, x_BCHW), strict=True))
+        return torch.stack([known[key] for key in keys])
+
+    return once
+
+
 @pytest.mark.thorough
 def test_snippets_of_the_pages_run_as_they_are_written(pictures, tmp_path, monkeypatch):
     assert len(SNIPPETS) == 2 and all(len(code.strip().splitlines()) <= 5 for code in SNIPPETS)
     pictures[0].convert("RGB").save(tmp_path / "photo.jpg")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Image.Image, "show", lambda self: None)
+    monkeypatch.setattr(Model, "encode", remembered(Model.encode))  # both pages ask the same
     there: dict = {"images": Image.open(tmp_path / "photo.jpg")}
     exec(SNIPPETS[0], there)
     found = there["found"]

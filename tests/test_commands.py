@@ -1,6 +1,5 @@
 """Commands as users give them: exit statuses, what they leave, a package of one's own."""
 
-import os
 import re
 import subprocess
 import sys
@@ -10,7 +9,7 @@ import numpy as np
 import pytest
 import yaml
 from PIL import Image
-from processes import RAY, ROOT, job
+from processes import ROOT, Started, job
 
 from jobs import aggregate, evaluate, run
 from pipeline import UsageError, config
@@ -19,10 +18,10 @@ from pipeline.studies.curves.rows import CURVES
 
 
 @pytest.mark.thorough
-def test_a_usage_error_is_exit_status_2_and_leaves_nothing_behind(tmp_path):
+def test_a_usage_error_is_exit_status_2_and_leaves_nothing_behind(tmp_path, forked):
     out = tmp_path / "run"
     given = ["dataset.name=x", "dataset.shards=/nowhere/x.tar", f"out={out}"]
-    done = job("evaluate", *given, check=False)
+    done = job("evaluate", *given, check=False, env=forked)
     assert (done.returncode, done.stdout) == (2, "")
     assert done.stderr == "error: dataset.shards: /nowhere/x.tar does not exist; check the path\n"
     assert not out.exists()
@@ -57,10 +56,9 @@ def test_a_long_run_has_a_first_report_of_some_photographs(tmp_path, shared_ray)
         Image.fromarray(noise).save(photos / f"{seed}.png")
     given = [str(photos), f"out={tmp_path}/run", shared_ray, "methods=[random_0]", "players.grid=2"]
     given += ["model=timm", "model.name=test_efficientnet", "model.weights=random"]
-    code = f"from jobs import run; run.SOON_S = -1; run.main.job(run.main.settings({given}))"
-    asked = [sys.executable, "-c", code]
-    done = subprocess.run(asked, cwd=ROOT, env=os.environ | RAY, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
+    done = Started("run", *given, patched={"jobs.run.SOON_S": -1})
+    said = done.wait()
+    assert done.returncode == 0, said
     early, last = re.findall(r"(so far: )?\d of 4 patches .* \(median of (\d+) images", done.stdout)
     assert (early, last) == (("so far: ", "8"), ("", "24"))
     assert "24 images in" in done.stdout and done.stdout.count("which of 4 patches") == 1
@@ -94,14 +92,14 @@ def test_sweeps_leave_hydras_files_nowhere(tmp_path):
 
 
 @pytest.mark.thorough
-def test_a_package_of_ones_own_needs_no_fork(tmp_path, demo_shards, monkeypatch):
+def test_a_package_of_ones_own_needs_no_fork(tmp_path, demo_shards, shared_ray, monkeypatch):
     """A masking, players, a method, a score and a search of another package (tests/data/tinypkg),
     their YAML beside them, through Ray and into the report."""
     monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests" / "data"))
     out = tmp_path / "run"
     asked = ["dataset=demo", f"dataset.shards={demo_shards}", "dataset.limit=2", f"out={out}"]
     asked += ["players=stripes", "masking=grey", "methods=[in_order,certainty]"]
-    asked += ["model.weights=random"]
+    asked += ["model.name=test_resnet", "model.weights=random", shared_ray]
     asked += [f"hydra.searchpath=[file://{ROOT}/tests/data/tinypkg/conf]"]
     asked += ["tracking=disabled", "cluster.actors=1"]
     with pytest.raises(UsageError, match=r"_target_: tinypkg\.parts\.\w+ is not part of pipeline"):

@@ -195,10 +195,11 @@ def test_the_table_counts_first_players(pictures):
 
 
 @pytest.mark.thorough
-def test_the_command_trains_what_it_then_explains(tmp_path):
+def test_the_command_trains_what_it_then_explains(tmp_path, shared_ray):
     """Into a relative folder, as `make answers` does."""
     few = ["pictures=3", "explained.box.steps=1", "~explained.mask", "~explained.words"]
-    running = Started("answers", "out=runs/few", *few, "methods=[random_0]", cwd=tmp_path)
+    few += ["methods=[random_0]", "cluster.actors=1", shared_ray]
+    running = Started("answers", "out=runs/few", *few, cwd=tmp_path)
     said = running.wait()
     assert running.returncode == 0, said
     assert "box: 6 expected, 6 rows, 0 duplicates" in said

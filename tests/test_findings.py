@@ -418,7 +418,7 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
         *("evaluate", "dataset.name=toy", "dataset.shards=toy.tar", "methods=[moxi_fast]"),
         *("model=module", "model.name=linear.net", "model.weights=net.pth", "players=patch2"),
         f"model.preprocessing={{input_size:[3,{SIZE},{SIZE}],crop_pct:1.0}}",
-        *(shared_ray, "tracking=disabled"),
+        *(shared_ray, "cluster.actors=1", "tracking=disabled"),
     )
     said = run("findings")
     assert "a mark in the upper left  10 of 10  1.00 [0.86, 1.00]  0.00" in said

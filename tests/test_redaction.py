@@ -127,21 +127,22 @@ def test_a_shard_is_called_the_same_whoever_has_signed_its_url():
 
 
 @pytest.mark.thorough
-def test_a_run_directory_and_wandb_hold_no_secret(tmp_path, demo_shards):
+def test_a_run_directory_and_wandb_hold_no_secret(tmp_path, demo_shards, forked):
     """A key in the environment, one in a URL that fails, one among the model's settings."""
     shards = [demo_shards, f"memory://user:{SECRET}@host/x.tar"]
     out, home = tmp_path / "run", tmp_path / "home"
     home.mkdir()
     common = ["tracking=offline", f"out={out}"]
-    random = "model.weights=random"
+    random = ["model.name=test_resnet", "model.weights=random"]
     given = ["dataset.name=demo", "dataset.limit=1", "players=patch2", "methods=[random_0]"]
     given += [f"dataset.shards={demo_shards}", f"tracking.tags=[{SECRET}]", "cluster.actors=1"]
     given += [f"tracking.group=https://user:{SECRET}@host/paper"]
     env = {"WANDB_API_KEY": SECRET, "AWS_SECRET_ACCESS_KEY": SECRET[::-1], "HOME": str(home)}
-    said = run(["evaluate", random, *given, *common], env)
+    env |= forked
+    said = run(["evaluate", *random, *given, *common], env)
     said += run(["aggregate", "resamples=10", *common], env)
     wrong = [f"dataset.shards={shards[1]}", "dataset.name=demo", *common]
-    said += run(["evaluate", random, *wrong], env, 2)
+    said += run(["evaluate", *random, *wrong], env, 2)
     looked_at = [path for path in out.rglob("*") if path.is_file()]
     kinds = {path.name for path in looked_at} | {path.suffix for path in looked_at}
     assert {"config.yaml", "command.txt", "index.html", ".parquet", ".wandb"} <= kinds

@@ -18,15 +18,20 @@ import pytest
 import timm
 import torch
 from conftest import write_tar
+from hosted import gpu
 from PIL import Image
-from processes import Started, job, killed
+from processes import ROOT, Started, job, killed
 from shown import images
 
 from pipeline.api import judge
 from pipeline.methods.gradcam import GradCam
 from pipeline.models.timm import TimmModel
 
-SMALL = ("players=patch14", "players.grid=2", "tracking=disabled", "model.weights=random")
+NETWORK = "test_resnet"
+MODEL = (f"model.name={NETWORK}", "model.weights=random")
+SMALL = ("players=patch14", "players.grid=2", "tracking=disabled", *MODEL)
+REAL = {"PYTHONPATH": str(ROOT / "tests" / "data")}
+"""The environment of a job whose workers are its own children, as they are outside of tests."""
 ALL = "methods=[moxi_insertion,moxi_deletion,moxi_minus,gradcam,random_0]"
 CONTRACT = (
     "dataset shard key model weights players masking curve_masking method objective fingerprint "
@@ -97,7 +102,7 @@ def test_rows_keep_the_contract(finished):
 @pytest.mark.thorough
 def test_whole_images_agree_with_a_plain_timm_forward(finished, photographs):
     torch.manual_seed(0)
-    model = timm.create_model("resnet18").eval()
+    model = timm.create_model(NETWORK).eval()
     transform = timm.data.create_transform(**timm.data.resolve_model_data_config(model))
     found = by_identity(finished)
     for name, encoded in photographs.items():
@@ -106,7 +111,7 @@ def test_whole_images_agree_with_a_plain_timm_forward(finished, photographs):
             p_K = model(image[None]).softmax(1)[0]
         row = found[name.split(".")[0], "moxi_insertion", "insertion"]
         assert row["prediction"] == row["target"] == int(p_K.argmax())
-        assert row["probability"][-1] == pytest.approx(float(p_K.max()), abs=1e-4)
+        assert row["probability"][-1] == pytest.approx(float(p_K.max()), rel=1e-4)
         assert row["top1"][-1]
 
 
@@ -225,7 +230,7 @@ def test_maps_are_judged_from_python_as_in_a_run(finished, photographs):
     names = ["chelsea.png", "coffee.png"]
     images = [Image.open(io.BytesIO(photographs[name])) for name in names]
     found = by_identity(finished)
-    model = TimmModel(name="resnet18", weights="random").load()
+    model = TimmModel(name=NETWORK, weights="random").load()
     images_BCHW = torch.stack([model.transform(image.convert("RGB")) for image in images])
     target = [found[name[:-4], "gradcam", "insertion"]["target"] for name in names]
     maps_BHW = GradCam().heatmaps(model, images_BCHW, target)
@@ -327,13 +332,15 @@ def test_bad_samples_are_rows_and_good_ones_still_count(tmp_path, photographs, s
     assert {r["curve_masking"] for r in chosen} == {"blur"}
 
 
-def start(out: Path, shards: str, *more: str) -> Started:
+def start(out: Path, shards: str, *more: str, env: dict[str, str], batch_s: float) -> Started:
+    """A run that lasts long enough to be disturbed, and takes no processor for it."""
     return Started(
         *("evaluate", "dataset=demo", f"dataset.shards={shards}"),
-        *(f"out={out}", "tracking=disabled", "cluster.threads=1", "model.weights=random"),
+        *(f"out={out}", "tracking=disabled", "cluster.threads=1"),
+        *(*gpu(batch_s).split(), "plugins=[faulty]"),
         "engine.images_in_flight=1",  # together they would also end together
-        "+model.preprocessing.input_size=[3,96,96]",  # a fifth of the pixels
         *(more or ("players.grid=4", "methods=[moxi_insertion,moxi_deletion]", "cluster.actors=1")),
+        env=env,
     )
 
 
@@ -352,7 +359,9 @@ def wait_for_files(process: Started, out: Path, count: int) -> None:
 @pytest.mark.thorough
 def test_a_killed_actor_costs_no_row(tmp_path, demo_shards):
     out = tmp_path / "run"
-    process = start(out, demo_shards, "players.grid=4", "methods=[moxi_insertion]")
+    process = start(
+        out, demo_shards, "players.grid=4", "methods=[moxi_insertion]", env=REAL, batch_s=0.1
+    )
     wait_for_files(process, out, 1)
     workers = [
         child
@@ -368,9 +377,9 @@ def test_a_killed_actor_costs_no_row(tmp_path, demo_shards):
 
 
 @pytest.mark.thorough
-def test_a_killed_driver_loses_nothing_that_was_committed(tmp_path, demo_shards):
+def test_a_killed_driver_loses_nothing_that_was_committed(tmp_path, demo_shards, forked):
     out = tmp_path / "run"
-    process = start(out, demo_shards)
+    process = start(out, demo_shards, env=REAL, batch_s=0.04)
     wait_for_files(process, out, 2)
     killed(process)
     staged = [str(p) for p in out.glob("staging/results/*/*.parquet") if p.name[0] != "."]
@@ -379,7 +388,7 @@ def test_a_killed_driver_loses_nothing_that_was_committed(tmp_path, demo_shards)
     sealed = by_identity(out) if list(out.glob("results/*.parquet")) else {}
     durable |= sealed.keys()
     assert len(durable) >= 2
-    again = start(out, demo_shards)
+    again = start(out, demo_shards, env=forked, batch_s=0.04)
     said = again.wait()
     assert again.returncode == 0, said
     found = by_identity(out)
@@ -396,7 +405,7 @@ def test_a_run_that_is_asked_to_stop_keeps_what_is_done(tmp_path, demo_shards):
     out = tmp_path / "run"
     few = ("players.grid=4", "methods=[moxi_insertion]", "cluster.grace_s=1")
     few += ("cluster.actors=1",)
-    process = start(out, demo_shards, *few)
+    process = start(out, demo_shards, *few, env=REAL, batch_s=0.15)
     wait_for_files(process, out, 1)
     children = psutil.Process(process.pid).children(recursive=True)
     for one in [*children, process, process]:  # as Slurm's scancel does, and a script beside it
@@ -423,7 +432,7 @@ def test_two_identical_commands_make_every_row_once(tmp_path, demo_shards, share
     out = tmp_path / "run"
     few = ("dataset.limit=3", "players=patch2", "methods=[random_0,moxi_minus]")
     few += ("cluster.actors=1", shared_ray)
-    both = [start(out, demo_shards, *few) for _ in range(2)]
+    both = [start(out, demo_shards, *few, env=REAL, batch_s=0.4) for _ in range(2)]
     said = [process.wait() for process in both]
     assert [process.returncode for process in both] == [0, 0], said
     assert len(by_identity(out)) == 3 * (2 + 2)

@@ -379,10 +379,10 @@ def test_a_job_in_the_background(tmp_path):
     again = job("submit", *given, "--follow", *command).stdout
     assert "succeeded already; again=true" in again and "8 photographs in 2" in again
     assert "succeeded" in job("submit", *given, "--status", *command).stdout
-    wrong = ["--", "jobs.evaluate", "dataset.name=x", f"dataset.shards={tmp_path}/x.tar"]
+    wrong = ["--", "jobs.pack", "dataset.name=x", f"images={tmp_path}/nowhere"]
     wrong += [f"out={tmp_path}/run"]
     failed = job("submit", *given, *wrong, check=False)
-    assert failed.returncode == 2 and "x.tar does not exist" in failed.stdout
+    assert failed.returncode == 2 and "nowhere is no folder" in failed.stdout
     assert "-2: submitted" in job("submit", *given, *wrong, check=False).stdout
 
 

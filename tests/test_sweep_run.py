@@ -62,14 +62,14 @@ def identities(out: Path) -> Counter:
 
 
 @pytest.mark.thorough
-def test_a_sweep_computes_each_row_once_and_resumes_and_grows(shard, tmp_path, shared_ray):
+def test_a_sweep_computes_each_row_once_and_resumes_and_grows(shard, tmp_path, shared_ray, forked):
     out = tmp_path / "run"
     asked = given(shard, out, "players.grid=2,4", METHODS)
     run = RunDir(str(out), CURVES)
-    begun = Started("evaluate", "-m", *asked, "masking=zero,blur")
+    begun = Started("evaluate", "-m", *asked, "masking=zero,blur", env=forked)
     cut = killed_once(begun, lambda: len([*staged(run), *run.sealed()]) >= 3)
     assert "error" not in cut
-    done = job("evaluate", "-m", *asked, "masking=zero,blur")
+    done = job("evaluate", "-m", *asked, "masking=zero,blur", env=forked)
     found = identities(out)
     distinct = 2 * 2 * ROWS * IMAGES
     assert len(found) == distinct and set(found.values()) == {1}

@@ -15,6 +15,8 @@ from pipeline.studies.masks.rows import MASKS
 from pipeline.studies.masks.statistics import aggregate as aggregate_masks
 
 METHODS = ("undesirable_base", "f_tc", "f_ntc")
+SMALL = "+model.preprocessing.input_size=[3,56,56]"
+"""Two pixels a side for each cell of a mask."""
 SETTINGS = {
     "subset": "all",
     "resamples": 200,
@@ -27,7 +29,7 @@ SETTINGS = {
 @pytest.fixture(scope="module")
 def given(demo_shards, shared_ray, resnet18) -> tuple[str, ...]:
     shards = ("dataset=demo", f"dataset.shards={demo_shards}", "dataset.limit=2")
-    return (*shards, "cluster.threads=1", "cluster.actors=1", shared_ray)
+    return (*shards, SMALL, "cluster.threads=1", "cluster.actors=1", shared_ray)
 
 
 def ask(out: Path, given: tuple[str, ...], *overrides: str, methods=METHODS):
@@ -91,7 +93,7 @@ def test_actors_and_batches_do_not_decide_masks(finished, given, tmp_path):
         return {(r["key"], r["method"]): r["mask"] for r in rows(out)}
 
     one = masks(finished)
-    more = ("controls=[]", "cluster.actors=2", "engine.tokens_per_batch=1200")
+    more = ("controls=[]", "cluster.actors=2", "engine.tokens_per_batch=75")
     ask(tmp_path / "two", given, *more)
     assert one == masks(tmp_path / "two") and len(one) == 6
     assert all(group.summary["n"] == 2 for group in masks_of(tmp_path / "two").groups)
@@ -158,8 +160,11 @@ def masks_of(out: Path):
         (["dataset.seed=1"], ["dataset.seed=1", "dataset.limit"]),
     ],
 )
-def test_bad_requests_get_one_line_and_exit_status_2(overrides, said, demo_shards, tmp_path):
+def test_bad_requests_get_one_line_and_exit_status_2(
+    overrides, said, demo_shards, tmp_path, shared_ray
+):
     given = ["dataset=demo", f"dataset.shards={demo_shards}", f"out={tmp_path}/run"]
+    given += ["model.name=test_resnet", "model.weights=random", SMALL, shared_ray]
     done = job("undesirable", *given, *overrides, check=False)
     assert done.returncode == 2, done.stdout + done.stderr
     (line,) = done.stderr.strip().splitlines()

@@ -170,7 +170,7 @@ def test_a_data_set_is_named_after_its_path():
 def test_a_run_goes_on_when_the_folder_has_grown(folder, tmp_path, shared_ray):
     asked = ["dataset=images", f"dataset.path={folder}", "methods=[random_0]", "players=patch2"]
     asked += ["tracking=disabled", "cluster.actors=1", f"out={tmp_path}/run", shared_ray]
-    asked += ["model.weights=random"]
+    asked += ["model.name=test_resnet", "model.weights=random"]
     job("evaluate", *asked)
     (folder / "cat" / "new.png").write_bytes(picture(7))
     (folder / "dog" / "1.png").write_bytes(picture(8))
