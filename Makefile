@@ -45,8 +45,10 @@ answers: setup ## which pixels carry a box, a region, a word: small networks tra
 test: setup ## the quick tests, in TESTERS=3 processes, with a run from photographs to its report
 	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m 'not thorough and $(PLAIN)'
 
-test-all: test ## all tests but those that need a GPU, a browser or minutes
-	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m 'thorough and $(PLAIN)'
+# testers import and collect once for both kinds; beside `test`, the quick ones are left to that
+QUICK := $(filter test,$(MAKECMDGOALS))
+test-all: setup $(QUICK) ## all tests but those that need a GPU, a browser or minutes
+	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m '$(if $(QUICK),thorough and )$(PLAIN)'
 
 fuzz: setup ## tens of thousands of made-up tars, images, settings and result files
 	FUZZ=1 $(BIN)/python -m pytest tests/test_fuzz_data.py tests/test_fuzz_rows.py tests/test_fuzz_settings.py

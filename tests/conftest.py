@@ -26,6 +26,9 @@ from pipeline.players import View, prefixes
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
 
+OF_ALL_PRESETS = ("test_components.py", "test_fake_gpu.py", "test_identity.py")
+"""Modules that one tester takes together: a process composes a preset once."""
+
 
 @functools.cache
 def starts_jobs(path: str) -> bool:
@@ -66,7 +69,10 @@ def pytest_xdist_make_scheduler(config, log):
 
     class Modules(LoadScopeScheduling):
         def _split_scope(self, nodeid: str) -> str:
-            return nodeid if "test_hosts.py" in nodeid else nodeid.split("::")[0]
+            path = nodeid.split("::")[0]
+            if Path(path).name in OF_ALL_PRESETS:
+                return "presets"
+            return nodeid if "test_hosts.py" in nodeid else path
 
     return Modules(config, log)
 
@@ -107,7 +113,7 @@ def demo_shards(tmp_path_factory) -> str:
 
 @pytest.fixture(scope="session")
 def forked():
-    """The environment of a job whose own Ray has forked workers, which find the plugins of tests."""
+    """The environment for a Ray whose workers are forked, and find the plugins of tests."""
     with forked_workers(str(ROOT / "tests" / "data")) as env:
         yield env
 
@@ -123,6 +129,13 @@ def shared_ray(forked):
 def tiny_model():
     """timm's smallest EfficientNet, 160 x 160, seeded weights."""
     return TimmModel(name="test_efficientnet", weights="random", kwargs={"num_classes": 10}).load()
+
+
+@pytest.fixture(scope="session")
+def small_model():
+    """The same at 80 x 80, for thousands of forwards."""
+    given = {"kwargs": {"num_classes": 10}, "preprocessing": {"input_size": (3, 80, 80)}}
+    return TimmModel(name="test_efficientnet", weights="random", **given).load()
 
 
 @pytest.fixture(scope="session")

@@ -26,9 +26,10 @@ from pipeline.run.settings import ENVIRONMENT
 IMPORTED = """
     pipeline.run.image_pipeline pipeline.models.timm pipeline.models.tokens
     pipeline.studies.curves.evaluate.build pipeline.studies.masks.image
-    torch.fx.experimental.symbolic_shapes grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
+    torch.fx.experimental.symbolic_shapes
+    grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
 """.split()
-"""What workers import first, and what they put off until they need it."""
+"""What workers import first, what they put off until they need it, and what Ray imports."""
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 from PIL import Image
 
 from pipeline import UsageError
-from pipeline.data import Unreadable
+from pipeline.data import Unreadable, urls
 from pipeline.data.images import PixelBudget, check_size, decode
 from pipeline.data.index import load
 from pipeline.data.shards import Shards
@@ -44,14 +44,16 @@ def test_names_follow_webdataset():
 
 
 @pytest.mark.thorough
-def test_braces_expand():
+def test_braces_expand(monkeypatch):
     assert braces("x-{08..11}.tar") == ["x-08.tar", "x-09.tar", "x-10.tar", "x-11.tar"]
     assert braces("{a,b}/{0..1}") == ["a/0", "a/1", "b/0", "b/1"]
     assert braces("{a..b}.tar::s3://c/d.tar") == ["a.tar", "b.tar", "s3://c/d.tar"]
     assert braces("tar://a.tar::b.tar") == ["tar://a.tar::b.tar"] and braces("{x") == ["{x"]
+    assert urls.MOST_SHARDS == 1_000_000
+    monkeypatch.setattr(urls, "MOST_SHARDS", 1000)  # a million take seconds to count
     for pattern, said in {
         "pipe:cat x.tar": "is a command",
-        "{0..9999999}": "over 1,000,000",
+        "{0..9999}": "over 1,000 shards",
     }.items():
         with pytest.raises(UsageError, match=said):
             braces(pattern)

@@ -33,6 +33,7 @@ NAMES = (
     *("integrated_gradients", "gradcam", "gradcam_moxi", "gradcam_pp", "layercam", "xgradcam"),
     *("hirescam", "eigencam", "scorecam", "rise", "occlusion", *ATTENTION, *BLIND),
 )
+SIDE = 80
 WIDTHS = {"test_efficientnet": 256, "test_vit": 64}
 
 
@@ -41,7 +42,7 @@ def method(name: str):
     if name in FEWER:
         node[name]["forwards"] = FEWER[name]
     if name == "occlusion":
-        node[name] |= {"patch": 40, "stride": 40}
+        node[name] |= {"patch": 20, "stride": 20}
     return work.methods({"methods": node})[name]
 
 
@@ -49,6 +50,8 @@ def method(name: str):
 def model(request, tmp_path_factory):
     dual, _, name = request.param.rpartition(" ")
     given = {"name": name, "weights": "random", "kwargs": {"num_classes": 0 if dual else 5}}
+    given["preprocessing"] = {"input_size": (3, SIDE, SIDE)}
+    given["kwargs"] |= {"img_size": SIDE} if name == "test_vit" else {}
     if not dual:
         model = TimmModel(**given).load()
         return sharpened(model) if name == "test_vit" else model
@@ -66,7 +69,7 @@ def test_maps_rank_whatever_they_share_their_batch_with(name, model):
     size = model.preprocessing["input_size"]
     images = list(torch.randn(2, *size, generator=torch.Generator().manual_seed(5)))
     found, engine = heats(model, method(name), images, [1, 3])
-    again, _ = heats(model, method(name), images[1:], [3], tokens_per_batch=600)
+    again, _ = heats(model, method(name), images[1:], [3], tokens_per_batch=150)
     for heat_HW in found:
         assert heat_HW.shape == model.input_hw and heat_HW.isfinite().all()
         assert heat_HW.max() > heat_HW.min()

@@ -149,7 +149,8 @@ def test_folding_changes_nothing_but_speed():
 )
 def test_fused_activations_change_nothing_but_speed(name, pairs):
     """Nor gradients; a ResNet's last activation of a block waits for its shortcut."""
-    module = timm.create_model(name, num_classes=7).eval().requires_grad_(False)
+    narrow = {"mlp_ratio": 1 / 32} if name == "vgg11" else {}  # or its head has 120 million weights
+    module = timm.create_model(name, num_classes=7, **narrow).eval().requires_grad_(False)
     probe, x = example((3, 64, 64)), torch.randn(2, 3, 63, 64)
     module = fold_batch_norms(module, probe, module(probe))
     names = [n for n, _ in module.named_parameters()]

@@ -47,10 +47,10 @@ def shard(tmp_path_factory) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("curve_masking", [Zero(), Blur()], ids=["own", "other"])
-def test_planned_forwards_are_those_spent(curve_masking, tiny_model, shard):
+def test_planned_forwards_are_those_spent(curve_masking, small_model, shard):
     work = CurvesWork(
         data=Shards(name="x", shards=shard),
-        model=tiny_model,
+        model=small_model,
         players=PatchGrid(grid=4),
         masking=Zero(),
         curve_masking=curve_masking,
@@ -65,7 +65,7 @@ def test_planned_forwards_are_those_spent(curve_masking, tiny_model, shard):
     assert set(plans) == {*METHODS, "(end points)"}
     assert plans["search"].forwards - plans["chance"].forwards < 2 * 136
     assert all(line.images == 2 and line.device_hours >= 0 for line in plans.values())
-    engine = Engine(tiny_model)
+    engine = Engine(small_model)
     tasks = [work.explain(work.read(ref, work.wanted, {}), work.wanted, {}) for ref in refs]
     rows = [row for found in engine.run(tasks, in_flight=2) for row in found]
     assert {row["status"] for row in rows} == {"ok"}, rows[0]["error"]

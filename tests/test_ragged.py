@@ -30,29 +30,34 @@ class Slanted:
 
 
 @pytest.mark.parametrize("images", [24, pytest.param(500, marks=pytest.mark.slow)])
-def test_images_of_different_region_counts_share_full_batches(tiny_model, images):
+def test_images_of_different_region_counts_share_full_batches(small_model, images):
     methods = {
         "smdl": Subset(score=Submodular(), search=Greedy()),
         "random": Random(),
     }
     ragged = work(
-        tiny_model, players=Slanted(), masking=Black(), curve_masking=Black(), methods=methods
+        small_model, players=Slanted(), masking=Black(), curve_masking=Black(), methods=methods
     )
     samples = [sample(key=str(i)) for i in range(images)]
+    budget = Engine(small_model).tokens_per_batch // 4  # as many rows as at 160 x 160
 
     def rows(in_flight):
-        engine = Engine(tiny_model)
+        engine = Engine(small_model, tokens_per_batch=budget)
         ready = (ragged.read(s, ragged.wanted, {}) for s in samples)
         tasks = (ragged.explain(r, ragged.wanted, {}) for r in ready)
         found = [row for rows in engine.run(tasks, in_flight=in_flight) for row in rows]
         return {(r["key"], r["method"], r["objective"]): r for r in found}, engine.counters
 
-    together, spent = rows(Engine(tiny_model).window(*ragged.first_request()))
+    together, spent = rows(
+        Engine(small_model, tokens_per_batch=budget).window(*ragged.first_request())
+    )
     alone, spent_alone = rows(1)
     assert {r["n_players"] for r in together.values()} == set(range(3, 9))
     assert spent.forwards == spent_alone.forwards
-    assert spent.tokens == spent.forwards * image_tokens(tiny_model)  # nothing is padded
-    room = Engine(tiny_model).tokens_per_batch // image_tokens(tiny_model)
+    assert spent.tokens == spent.forwards * image_tokens(small_model)  # nothing is padded
+    room = Engine(small_model, tokens_per_batch=budget).tokens_per_batch // image_tokens(
+        small_model
+    )
     fill = spent.forwards / (spent.batches * room)
     print(f"{images} images: {spent.forwards} forwards, batches {100 * fill:.0f} % full")
     assert fill >= 0.8

@@ -126,7 +126,8 @@ def test_models_that_mix_tokens_by_place_are_refused(name):
 @pytest.mark.parametrize("objective", ["insertion", "deletion"])
 def test_a_search_spends_the_tokens_that_its_rows_show(objective):
     """Sum over steps of remaining candidates times (visible patches + prefix), and nothing else."""
-    vit = TimmModel(name="test_vit", weights="random", kwargs={"num_classes": 5}).load()
+    kwargs, size = {"num_classes": 5, "img_size": 96}, {"input_size": (3, 96, 96)}
+    vit = TimmModel(name="test_vit", weights="random", kwargs=kwargs, preprocessing=size).load()
     n = grid(vit) ** 2
 
     def search():
