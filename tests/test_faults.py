@@ -300,7 +300,9 @@ def test_fifty_kills(tmp_path, shards, undisturbed):
         if process.poll() == 0:
             break  # nothing is left to be killed
         if process.poll() is not None:
-            assert process.returncode < 0, process.stdout.read()
+            # it gives up where nine in a row are killed while they load
+            said = "" if process.returncode < 0 else process.stdout.read()
+            assert process.returncode < 0 or "error: workers cannot start" in said, said
             process = run.start("cluster.tries=9")
         elif (victims := actors(process)) and rng.random() < 0.92:
             rng.choice(victims).kill()

@@ -48,16 +48,13 @@ def test_images_of_different_region_counts_share_full_batches(small_model, image
         found = [row for rows in engine.run(tasks, in_flight=in_flight) for row in rows]
         return {(r["key"], r["method"], r["objective"]): r for r in found}, engine.counters
 
-    together, spent = rows(
-        Engine(small_model, tokens_per_batch=budget).window(*ragged.first_request())
-    )
+    engine = Engine(small_model, tokens_per_batch=budget)
+    together, spent = rows(engine.window(*ragged.first_request()))
     alone, spent_alone = rows(1)
     assert {r["n_players"] for r in together.values()} == set(range(3, 9))
     assert spent.forwards == spent_alone.forwards
     assert spent.tokens == spent.forwards * image_tokens(small_model)  # nothing is padded
-    room = Engine(small_model, tokens_per_batch=budget).tokens_per_batch // image_tokens(
-        small_model
-    )
+    room = budget // image_tokens(small_model)
     fill = spent.forwards / (spent.batches * room)
     print(f"{images} images: {spent.forwards} forwards, batches {100 * fill:.0f} % full")
     assert fill >= 0.8

@@ -90,18 +90,17 @@ def session(cluster: ClusterSettings) -> Iterator[None]:
     except Exception as error:  # a node that starts too slowly is told as a plain one
         raise _refused(address, error) from None
     ray_token()  # so that nobody else reads it
+    node: Any = worker._global_node if address is None else None
+    leave = partial(_stop, node) if node else ray.shutdown
     try:
         yield
     except LostError:
-        _abandon()
+        leave = _abandon
         raise
-    except BaseException:
-        ray.shutdown()
-        raise
-    if address is None and worker._global_node is not None:
-        _stop(worker._global_node)
-    else:
-        ray.shutdown()
+    finally:
+        leave()
+    if node:
+        shutil.rmtree(node.get_session_dir_path(), ignore_errors=True)
 
 
 def _refused(address: str | None, error: Exception) -> UsageError:
@@ -179,15 +178,15 @@ def short(usual: str) -> str:
 
 
 def _stop(node: Any) -> None:
-    """Leave it, its work being done, and end it at once: Ray gives each of its processes a second
-    to take its leave, which they need longer for. What a node has started ends with it only then,
-    so that is ended here."""
+    """Leave an embedded Ray and end it at once: it gives each of its processes a second to take its
+    leave, which they need longer for. What a node has started ends with it only then, so that is
+    ended here."""
     import psutil  # which Ray brings, and can be found since `import ray`
 
     ours = [one.process.pid for every in node.all_processes.values() for one in every]
     alive = [psutil.Process(pid) for pid in ours if psutil.pid_exists(pid)]
     begun = [child for process in alive for child in process.children(recursive=True)]
-    folder, kill = node.get_session_dir_path(), node.kill_all_processes
+    kill = node.kill_all_processes
     node.kill_all_processes = lambda **_: kill(check_alive=False, allow_graceful=False)
     ray.shutdown()
     for process in begun:
@@ -198,7 +197,6 @@ def _stop(node: Any) -> None:
         with suppress(psutil.NoSuchProcess):  # one that nobody has buried has ended too
             while process.status() != psutil.STATUS_ZOMBIE and time.monotonic() < late:
                 time.sleep(0.01)
-    shutil.rmtree(folder, ignore_errors=True)
 
 
 def _abandon() -> None:
