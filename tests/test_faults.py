@@ -249,7 +249,8 @@ def test_signals_end_a_run_in_order(tmp_path, shards, undisturbed):
             process.send_signal(number)
         said = run.end(process, 1)
         assert re.search(r"error: stopped by (SIGTERM|Ctrl-C): \d+ of \d+ images", said)
-        assert not mine & set(psutil.pids())
+        left = {p.pid: p.info["status"] for p in psutil.process_iter(["status"]) if p.pid in mine}
+        assert set(left.values()) <= {psutil.STATUS_ZOMBIE}, left  # init buries them in its time
     process = run.start("cluster.time_limit_s=60")  # 30 of which are the grace
     said = run.end(process, None)
     run.end(run.start())
