@@ -30,7 +30,7 @@ def address(role: str, node: Any) -> str:
     settings add to an address."""
     if role == "dataset":
         return fingerprint(addressed(node))
-    return fingerprint(computing(node)["model"] if role == "model" else content(component(node)))
+    return fingerprint(computing(node) if role == "model" else content(component(node)))
 
 
 def preset(place: str) -> str:

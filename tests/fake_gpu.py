@@ -114,7 +114,7 @@ def _refuse_waits(func: Any, args: Sequence[Any], given: Sequence[Any]) -> None:
 @contextmanager
 def on_gpu(model: Model) -> Iterator[Model]:
     """The model on such a card, with all that is found out about it once, while it is loaded."""
-    found = [model.parts, model.feature_map, transformer := model.transformer]
+    found = [model._parts, model.feature_map, transformer := model.transformer]
     if transformer is not None:
         found += [transformer._drops_tokens, transformer.reads, transformer.is_pooled]
     gpu = Gpu()

@@ -76,7 +76,7 @@ def test_an_answer_is_the_slope_towards_attention_without_the_player():
         hook = None if block is None else vit.blocks[block].attn.register_forward_hook(towards)
         with torch.no_grad():
             features = vit.forward_head(vit.norm(vit.blocks(tokens_1SD)))
-            z_K = MODEL.parts.head.double()(features)[0]
+            z_K = MODEL._parts.head.double()(features)[0]
         if hook is not None:
             hook.remove()
         return float(z_K[2] - torch.cat([z_K[:2], z_K[3:]]).logsumexp(0))

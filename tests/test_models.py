@@ -67,11 +67,11 @@ def test_a_network_is_features_and_a_classifier(network):
     x = torch.randn(3, 3, 32, 32)
     with torch.no_grad():
         features, logits = model.encode(x), model.module(x)
-        assert model.has_features and features.shape[1] == model.parts.head.in_features
+        assert model.has_features and features.shape[1] == model._parts.head.in_features
         torch.testing.assert_close(model.classify(features), logits)
         torch.testing.assert_close(model.logits(x), logits)
     own = {p.data_ptr() for p in model.module.parameters()}
-    assert {p.data_ptr() for p in model.parts.body.parameters()} < own  # shared, not copied
+    assert {p.data_ptr() for p in model._parts.body.parameters()} < own  # shared, not copied
     assert len(list(model.module.parameters())) == len(own)  # the module itself keeps its head
 
 

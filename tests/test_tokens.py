@@ -208,7 +208,7 @@ def test_relevance_is_highest_where_a_class_depends_on_the_image(one):
     found = model(one.module)
     if not found.has_features:
         pytest.skip("it has two heads")
-    weight_KF: Any = found.parts.head.weight
+    weight_KF: Any = found._parts.head.weight
     kept_KF, hits = weight_KF.clone(), 0
     patches_BCP = 3 * torch.randn(32, 3, 16, generator=torch.Generator().manual_seed(5))
     for place in range(0, 16, 2):

@@ -23,13 +23,11 @@ from pipeline.models import transformers as transformers_models
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.image_processors import preprocessing, squashed
 from pipeline.models.transformers import TransformersModel
-from pipeline.work import computing, target
+from pipeline.work import _architecture, target
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
 SMALL = {"size": {"height": 64, "width": 64}}
-
-NODE = {"_target_": "pipeline.models.transformers.TransformersModel"}
 
 
 @pytest.fixture(autouse=True)
@@ -140,7 +138,7 @@ def test_an_encoder_classifies_by_prototypes(family, tmp_path):
     model = DualEncoder(name=str(tmp_path), prototypes=f"{tmp_path}/two.npy", scale=1).load()
     torch.testing.assert_close(model.logits(x_BCHW), seen_BD @ seen_BD[:2].T)
     assert model.name.startswith(f"{tmp_path.name}@") and model.input_hw == (64, 64)
-    assert computing(NODE, model)["architecture"].startswith(f"{family}Model ")
+    assert _architecture(model, {}).startswith(f"{family}Model ")
 
 
 def test_a_folder_is_a_model(folder, vit):
@@ -195,8 +193,7 @@ def test_a_target_may_be_one_of_the_model_s_classes(folder):
 
 def test_an_address_knows_what_a_configuration_changes(folder):
     def architecture(**settings) -> str:
-        model = TransformersModel(name=changed(folder, **settings)).load()
-        return computing(NODE, model)["architecture"]
+        return _architecture(TransformersModel(name=changed(folder, **settings)).load(), {})
 
     first = architecture()
     assert architecture(id2label={0: "cat", 1: "dog", 2: "eel"}, _name_or_path="me/mine") == first

@@ -126,13 +126,7 @@ def load(url: str, shard: str) -> ShardIndex:
         with suppress(OSError):
             content = loaded(place.read_bytes()) if file.stamp else None
         if content is None:
-            # the packer's, unless the shard is newer or of another size; some stores tell no times
-            with suppress(Exception):
-                fs, path = fsspec.core.url_to_fs(url)
-                if fs.modified(path + BESIDE) >= fs.modified(path):
-                    content = loaded(fs.cat_file(path + BESIDE))
-            if content is None or content[1].get("size") != file.size:
-                content = found(url, file)
+            content = _beside(url, file.size) or found(url, file)
             if file.stamp:
                 with suppress(OSError):  # the next run is slower
                     host.write(str(place), dumped(content))
@@ -170,6 +164,18 @@ def found(url: str, file: Ranges) -> Content:
         )
     meta = {"problems": tar.problems, "extensions": [*words], "left_out": left_out}
     return pa.RecordBatch.from_pydict(columns, schema=COLUMNS), meta
+
+
+def _beside(url: str, size: int) -> Content | None:
+    """What the packer has put beside a shard, None where the shard is newer, or of another size."""
+    try:
+        fs, path = fsspec.core.url_to_fs(url)
+        if fs.modified(path + BESIDE) < fs.modified(path):
+            return None
+        content = loaded(fs.cat_file(path + BESIDE))
+    except Exception:  # stores' clients have errors of their own; some tell no times
+        return None
+    return content if content and content[1].get("size") == size else None
 
 
 def dumped(content: Content) -> bytes:

@@ -9,7 +9,6 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
-from glob import has_magic
 from itertools import takewhile
 from pathlib import PurePosixPath
 from typing import Any, ClassVar, NamedTuple, Self
@@ -126,10 +125,7 @@ class Shards:
             for part in braces(pattern):
                 folder, of_split = part.rstrip("/"), True
                 if not is_folder(part):
-                    some, of_split = (
-                        matches(part) if has_magic(part) else [part],
-                        self.split is None,
-                    )
+                    some, of_split = matches(part), self.split is None
                 elif not (some := tars(folder, self.split)):
                     some, of_split = tars_below(folder, self.split)
                 urls += some
@@ -266,11 +262,7 @@ class Shards:
         """
         if ref.error:
             raise ValueError(ref.error)
-        kinds = (kind for kind in IMAGE_EXTENSIONS if kind not in (*members, *beside))
-        named = kinds if self.image is None else [self.image.lower()]
-        image = next((kind for kind in named if kind in ref.members), None)
-        if image is None:
-            raise ValueError(_imageless(ref.members, self.image))
+        image = self._image(ref, {*members, *beside})
         member = self.label.partition(".")[0]
         found = contents(ref, (image, member, *members, *beside))
         encoded, raw = found[image], found.get(member)
@@ -294,6 +286,17 @@ class Shards:
             exif=self.exif,
             window=self.window,
         )
+
+    def _image(self, ref: SampleRef, others: Collection[str]) -> str:
+        """The member that is the image, none of `others`. Raises ValueError where there is none."""
+        if self.image is not None:
+            if self.image.lower() not in ref.members:
+                raise ValueError(f"sample has no member {self.image} (dataset.image)")
+            return self.image.lower()
+        found = next((e for e in IMAGE_EXTENSIONS if e in ref.members and e not in others), None)
+        if found is None:
+            raise ValueError(_imageless(ref.members))
+        return found
 
     def names(self) -> list[str] | None:
         """Class names by index, where known."""
@@ -341,10 +344,8 @@ def _others(index: ShardIndex) -> str:
     )
 
 
-def _imageless(members: Collection[str], named: str | None) -> str:
-    """Why a sample has no image, or not the one that is `named`."""
-    if named is not None:
-        return f"sample has no member {named} (dataset.image)"
+def _imageless(members: Collection[str]) -> str:
+    """Why a sample has no image."""
     dotted = [e for e in members if e.rpartition(".")[2] in IMAGE_EXTENSIONS]
     if not dotted:
         held = ", ".join(list(members)[:9]) or "nothing"

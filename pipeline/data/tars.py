@@ -29,7 +29,6 @@ _LINKS = b"12"
 _ESCAPED = re.compile(rb"\\x[0-9a-f]{2}")
 _RECORD = re.compile(rb"([0-9]{1,9}) ([^=]+)=")
 _CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
-SPARSE = "member {!r} is a sparse file, which has no plain bytes; pack it anew"
 MOST_LINKS = 40
 """Links that lead to a file one after another."""
 LABEL_BYTES = 32
@@ -215,12 +214,23 @@ def walk(url: str, file: Ranges) -> Iterator[TarMember | Link | Break]:
     named: dict[str, bytes] = {}
     shared: dict[str, bytes] = {}
     while place < file.size:
-        header = _parse(file.at(place, BLOCK))
+        block = file.at(place, BLOCK)
+        header = _parse(block)
         if header is None:
-            broken, following = _damage(url, file, place)
-            if broken is not None:
-                yield broken
-            if broken is None or broken.cut:
+            following = _next_header(file, place)
+            cut = following in (None, file.size)
+            if cut and place == 0 and block != _ZEROS:
+                raise UsageError(f"{url} is not a tar file; pack it as a plain tar")
+            if len(block) < BLOCK:
+                yield Break(f"cut off at byte {file.size} inside a header", cut=True)
+                return
+            if following is None:
+                return
+            what = f"{following - place} bytes are no tar"
+            if block == _ZEROS and not cut:
+                what = "an end of archive, but more follows"
+            yield Break(f"damaged at byte {place}: {what}, up to byte {following}", cut=cut)
+            if cut:
                 return
             place, named = following, {}
             continue
@@ -242,13 +252,11 @@ def walk(url: str, file: Ranges) -> Iterator[TarMember | Link | Break]:
         size = int(stated) if stated.isdigit() and len(stated) < 20 else header.size
         name = known.get("path") or header.name  # the header's own may be cut at any character
         if header.kind in _FILES and not name.endswith(b"/"):
-            called = printable(known.get("GNU.sparse.name") or name)
+            member = _member(header, known, data, size, file.size)
+            yield member
             if data + size > file.size:
-                yield TarMember(called, data, size, f"shard is cut off inside {called!r}")
-                yield Break(f"cut off at byte {file.size} inside {called!r}", cut=True)
+                yield Break(f"cut off at byte {file.size} inside {member.name!r}", cut=True)
                 return
-            sparse = header.kind == ord("S") or any(key.startswith("GNU.sparse") for key in known)
-            yield TarMember(called, data, size, SPARSE.format(called) if sparse else None)
         elif header.kind in _LINKS:
             target = printable(known.get("linkpath") or header.target)
             if header.kind == _LINKS[1]:  # hard links name it from the tar's top, others do not
@@ -316,27 +324,26 @@ def _records(kind: int, data: bytes) -> dict[str, bytes]:
     return found
 
 
-def _damage(url: str, file: Ranges, place: int) -> tuple[Break | None, int]:
-    """What is wrong where no header is, None where nothing but zeros follows, as a tar ends; and
-    where the next good header begins, or else the file ends. Raises as `walk` does."""
-    block, following, empty = file.at(place, BLOCK), place, True
-    while following < file.size:
-        chunk = file.at(following, file.stride)
+def _member(header: _Header, known: dict[str, bytes], data: int, size: int, end: int) -> TarMember:
+    name = printable(known.get("GNU.sparse.name") or known.get("path") or header.name)
+    flaw = None
+    if data + size > end:
+        flaw = f"shard is cut off inside {name!r}"
+    elif header.kind == ord("S") or any(word.startswith("GNU.sparse") for word in known):
+        flaw = f"member {name!r} is a sparse file, which has no plain bytes; pack it anew"
+    return TarMember(name, data, size, flaw)
+
+
+def _next_header(file: Ranges, place: int) -> int | None:
+    """Where the next good header begins, or else the file ends; None where nothing but zeros
+    follows, as a tar ends."""
+    empty = True
+    while place < file.size:
+        chunk = file.at(place, file.stride)
         if chunk.count(0) != len(chunk):
-            empty, starts = False, range(0, len(chunk) - BLOCK + 1, BLOCK)
-            start = next((at for at in starts if _parse(chunk[at : at + BLOCK])), None)
-            if start is not None:
-                following += start
-                break
-        following += len(chunk)
-    cut = following >= file.size
-    if cut and place == 0 and block != _ZEROS:
-        raise UsageError(f"{url} is not a tar file; pack it as a plain tar")
-    if len(block) < BLOCK:
-        return Break(f"cut off at byte {file.size} inside a header", cut=True), following
-    if empty:
-        return None, following
-    what = f"{following - place} bytes are no tar"
-    if block == _ZEROS and not cut:
-        what = "an end of archive, but more follows"
-    return Break(f"damaged at byte {place}: {what}, up to byte {following}", cut=cut), following
+            empty = False
+            for start in range(0, len(chunk) - BLOCK + 1, BLOCK):
+                if _parse(chunk[start : start + BLOCK]):
+                    return place + start
+        place += len(chunk)
+    return None if empty else file.size

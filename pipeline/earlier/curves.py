@@ -6,7 +6,7 @@ from pipeline import UsageError
 from pipeline.components import name_of, part
 from pipeline.earlier import studies
 from pipeline.earlier.rows import Renamed
-from pipeline.studies.curves.evaluate.build import addresses
+from pipeline.studies.curves.evaluate.build import orders_of, rows_of
 from pipeline.work import methods
 
 JUDGE = {"_target_": "pipeline.judges.regions.Regions"}
@@ -22,13 +22,10 @@ def renamed(said: bytes) -> Renamed | None:
         name, shared = studies.shared(made)
         parts = {role: part(settings, role) for role in ("players", "masking")}
         judges = {role: part(settings, role) for role in ("judge", "curve_masking")}
-        finding = shared | {role: studies.content_then(one) for role, one in parts.items()}
-        each = {called: studies.content_then(one) for called, one in methods(settings).items()}
-        orders = addresses(finding, "method", each)
+        orders = orders_of(shared, parts, methods(settings), studies.content_then)
     except UsageError:
         return None
-    judged = {role: studies.content_then(one) for role, one in judges.items()}
-    prints = addresses(judged, "order", orders)
+    prints = rows_of({r: studies.content_then(one) for r, one in judges.items()}, orders)
     names = {role: name_of(one) for role, one in (parts | judges).items()}
     then = made["fingerprints"]
     return Renamed(

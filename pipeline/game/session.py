@@ -242,7 +242,7 @@ class ImageSession:
             # others that answer have no model that could be asked in reduced precision first
             verified=self.model.verified and self.answering is SetGame,
             masking=masking,
-            tokens=isinstance(masking, TokenDrop) and reads_frozen_tokens(self.model),
+            tokens=self.tokens(masking),
         )
 
     def play(self, coroutine: Generator[Ask, Any, T], masking: Masking) -> Turn[tuple[T, Cost]]:
@@ -259,6 +259,15 @@ class ImageSession:
                 reply = yield ask.at(context)
                 answer, cost = reply.answer, Cost(reply.seconds, reply.tokens)
             seconds, tokens = seconds + cost.seconds, tokens + cost.tokens
+
+    def tokens(self, masking: Masking) -> bool:
+        """Whether probes can look into the model under this masking (`Game.tokens`)."""
+        return isinstance(masking, TokenDrop) and reads_frozen_tokens(self.model)
+
+    def length(self, masking: Masking, coalitions_CN: Tensor) -> Turn[int]:
+        """Tokens of the longest of these rows."""
+        yield from self.prepare(masking)
+        return int(np.max(masking.lengths(self.model, self._prepared[masking], coalitions_CN)))
 
     def cut(self, regions_HW: Tensor, view: View | None = None) -> "ImageSession":
         """The same image, which has been met, with other players; `view`: of a changed image."""

@@ -50,8 +50,6 @@ class Masking(Protocol):
 
 
 PIXELS_PER_TOKEN = 256
-WITH_GRADIENTS = 3
-"""How much more an image weighs whose activations are kept for a backward pass."""
 
 
 def image_tokens(model: Model) -> int:
@@ -62,7 +60,7 @@ def image_tokens(model: Model) -> int:
 
 def gradient_tokens(model: Model) -> int:
     """What it weighs where activations are kept for a backward pass."""
-    return WITH_GRADIENTS * image_tokens(model)
+    return 3 * image_tokens(model)
 
 
 class OfImages(PerRow):
@@ -72,7 +70,7 @@ class OfImages(PerRow):
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Those of any image."""
-        return image_tokens(model) * (WITH_GRADIENTS if self.gradients else 1)
+        return gradient_tokens(model) if self.gradients else image_tokens(model)
 
 
 class Filled(NamedTuple):
@@ -111,9 +109,8 @@ class PixelMasking(ABC):
     def compose(self, model: Model, parts: list[Shown]) -> Tensor:
         """Masked images (B, C, H, W), in the model's dtype."""
         height, width = model.input_hw
-        rows = sum(part.coalitions_CN.shape[0] for part in parts)
         x_BCHW = torch.empty(
-            (rows, len(parts[0].prepared.image_CHW), height, width),
+            (sum(map(len, parts)), len(parts[0].prepared.image_CHW), height, width),
             device=model.device,
             dtype=model.dtype,
             memory_format=torch.channels_last,

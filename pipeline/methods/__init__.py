@@ -148,7 +148,7 @@ class HeatMap(Scoring):
         assert game.view is not None and game.regions_HW is not None
         heat_HW = yield from self.heat(game.view.image_CHW, game.target)
         found = from_heatmap(heat_HW, game.regions_HW, self.most_forwards(game.n_players))
-        return dict.fromkeys(self.objectives, found)
+        return same_for_all(found, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatRequest:
         """Importance for a class of each pixel of a normalised image, at the input's resolution.

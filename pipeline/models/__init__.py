@@ -56,11 +56,11 @@ class Model:
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Features (B, D), what the classifier reads; the logits where not `has_features`."""
-        return self.parts.body(x_BCHW)
+        return self._parts.body(x_BCHW)
 
     def classify(self, features_BD: Tensor) -> Tensor:
         """Logits (B, K) of features that `encode` gave."""
-        return self.parts.head(features_BD)
+        return self._parts.head(features_BD)
 
     def logits(self, x_BCHW: Tensor) -> Tensor:
         """Logits (B, K) of normalised images: the module's own."""
@@ -78,15 +78,15 @@ class Model:
     @property
     def has_features(self) -> bool:
         """Whether the network is features and then one linear classifier."""
-        return self.parts.body is not self.module
+        return self._parts.body is not self.module
 
     @property
     def body(self) -> nn.Module:
         """The network without its classifier: the whole of it where not `has_features`."""
-        return self.parts.body
+        return self._parts.body
 
     @cached_property
-    def parts(self) -> Parts:
+    def _parts(self) -> Parts:
         """Body and head, tried on one random image; raises UsageError if that gives no logits."""
         if isinstance(self.module, AskedNetwork):
             return Parts(self.module, nn.Identity())
@@ -192,17 +192,12 @@ class Prepare(Compose):
             torch.tensor(preprocessing.get(name, usual)).expand(self.channels)[:, None, None]
             for name, usual in (("mean", IMAGENET_DEFAULT_MEAN), ("std", IMAGENET_DEFAULT_STD))
         )
-        self._config = {**preprocessing, "is_training": False}
-        steps = cast(Compose, create_transform(**self._config)).transforms
+        self._alone = [  # borders take the mean
+            _steps({**preprocessing, "mean": (grey,), "std": (1.0,)})[:-1]
+            for grey in self._mean.flatten().tolist()
+        ]
         usual = [Grayscale()] if self.channels == 1 else []
-        super().__init__(usual + steps if self.channels in (1, 3) else [])
-
-    @cached_property
-    def _alone(self) -> list[Compose]:
-        """What sizes each channel by itself; borders take its mean."""
-        each = [{"mean": (grey,), "std": (1.0,)} for grey in self._mean.flatten().tolist()]
-        made = [cast(Compose, create_transform(**self._config | own)) for own in each]
-        return [Compose(one.transforms[:-1]) for one in made]
+        super().__init__(usual + _steps(preprocessing) if self.channels in (1, 3) else [])
 
     def __call__(self, img: Image.Image | np.ndarray) -> Tensor:
         """Normalised (C, H, W)."""
@@ -218,10 +213,14 @@ class Prepare(Compose):
         beyond black and white is cut, as it is of 8 bits."""
         bands_CHW = 255 * np.moveaxis(shares_HWC.astype(np.float32), 2, 0)
         sized = [
-            cast(Tensor, steps(Image.fromarray(band_HW)))
+            cast(Tensor, Compose(steps)(Image.fromarray(band_HW)))
             for steps, band_HW in zip(self._alone, bands_CHW, strict=True)
         ]
         return ((torch.cat(sized) / 255).clamp(0, 1) - self._mean) / self._std
 
 
 transform = Prepare
+
+
+def _steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
+    return cast(Compose, create_transform(**preprocessing, is_training=False)).transforms

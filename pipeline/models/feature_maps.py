@@ -61,7 +61,7 @@ def feature_map(
     outputs = called(module, example(size).to(like), read=False)
     if isinstance(module, AskedNetwork) and (known := _of_backbone(module, size, outputs)):
         return known
-    image = next((one for one in reversed(outputs) if one.is_image), None)
+    image = next((one for one in reversed(outputs) if _is_image(one)), None)
     last = False
     if image:  # no sequences come after it, or just the network's end
         after, total = outputs[outputs.index(image) + 1 :], outputs[-1].weighted
@@ -83,7 +83,7 @@ def _of_backbone(
     if path is None:
         return None
     least = [side // STRIDE for side in size[1:]]
-    maps = [one for one in outputs if one.name.startswith(f"{path}.") and one.is_image]
+    maps = [one for one in outputs if one.name.startswith(f"{path}.") and _is_image(one)]
     maps = [one for one in maps if min(np.subtract(one.shape[2:], least)) >= 0]
     if maps and _is_convolved(maps[-1], outputs):
         height, width = maps[-1].shape[2:]
@@ -176,11 +176,16 @@ def _measured(module: nn.Module, layers: Collection[str], planted: Planted) -> d
     return found
 
 
+def _is_image(one: Output) -> bool:
+    """Whether it has the shape of maps (B, D, h, w) of more than one cell."""
+    return len(one.shape) == 4 and max(one.shape[2:]) > 1
+
+
 def _is_convolved(image: Output, outputs: Sequence[Output]) -> bool:
     """Whether nothing but convolutions can have made it, whose layout is (B, D, h, w): it has the
     cells of the last one, or its channels and fewer cells, and no sequences came before."""
     before = outputs[: outputs.index(image) + 1]
-    made = [one for one in before if isinstance(one.module, nn.Conv2d) and one.is_image]
+    made = [one for one in before if isinstance(one.module, nn.Conv2d) and _is_image(one)]
     if not made or any(len(one.shape) == 3 for one in before):
         return False
     (depth, *cells), (its_depth, *its_cells) = made[-1].shape[1:], image.shape[1:]

@@ -143,14 +143,12 @@ def replaced(module: nn.Module, path: str, part: nn.Module | None) -> Any:
 
 @dataclass(eq=False)
 class Output:
-    """A module's last output. `weighted`: how many calls of layers with weights there had been;
-    `is_image`: whether it has the shape of maps (B, D, h, w) of more than one cell."""
+    """A module's last output. `weighted`: how many calls of layers with weights there had been."""
 
     name: str
     module: nn.Module
     shape: tuple[int, ...]
     weighted: int
-    is_image: bool = False
     _read: tuple[float, float] = (0.0, 0.0)
 
     def read(self, axes: Axes) -> float:
@@ -177,8 +175,7 @@ def called(module: nn.Module, x_BCHW: Tensor, *, read: bool) -> list[Output]:
             weighted, fed = weighted + 1, given[0] if given else None
         if isinstance(output, Tensor):
             found.pop(name, None)
-            is_image = output.ndim == 4 and max(output.shape[2:]) > 1
-            found[name] = one = Output(name, part, tuple(output.shape), weighted, is_image)
+            found[name] = one = Output(name, part, tuple(output.shape), weighted)
             if output.requires_grad:
                 output.register_hook(one.note)
 
@@ -202,9 +199,7 @@ def outputs_of(
 ) -> Iterator[None]:
     """While the network runs, `keep` is told the name of each of these modules, itself, its inputs
     and its output."""
-    with ExitStack() as hooks:
-        for name, part in parts.items():
-            hooks.enter_context(part.register_forward_hook(partial(keep, name)))
+    with entered(part.register_forward_hook(partial(keep, name)) for name, part in parts.items()):
         yield
 
 

@@ -111,14 +111,7 @@ def ready(
     folded = fold_batch_norms(module, x_BCHW, logits_BK)
     if torch.device(device).type == "cpu":
         folded = fuse_activations(folded, x_BCHW, logits_BK)
-    # convolutions of three dimensions have no such format, and a network that reads copies may need
-    # rows behind rows (`LogitsOf`)
-    flat, solid, linear = (
-        sum(isinstance(part, kind) for part in module.modules())
-        for kind in (nn.Conv2d, nn.Conv3d, nn.Linear)
-    )
-    last = flat > linear and not solid and not getattr(module, "copies", False)
-    memory = torch.channels_last if last else torch.contiguous_format
+    memory = torch.channels_last if _suits_channels_last(module) else torch.contiguous_format
     model = Model(
         module=folded.to(device=device, dtype=PRECISIONS[precision]).to(memory_format=memory),  # type: ignore[call-overload]
         preprocessing=preprocessing,
@@ -130,7 +123,7 @@ def ready(
         verified=precision == "verified",
         class_names=class_names,
     )
-    _ = model.parts  # found out now, not under the first image
+    _ = model.has_features  # found out now, not under the first image
     return model
 
 
@@ -184,6 +177,18 @@ def tried(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Tensor:
     return logits_BK
 
 
+def _suits_channels_last(module: nn.Module) -> bool:
+    """Whether convolutions prevail, and none of three dimensions, which has no such format; a
+    network that reads copies may need rows behind rows (`LogitsOf`)."""
+    if getattr(module, "copies", False):
+        return False
+    flat, solid, linear = (
+        sum(isinstance(m, kind) for m in module.modules())
+        for kind in (nn.Conv2d, nn.Conv3d, nn.Linear)
+    )
+    return flat > linear and not solid
+
+
 def hash_weights(module: nn.Module) -> str:
     """SHA-256 over names, shapes and bytes of all tensors: what rows mean by 'the same weights'."""
     digest = hashlib.sha256()
@@ -203,12 +208,16 @@ ACTIVATIONS: dict[type[nn.Module], str] = {
 """oneDNN's words."""
 
 
-COUNTED: dict[Any, Any] = {}
+def _flops(x_shape: Sequence[int], w_shape: Sequence[int], *_: Any, out_shape: Any) -> int:
+    return conv_flop_count(list(x_shape), list(w_shape), list(out_shape))
+
+
+COUNTED = (
+    {torch.ops.mkldnn._convolution_pointwise: _flops}
+    if hasattr(torch.ops.mkldnn, "_convolution_pointwise")
+    else {}
+)
 """How PyTorch's counter of FLOPs counts the fused call, which it does not know."""
-if hasattr(torch.ops.mkldnn, "_convolution_pointwise"):
-    COUNTED[torch.ops.mkldnn._convolution_pointwise] = lambda x, weight, *_, out_shape: (
-        conv_flop_count(list(x), list(weight), list(out_shape))
-    )
 
 
 @torch.no_grad()
@@ -250,40 +259,27 @@ def fuse_activations(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn
     kinds: defaultdict[Any, list[Pair]] = defaultdict(list)
     for pair in list(_pairs(module)):
         kinds[type(pair.parent), pair.name, type(pair.activation)].append(pair)
-    convs = {pair.activation: pair.conv for pairs in kinds.values() for pair in pairs}
-    made: Any = None
-    apart: set[nn.Module] = set()  # given anything else than what their convolution has just made
+    scale = float(logits_BK.abs().max())
 
-    def keep(_: str, part: nn.Module, given: Any, output: Any) -> None:
-        nonlocal made
-        if part not in convs:
-            made = part, output
-        elif made is None or made[0] is not convs[part] or made[1] is not given[0]:
-            apart.add(part)
-
-    watched = [part for pairs in kinds.values() for p in pairs for part in (p.conv, p.activation)]
-    with outputs_of({str(id(part)): part for part in watched}, keep):
-        if watched:
-            module(x_BCHW)
-
-    fitting = [pairs for pairs in kinds.values() if not apart & {one.activation for one in pairs}]
-    scale, every = float(logits_BK.abs().max()), [pair for pairs in fitting for pair in pairs]
-    attempts = [every] if every else []
-    for pairs in attempts:
+    def fused(pairs: list[Pair]) -> bool:
         for pair in pairs:
             setattr(pair.parent, pair.name, FusedConv(pair.conv, pair.activation))
             setattr(pair.holder, pair.called, nn.Identity())
         try:
-            same = torch.allclose(module(x_BCHW), logits_BK, rtol=1e-4, atol=1e-4 * scale)
+            if torch.allclose(module(x_BCHW), logits_BK, rtol=1e-4, atol=1e-4 * scale):
+                return True
         except RuntimeError:  # a build of PyTorch without this call, or a shape it does not take
-            same = False
-        if same:
-            continue
-        if pairs is every:  # then each kind by itself
-            attempts += fitting
+            pass
         for pair in reversed(pairs):
             setattr(pair.parent, pair.name, pair.conv)
             setattr(pair.holder, pair.called, pair.activation)
+        return False
+
+    apart = _apart(module, x_BCHW, [pair for pairs in kinds.values() for pair in pairs])
+    fitting = [pairs for pairs in kinds.values() if not apart & {one.activation for one in pairs}]
+    if fitting and not fused([pair for pairs in fitting for pair in pairs]):
+        for pairs in fitting:
+            fused(pairs)
     return module
 
 
@@ -350,20 +346,48 @@ class Pair(NamedTuple):
     activation: nn.Module
 
 
+def _apart(module: nn.Module, x_BCHW: Tensor, pairs: Sequence[Pair]) -> set[nn.Module]:
+    """Activations that are given anything else than what their convolution has just made."""
+    convs = {pair.activation: pair.conv for pair in pairs}
+    made: Any = None
+    found: set[nn.Module] = set()
+
+    def keep(_: str, part: nn.Module, given: Any, output: Any) -> None:
+        nonlocal made
+        if part not in convs:
+            made = part, output
+        elif made is None or made[0] is not convs[part] or made[1] is not given[0]:
+            found.add(part)
+
+    parts = [part for pair in pairs for part in (pair.conv, pair.activation)]
+    with outputs_of({str(place): part for place, part in enumerate(dict.fromkeys(parts))}, keep):
+        if pairs:
+            module(x_BCHW)
+    return found
+
+
 def _pairs(parent: nn.Module) -> Iterator[Pair]:
     """Convolutions that an activation follows, with nothing between them."""
     children = list(parent.named_children())
     for place, (name, conv) in enumerate(children):
         if not isinstance(conv, nn.Conv2d):
             yield from _pairs(conv)
-            continue
-        plain = type(conv) in (nn.Conv2d, Conv2dSame) and conv.padding_mode == "zeros"
-        holder, after = parent, children[place + 1 :]
-        while after and plain and not isinstance(conv.padding, str):
-            (called, child), *after = after
-            if type(child) in ACTIVATIONS:
-                yield Pair(parent, name, conv, holder, called, child)
-            if type(child) not in (nn.Identity, nn.Sequential):
-                break
-            if inner := list(child.named_children()):
-                holder, after = child, inner
+        elif type(conv) in (nn.Conv2d, Conv2dSame) and conv.padding_mode == "zeros":
+            following = _following(parent, children[place + 1 :])
+            if following is not None and not isinstance(conv.padding, str):
+                yield Pair(parent, name, conv, *following)
+
+
+def _following(
+    parent: nn.Module, children: list[tuple[str, nn.Module]]
+) -> tuple[nn.Module, str, nn.Module] | None:
+    """The activation that comes next, in whom, and by what name."""
+    for name, child in children:
+        if type(child) in ACTIVATIONS:
+            return parent, name, child
+        inner = list(child.named_children())
+        if type(child) is nn.Sequential and inner:
+            return _following(child, inner)
+        if type(child) not in (nn.Identity, nn.Sequential):
+            return None
+    return None

@@ -58,29 +58,15 @@ class TimmModel:
 
         Raises UsageError for an unknown model or weights that do not fit.
         """
-        name = self.name.removeprefix("timm/")
-        of_file = self.weights not in ("hub", "random") and not self.weights.startswith("package:")
-        if of_file:
-            name = release_of(name, self.weights)
-        module: Any = network(
-            name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
-        )
+        name = release_of(self.name.removeprefix("timm/"), self.weights)
+        module = network(name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins)
         check_classes(getattr(module, "num_classes", None), self.output)
-        if of_file and name == self.name and "mean" not in self.preprocessing:
+        if name == self.name and "mean" not in self.preprocessing:
             _say_means(name, self.weights)
-
-        # whose weights these are; by their hash too, where the words alone could mean others
-        source, _, path = self.name.rpartition(":")
-        digest, whose = hash_weights(module), module.pretrained_cfg["architecture"]
-        clear = self.weights.startswith("package:")
-        if self.weights == "hub" and source.startswith("hf"):
-            whose = path.partition("@")[0]  # a repository's branch moves
-        elif self.weights == "hub" and not source:
-            whose = ".".join(filter(None, (whose, module.pretrained_cfg["tag"])))
-            clear = not self.kwargs
+        digest = hash_weights(module)
         return ready(
             module,
-            name=self.label or (whose if clear else f"{whose}@{digest[:8]}"),
+            name=self.label or self._true_name(module, digest),
             weights_hash=digest,
             preprocessing=preprocessing(module) | dict(self.preprocessing),
             device=device,
@@ -89,6 +75,20 @@ class TimmModel:
             output=self.output,
             known=type(module).__module__.startswith("timm."),
         )
+
+    def _true_name(self, module: Any, digest: str) -> str:
+        """Whose weights these are; by their hash, where the words alone could mean others."""
+        source, _, path = self.name.rpartition(":")
+        name = module.pretrained_cfg["architecture"]
+        if source.startswith("hf") and self.weights == "hub":
+            name = path.partition("@")[0]  # a repository's branch moves
+        elif not source and self.weights == "hub":
+            name = ".".join(filter(None, (name, module.pretrained_cfg["tag"])))
+            if not self.kwargs:
+                return name
+        elif self.weights.startswith("package:"):
+            return name
+        return f"{name}@{digest[:8]}"
 
 
 def network(
@@ -101,9 +101,7 @@ def network(
             f"model.name={name!r}: timm knows no such model; close: {', '.join(close)} "
             "(or hf-hub:<org>/<name>, local-dir:<path>)"
         )
-    package = weights.removeprefix("package:")
-    if package != weights:
-        weights = at_hand(weights)
+    package, weights = weights.removeprefix("package:"), at_hand(weights)
     hub = weights == "hub"
     lacking = f"pip install {package}" if hub and package != "hub" else ""
     twin = None if weights == "random" or "act_layer" in kwargs else quick_twin(name)
@@ -174,7 +172,7 @@ def release_of(name: str, weights: str) -> str:
 
 def _say_means(name: str, weights: str) -> None:
     """Weights of a file do not say how their images were normalised, where releases differ."""
-    if "." in name or ":" in name:
+    if weights in ("hub", "random") or weights.startswith("package:") or "." in name or ":" in name:
         return
     means: dict[Any, str] = {}
     for entry in timm.list_pretrained(f"{name}.*"):

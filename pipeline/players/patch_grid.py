@@ -7,12 +7,13 @@ import torch
 from torch import Tensor
 
 from pipeline import UsageError
-from pipeline.components.limits import Component, at_least, setting
+from pipeline.components import limits
+from pipeline.components.limits import at_least, setting
 from pipeline.players import View
 
 
 @dataclass(frozen=True, kw_only=True)
-class PatchGrid(Component, place="players"):
+class PatchGrid:
     """`grid` x `grid` patches; both sides of the input must be multiples of `grid`."""
 
     alike: ClassVar[bool] = True
@@ -20,6 +21,9 @@ class PatchGrid(Component, place="players"):
 
     def __str__(self) -> str:
         return f"grid{self.grid}"
+
+    def __post_init__(self):
+        limits.check(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Regions (H, W); raises UsageError where the grid does not divide the input."""

@@ -43,13 +43,21 @@ LEFT_OUT = "heat"
 Place = tuple[str, ...]
 
 
+def question(row: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Equal for rows about the same question; one of classes is all None."""
+    found = (row.get(name) for name in COLUMNS)
+    return tuple(tuple(one) if isinstance(one, list) else one for one in found)
+
+
 def answered(row: Mapping[str, Any], target: str, size_hw: tuple[int, int]) -> dict[str, Any]:
-    """What a page needs to show an answer. `target`: its class in words, or empty;
+    """What a page needs to show it; nothing of a class. `target`: its class in words, or empty;
     `size_hw`: of the image as the model reads it, in whose pixels a box is told.
 
     `title` says it in a line; `box`: left, top, right, bottom; `inside`: the region, white on
     black; `parts`: the reply, of which every second one is explained.
     """
+    if row.get("answer") is None:
+        return {}
     kind = KINDS.get(row["answer"], row["answer"])
     found: dict[str, Any] = {"kind": kind, "title": f"{kind}: {target}" if target else kind}
     if row["box"]:
@@ -214,8 +222,7 @@ class Gallery:
                 self.photographs(record),
                 *(record[c] for c in ("model", "prediction", "target")),
             )
-            question = (tuple(v) if isinstance(v, list) else v for v in map(record.get, COLUMNS))
-            views.setdefault((*seen, *question), []).append(record)
+            views.setdefault(seen + question(record), []).append(record)
         for (photographs, model, *_), mine in views.items():
             try:
                 photographs.read(mine[0]["shard"], mine[0]["key"])
@@ -232,15 +239,12 @@ class Gallery:
             maps |= photographs.maps
             classes = photographs.classes(mine[0])
             height, width = photographs.pixels_HWC.shape[:2]
-            answer = {}
-            if mine[0].get("answer") is not None:
-                answer = answered(mine[0], classes.get("target", ""), (height, width))
             shown.append(
                 PhotoView(
                     model=model,
                     photo=coded.photograph(photographs.pixels_HWC),
                     classes=classes,
-                    answer=answer,
+                    answer=answered(mine[0], classes.get("target", ""), (height, width)),
                     mistaken=mine[0]["target"] != mine[0]["prediction"],
                     items=items,
                 )

@@ -59,12 +59,10 @@ def write(
         "roles": {title: role for section in sections for title, role in section.roles.items()},
         "groups": {title: names for one in sections for title, names in one.groups.items()},
         "images": images,
+        "heat": _lookup(figures.HEAT),
+        "signed": _lookup(figures.SIGNED),
         "confidence": 100 * confidence,
     }
-    for use, colours in (("heat", figures.HEAT), ("signed", figures.SIGNED)):  # as 256 RGB bytes
-        levels = (matplotlib.colormaps[colours](np.arange(256))[:, :3] * 255).round()
-        data[use] = base64.b64encode(levels.astype(np.uint8).tobytes()).decode()
-    theme, sheet, licence, uplot = (path.read_text("utf-8") for path in INCLUDED)
     html = rendered(
         Path(__file__).with_name("page.html"),
         title=title,
@@ -80,8 +78,8 @@ def write(
         failures=[reason for one in runs for reason in failures(one)],
         errors=[(image["id"], error) for image in index for error in image["errors"]],
         provenance=provenance(run, runs),
-        style=Markup(theme + sheet),
-        uplot=Markup(f"/*!\n{licence.strip()}\n*/\n{uplot}"),
+        style=Markup(style()),
+        uplot=Markup(uplot()),
         script=Markup(script()),
         data=_json(data),
         inline=[(i, _json(image)) for i, image in enumerate(inline["images"])],
@@ -134,6 +132,12 @@ def _curve(curve: MeanCurve) -> dict[str, Any]:
     }
 
 
+def _lookup(name: str) -> str:
+    """A colour map as 256 RGB bytes."""
+    colours = matplotlib.colormaps[name](np.arange(256))[:, :3]
+    return base64.b64encode((colours * 255).round().astype(np.uint8).tobytes()).decode()
+
+
 def _json(value: Mapping[str, Any]) -> Markup:
     """For a script element: nothing in it ends that element or begins a comment."""
     text = json.dumps(value, separators=(",", ":"), allow_nan=False)
@@ -141,8 +145,6 @@ def _json(value: Mapping[str, Any]) -> Markup:
 
 
 APP, ASSETS = Path(__file__).with_name("app"), Path(__file__).with_name("assets")
-INCLUDED = [APP / "theme.css"]
-INCLUDED += [ASSETS / f"uPlot.{end}" for end in ("min.css", "LICENSE.txt", "iife.min.js")]
 
 
 @cache
@@ -152,6 +154,20 @@ def script(entry: str = "main") -> str:
     found: dict[str, str] = {}
     _gather(entry, found)
     return '"use strict";\n(() => {\n' + "\n".join(found.values()) + "\n})();\n"
+
+
+@cache
+def uplot() -> str:
+    """uPlot's script, its licence before it."""
+    licence = (ASSETS / "uPlot.LICENSE.txt").read_text("utf-8").strip()
+    return f"/*!\n{licence}\n*/\n" + (ASSETS / "uPlot.iife.min.js").read_text("utf-8")
+
+
+def style() -> str:
+    """The page's style sheet and uPlot's."""
+    return "".join(
+        sheet.read_text("utf-8") for sheet in (APP / "theme.css", ASSETS / "uPlot.min.css")
+    )
 
 
 def _gather(name: str, found: dict[str, str]) -> None:

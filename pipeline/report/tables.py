@@ -113,13 +113,11 @@ class Table:
 
     def latex(self) -> str:
         """A table of booktabs."""
-        escapes = str.maketrans(LATEX)
-        cells = [[cell.translate(escapes) for cell in line] for line in (self.heads, *self.rows)]
-        lines = [" & ".join(line) + r" \\" for line in cells]
+        lines = [" & ".join(map(_escaped, line)) + r" \\" for line in (self.heads, *self.rows)]
         body = [r"\toprule", lines[0], r"\midrule", *lines[1:], r"\bottomrule"]
         columns = "l" + "c" * (len(self.heads) - 1)
         inner = [rf"\begin{{tabular}}{{{columns}}}", *body, r"\end{tabular}"]
-        caption = [rf"\caption{{{self.title.translate(escapes)}}}"] if self.title else []
+        caption = [rf"\caption{{{_escaped(self.title)}}}"] if self.title else []
         return "\n".join([r"\begin{table}", r"\centering", *caption, *inner, r"\end{table}", ""])
 
     def files(self) -> dict[str, str]:
@@ -148,3 +146,7 @@ def file_name(key: str) -> str:
 
 def _number(text: str) -> str:
     return f"{crc32(text.encode()):08x}"
+
+
+def _escaped(text: str) -> str:
+    return "".join(LATEX.get(character, character) for character in text)

@@ -80,7 +80,7 @@ def failed(run: RunDir) -> str:
     """How many of a run's rows failed, and why, in one line; empty where none did."""
     rows = run.read(["status", "error"])
     errors = rows.filter(pc.not_equal(rows["status"], "ok"))["error"].to_pylist()
-    return told(Counter(str(error) for error in errors), len(rows)) if errors else ""
+    return told(Counter(str(error) for error in errors), len(rows))
 
 
 def save(

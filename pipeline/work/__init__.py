@@ -46,7 +46,7 @@ MANY = 100
 SHOWN = 3
 LABELS = ("_target_", "name", "weights", "prototypes", "match", "label")
 """Settings of a model that do not say what it is: its weights, prototypes among them, are known by
-their hash, its network by its architecture."""
+their hash, its network by `_architecture`."""
 WORDS = {"pipeline.models.clip.Clip": ("classes", "templates")}
 """Further ones of a class, which are in its weights' hash too."""
 LATER = (("output", "softmax"),)
@@ -195,14 +195,10 @@ class Work(ABC):
     def row(self, shard: str, key: str, name: str, facet: Any) -> Row:
         """Columns that are known before anything is computed."""
 
-    def sample(self, ref: SampleRef) -> Sample:
-        """Bytes that the rows of an image stand on, its class by the model's count. With the
-        members that players are cut by or questions made of, and those that a judge looks into, of
-        which no order knows. Raises ValueError for a bad sample."""
-        asked = self.answer if self.target == "label" else None
-        parts = (getattr(self, "players", None), asked, getattr(self, "judge", None))
-        cut_by, asked_by, judged_by = (tuple(getattr(one, "members", ())) for one in parts)
-        sample = self.data.read(ref, (*cut_by, *asked_by), judged_by)
+    def sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
+        """Bytes that the rows of an image stand on, `members` as `Shards.read` takes them, its
+        class by the model's count. Raises ValueError for a bad sample."""
+        sample = self.data.read(ref, *members)
         return sample if (of := self.classes.places) is None else renumbered(sample, of)
 
     def image(self, ref: SampleRef) -> tuple[Sample, Tensor]:
@@ -261,11 +257,12 @@ class Work(ABC):
             raise ValueError(f"class {target} is not one of the model's")
         return target
 
-    def explained(self, asked: int, n_classes: int) -> int:
-        """The class that is asked for. Raises ValueError where the model has no such class."""
-        if asked >= n_classes:
-            raise ValueError(f"class {asked} is not one of the model's {n_classes}")
-        return asked
+    def explained(self, asked: int | None, prediction: int, n_classes: int) -> int:
+        """The target. Raises ValueError where the model has no such class."""
+        target = prediction if asked is None else asked
+        if target >= n_classes:
+            raise ValueError(f"class {target} is not one of the model's {n_classes}")
+        return target
 
     def failures(
         self,
@@ -317,7 +314,10 @@ def explained(settings: Mapping[str, Any], model: Model) -> tuple[Shards, Classe
         data = data.calling(found.names)
     shared = {
         "schema": SCHEMA_VERSION,
-        **computing(settings["model"], model),
+        "weights": model.weights_hash,
+        "preprocessing": model.preprocessing,
+        "architecture": _architecture(model, settings["model"]),
+        "model": computing(settings["model"]),
         "dataset": addressed(settings["dataset"]),
         "target": target(settings, found.names),  # the index of a class that is named
         "precision": settings["engine"]["precision"],
@@ -325,23 +325,19 @@ def explained(settings: Mapping[str, Any], model: Model) -> tuple[Shards, Classe
     return data, found, shared
 
 
-def computing(node: Mapping[str, Any], model: Model | None = None) -> dict[str, Any]:
-    """What addresses say of a model's settings, and of the model that is made of them: one network
-    under several names, or in several folders, is the same."""
+def computing(node: Mapping[str, Any]) -> dict[str, Any]:
+    """What of a model's settings addresses depend on, beside its weights and its network."""
     labels = LABELS + WORDS.get(node["_target_"], ())
-    own = {k: value for k, value in node.items() if k not in labels and (k, value) not in LATER}
-    if model is None:
-        return {"model": own}
+    return {k: value for k, value in node.items() if k not in labels and (k, value) not in LATER}
+
+
+def _architecture(model: Model, node: Mapping[str, Any]) -> str:
+    """What computes: one network under several names, or in several folders, is the same."""
     module: Any = model.module
     if isinstance(module, LogitsOf) and not hasattr(module, "pretrained_cfg"):
         module = module.network
     known = getattr(module, "pretrained_cfg", None) or {}
-    return {
-        "model": own,
-        "weights": model.weights_hash,
-        "preprocessing": model.preprocessing,
-        "architecture": str(known.get("architecture") or node.get("name") or type(module).__name__),
-    }
+    return str(known.get("architecture") or node.get("name") or type(module).__name__)
 
 
 def target(settings: Mapping[str, Any], names: Sequence[str]) -> Any:

@@ -237,7 +237,7 @@ class Trials(Work):
         sides = self.album.sides(self.groups[ref.shard, ref.key])
         return self.sample(ref), sides, {kind: sides.cue(kind) for _, kind in wanted}
 
-    def sample(self, ref: SampleRef) -> Sample:
+    def sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         return self.album.work.sample(ref)
 
     def explain(self, ready: Read, wanted: Wanted, known: Known) -> Task:

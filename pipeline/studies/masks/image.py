@@ -186,9 +186,7 @@ class MasksWork(Work):
             sample = replace(sample, label=sample.label_beside(said["prediction"]))
             said["label"] = sample.label
             asked = self.asked(sample)
-            said["target"] = (
-                said["prediction"] if asked is None else self.explained(asked, len(plain_K))
-            )
+            said["target"] = self.explained(asked, said["prediction"], len(plain_K))
         except Exception as error:
             return self.failures(sample.shard, sample.key, wanted, error, **said)
         rows: list[Row] = []

@@ -233,8 +233,7 @@ def aggregate(run: RunDir, settings: Mapping[str, Any]) -> Aggregate:
     for i, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
         summary = summaries.summary(i, key, named[fingerprint].title)
-        if fingerprint in printed:
-            summary |= beside(printed[fingerprint], objective)
+        summary |= beside(printed.get(fingerprint, {}), objective)
         groups[fingerprint, objective] = summaries.group(summary, named[fingerprint], [i])
     judged = Judged(
         scan=scan,

@@ -1,13 +1,13 @@
 """Turn settings into the work of a curves run, with the addresses of its rows."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from pipeline import UsageError
 from pipeline.answers import check
 from pipeline.components import content, fingerprint, name_of, part
 from pipeline.models import Model
-from pipeline.models.asked import AskedNetwork
 from pipeline.studies.curves.evaluate.stored_orders import located
 from pipeline.studies.curves.evaluate.transfer import Transfer, check_players, lent
 from pipeline.studies.curves.evaluate.work import CurvesWork
@@ -31,8 +31,7 @@ def build(
             paper_tables.check(table, list(named))
     model = model or load(settings, device)
     answer = part(settings, "answer") if settings.get("answer") else None
-    if answer is not None or isinstance(model.module, AskedNetwork):
-        check(answer, model)
+    check(answer, model)
     data, classes, shared = explained(settings, model)
     if answer is not None:
         shared["answer"] = content(answer)
@@ -44,8 +43,7 @@ def build(
     judging = {name: what for name, what in shared.items() if name not in asked}
     cut, judges = {"players": players, "masking": masking}, {"judge": judge}
     judges["curve_masking"] = curve_masking
-    finding = shared | {role: content(one, model) for role, one in cut.items()}
-    orders = addresses(finding, "method", content(chosen, model))
+    orders = orders_of(shared, cut, chosen, partial(content, model=model))
     judged = {role: content(one) for role, one in judges.items()}
     names = {
         "model": model.name,
@@ -65,7 +63,7 @@ def build(
         orders = source["fingerprints"]
         judged["on"] = judging
         names |= {"order_model": source["model"], "order_weights": source["weights"]}
-    prints = addresses(judged, "order", orders)
+    prints = rows_of(judged, orders)
     for name in prints:
         if twin := next((n for n in prints if n != name and prints[n] == prints[name]), None):
             raise UsageError(f"methods: {name} and {twin} are the same; leave one of them out")
@@ -88,6 +86,17 @@ def build(
     )
 
 
-def addresses(common: Mapping[str, Any], role: str, each: Mapping[str, Any]) -> dict[str, str]:
-    """By name, of what all have in `common` and what each has in that role."""
-    return {name: fingerprint({**common, role: own}) for name, own in each.items()}
+def orders_of(
+    shared: Mapping[str, Any],
+    cut: Mapping[str, Any],
+    methods: Mapping[str, Any],
+    content: Callable[[Any], Any] = content,
+) -> dict[str, str]:
+    """Addresses of methods' orders. `cut`: players and masking; `content`: what a component is."""
+    common = {**shared, **{role: content(one) for role, one in cut.items()}}
+    return {name: fingerprint(common | {"method": content(m)}) for name, m in methods.items()}
+
+
+def rows_of(judged: Mapping[str, Any], orders: Mapping[str, str]) -> dict[str, str]:
+    """Addresses of rows, by what judges their orders."""
+    return {name: fingerprint({**judged, "order": order}) for name, order in orders.items()}

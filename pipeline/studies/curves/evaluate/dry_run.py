@@ -23,7 +23,7 @@ from pipeline.masking import Masking
 from pipeline.methods import Attribution, Heatmaps, Method
 from pipeline.models import Model
 from pipeline.models.layers import example
-from pipeline.players import View
+from pipeline.players import View, ranks
 
 QUESTIONS = 4
 """What each method and judge may ask; nobody waits for the last answer."""
@@ -91,7 +91,7 @@ def rehearse(
     if fits := getattr(judge, "fits", None):
         fits(methods, game.n_players)
     method, order = next(iter(methods.values())), list(range(game.n_players))
-    falling_N = torch.arange(game.n_players, 0, -1).double()
+    falling_N = torch.from_numpy(ranks(order, game.n_players))
     anything = Attribution(order=order, evaluations=0, scores_N=falling_N, method=method)
     _tried("judge", engine, first(judge.judge, anything, next(iter(method.objectives)), game))
 

@@ -82,8 +82,7 @@ class Transfer(CurvesWork):
             elif row is not None:
                 of_class.setdefault(row["target"], []).append((name, objective))
         for target, mine in of_class.items():
-            about = replace(self, target=target)
-            found = yield from CurvesWork.explain(about, ready, mine, known, is_posed=True)
+            found = yield from replace(self, target=target)._explained(ready, mine, known)
             for row in found:
                 held = known[row["method"], row["objective"]]
                 rows.append(row | ({"regions": held["regions"]} if row["status"] == "ok" else {}))

@@ -19,7 +19,7 @@ from pipeline import players
 from pipeline.answers import about, posed
 from pipeline.data import Sample, SampleRef
 from pipeline.engine import Engine, Task
-from pipeline.game import Coalitions, Game, Objective
+from pipeline.game import Game, Objective
 from pipeline.game.session import ImageSession, Turn
 from pipeline.judges import Judge
 from pipeline.masking import Masking
@@ -32,7 +32,7 @@ from pipeline.players.png import packed, unpacked
 from pipeline.rows import RowKind
 from pipeline.studies.curves.evaluate.dry_run import rehearse
 from pipeline.studies.curves.rows import CURVES, ORDER_COLUMNS
-from pipeline.work import Known, Row, Wanted, Work, prepared
+from pipeline.work import Known, Row, Wanted, Work
 
 
 class Ready(NamedTuple):
@@ -91,27 +91,13 @@ class Explainer:
                 orders = (yield from self._found(session, games[self.masking], method)) | orders
             except Exception as error:
                 judged |= dict.fromkeys(set(objectives) - orders.keys(), error)
-        own = self.curve_masking == self.masking
-        again = None if hasattr(method, "heat_HW") else method  # a map that is given explains once
-        for objective, (found, row) in orders.items():
-            if objective not in objectives:
-                continue
-            try:
-                path = found.path if own else None
-                along = replace(found, path=path, method=again, masking=self.masking)
-                judgement = self.judge.judge(along, objective, games[self.curve_masking])
-                said, _ = yield from session.play(judgement, self.curve_masking)
-                row = row | said
-                path_C = None if found.path is None else found.path.value_C
-                if path_C is None and own and "log_odds" in said:
-                    path_C = torch.as_tensor(said["log_odds"])[1:]
-                if found.singles_N is not None and path_C is not None and found.order:
-                    path_C, ends = path_C[: len(found.order)], games[self.masking].ends
-                    joint = interactions(found.order, objective, path_C, found.singles_N, ends)
-                    row["interaction"] = joint.numpy()
-                judged[objective] = Order(found, row)
-            except Exception as error:
-                judged[objective] = error
+        for objective, order in orders.items():
+            if objective in objectives:
+                try:
+                    columns = yield from self._judged(session, games, method, objective, order)
+                    judged[objective] = Order(order.found, columns)
+                except Exception as error:
+                    judged[objective] = error
         return judged
 
     def _found(
@@ -135,6 +121,32 @@ class Explainer:
             }
             orders[objective] = Order(found, columns)
         return orders
+
+    def _judged(
+        self,
+        session: ImageSession,
+        games: Mapping[Masking, Game],
+        method: Method,
+        objective: Objective,
+        order: Order,
+    ) -> Turn[Row]:
+        """All columns of an order and its judgement."""
+        own, found = self.curve_masking == self.masking, order.found
+        path = found.path if own else None
+        again = None if hasattr(method, "heat_HW") else method  # a map that is given explains once
+        along = replace(found, path=path, method=again, masking=self.masking)
+        judgement = self.judge.judge(along, objective, games[self.curve_masking])
+        said, _ = yield from session.play(judgement, self.curve_masking)
+        row = order.columns | said
+        path_C = None if found.path is None else found.path.value_C
+        if path_C is None and own and "log_odds" in said:
+            path_C = torch.as_tensor(said["log_odds"])[1:]
+        if found.singles_N is not None and path_C is not None and found.order:
+            path_C = path_C[: len(found.order)]
+            ends = games[self.masking].ends
+            along_order = interactions(found.order, objective, path_C, found.singles_N, ends)
+            row["interaction"] = along_order.numpy()
+        return row
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -208,16 +220,22 @@ class CurvesWork(Explainer, Work):
         """A search's first step shows one player; half the players remain on average."""
         session = ImageSession(self.model, blank(self.model.preprocessing), self.blank_HW, "")
         one_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
-        list(Engine(self.model).run([session.prepare(self.masking)], in_flight=1))
-        asked = session.context(self.masking).request(Coalitions(one_CN))
-        tokens = asked.program.lengths(self.model, asked.rows)
-        return max(1, self.n_players // 2), int(np.max(tokens))
+        (tokens,) = Engine(self.model).run([session.length(self.masking, one_CN)], in_flight=1)
+        return max(1, self.n_players // 2), tokens
+
+    def sample(self, ref: SampleRef) -> Sample:
+        """With the members that players are cut by or questions made of, and those that the judge
+        looks into, of which no order knows."""
+        asked = self.answer if self.target == "label" else None
+        cut_by, asked_by, judged_by = (
+            tuple(getattr(part, "members", ())) for part in (self.players, asked, self.judge)
+        )
+        return super().sample(ref, (*cut_by, *asked_by), judged_by)
 
     def read(self, ref: SampleRef, wanted: Wanted, known: Known) -> Ready:
         """Decode, cut, and begin the maskings that will be played with: the methods' own only where
         an order is still to be found."""
-        sample = self.sample(ref)
-        image_CHW = prepared(self.model, sample)
+        sample, image_CHW = self.image(ref)
         view = View(image_CHW, self.model.preprocessing, sample)
         maskings: dict[Masking, Any] = {self.curve_masking: None}
         if any(place not in known for place in wanted):
@@ -229,22 +247,20 @@ class CurvesWork(Explainer, Work):
         begun = {one: one.begin(self.model, image_CHW, regions_HW) for one in maskings}
         return Ready(sample, view, regions_HW, begun)
 
-    def _answered(self, ready: Ready, wanted: Wanted, known: Known) -> Task:
-        """Rows about an answer that is no class: its question is posed first."""
-        assert self.answer is not None
+    def explain(self, ready: Ready, wanted: Wanted, known: Known) -> Task:
+        """Predict, play every method's game, judge each order."""
+        if self.answer is None:
+            return (yield from self._explained(ready, wanted, known))
         sample, image_CHW = ready.sample, ready.view.image_CHW
         try:
             question = yield from posed(self.answer, image_CHW, sample, self.target)
         except Exception as error:
             said = {"label": sample.label, "content": sample.content}
             return self.failures(sample.shard, sample.key, wanted, error, **said)
-        played = CurvesWork.explain(self, ready, wanted, known, is_posed=True)
-        return [row | question.columns for row in (yield from about(question, played))]
+        rows = yield from about(question, self._explained(ready, wanted, known))
+        return [row | question.columns for row in rows]
 
-    def explain(self, ready: Ready, wanted: Wanted, known: Known, is_posed: bool = False) -> Task:
-        """Predict, play every method's game, judge each order."""
-        if self.answer is not None and not is_posed:
-            return (yield from self._answered(ready, wanted, known))
+    def _explained(self, ready: Ready, wanted: Wanted, known: Known) -> Task:
         sample = ready.sample
         place = (sample.shard, sample.key)
         said: Row = {"label": sample.label, "content": sample.content}
@@ -284,16 +300,14 @@ class CurvesWork(Explainer, Work):
         else:
             asked, problem = None, None
             try:
-                asked = None if self.target == "prediction" else self.asked(sample)
+                asked = self.asked(sample)
             except ValueError as error:
                 problem = error
             prediction, n_classes = yield from session.meet(masking, asked)
-            said["prediction"] = prediction
-            if sample.alike:
-                said["label"] = sample.label_beside(prediction)
+            said |= {"prediction": prediction, "label": sample.label_beside(prediction)}
             if problem is not None:
                 raise problem
-            said["target"] = prediction if asked is None else self.explained(asked, n_classes)
+            said["target"] = self.explained(asked, prediction, n_classes)
         if regions_HW is None:
             session = yield from cut_by_heat(session, self.players)
         return session

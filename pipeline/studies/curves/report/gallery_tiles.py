@@ -94,8 +94,11 @@ def best_prefix(row: Record, *, top1: bool = False) -> int:
 
 def in_order(records: Sequence[Record]) -> list[Record]:
     """Insertion first, and first what is judged as it was searched."""
-    rows = sorted(records, key=lambda row: (row["curve_masking"] != row["masking"], row["title"]))
-    return sorted(rows, key=lambda row: row["objective"] != "insertion")
+    return sorted(records, key=_place)
+
+
+def _place(row: Record) -> tuple[Any, ...]:
+    return row["objective"] != "insertion", row["curve_masking"] != row["masking"], row["title"]
 
 
 def _along_the_order(row: Record) -> bool:

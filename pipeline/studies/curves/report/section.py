@@ -45,11 +45,6 @@ def section(
     marks = {(v.objective, f): mark for v in said for f, mark in v.marks.items()}
     quantity = settings.get("quantity", "value")
     of_value = "value" if "value" in table.heads else MARKED["auc_probability"]
-    least_first = [
-        f"{s['title']} ({s['objective']})"
-        for s in summaries
-        if not most_first(s["measure"], s["objective"], declared.get(s["fingerprint"]))
-    ]
     html = rendered(
         Path(__file__).with_name("section.html"),
         images=n_images,
@@ -60,7 +55,7 @@ def section(
         verdicts=said,
         area=of_value if quantity == "value" else MARKED.get(quantity, ""),
         areas=table,
-        turned=list(dict.fromkeys(least_first)),
+        turned=_turned(summaries, declared),
         confident=100 * settings["confidence"],
         marks=[marks.get((s["objective"], s["fingerprint"]), "") for s in summaries],
         confidence=confidence(found),
@@ -95,6 +90,16 @@ def _roles(found: Aggregate) -> dict[str, str]:
     seeds = [found.names[f].title for finder in controls for f in finder.fingerprints]
     roles = dict.fromkeys([*(finder.title for finder in controls), *seeds], "control")
     return roles | {one.best.title: "best" for one in found.enough[:1]}
+
+
+def _turned(summaries: list[dict[str, Any]], declared: Mapping[str, Declared]) -> list[str]:
+    """Titles of groups whose curves take the least important players first."""
+    found = [
+        f"{s['title']} ({s['objective']})"
+        for s in summaries
+        if not most_first(s["measure"], s["objective"], declared.get(s["fingerprint"]))
+    ]
+    return list(dict.fromkeys(found))
 
 
 def _accuracy(groups: list[GroupSummary]) -> list[str]:
