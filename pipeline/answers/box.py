@@ -24,6 +24,8 @@ class Box:
     one at place `rank`. Labelled boxes lie in a sample's json, as the judge `pointing` reads them.
     """
 
+    component_id: ClassVar[str] = "pipeline.answers.box.Box"
+
     # left, top, right, bottom as shares of the image, such as [0.1, 0.2, 0.5, 1]; null: one that is
     # found there, or labelled
     at: Sequence[float] | None = setting(None, later=True)

@@ -26,6 +26,8 @@ class Mask:
     """Which region: of `target` (the class with the largest region, a class, or a labelled one),
     whatever the model itself gives it, the class at place `rank` by size."""
 
+    component_id: ClassVar[str] = "pipeline.answers.mask.Mask"
+
     # place of the class among those that target= allows, the largest region first: 0, 1, ...
     rank: int = setting(0, at_least(0))
     # the class that is no object; null: the one that the model calls so, 0 where classes have no

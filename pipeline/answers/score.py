@@ -12,6 +12,8 @@ from pipeline.models.asked import Question
 class Score:
     """There is nothing to choose."""
 
+    component_id: ClassVar[str] = "pipeline.answers.score.Score"
+
     version: ClassVar[int] = 1
     kind: ClassVar[str] = "score"
     members: ClassVar[tuple[str, ...]] = ()

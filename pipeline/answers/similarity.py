@@ -20,6 +20,8 @@ from pipeline.models.embedders import SimilarityQuestion
 class Similarity:
     """Near what: a text, an image, or the text in each sample's txt."""
 
+    component_id: ClassVar[str] = "pipeline.answers.similarity.Similarity"
+
     text: str = ""  # with neither and target=label: the txt member of each sample
     image: str = ""  # a path or fsspec URL
 

@@ -31,6 +31,8 @@ class Words:
     """Which words: those of `phrase` in the answer to `prompt`, as given or as a sample's json
     says."""
 
+    component_id: ClassVar[str] = "pipeline.answers.words.Words"
+
     # the question; null: json.prompt of the sample (target=label), or else "Describe the image."
     prompt: str | None = None
     # part of the answer that is explained; null: json.phrase (target=label), or else all of it

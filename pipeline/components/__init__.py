@@ -245,6 +245,22 @@ def fingerprint(content: Any) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
+def get_component_id(component_class: type) -> str:
+    """Return the ID that stands for a component class in fingerprints.
+
+    The ID is the `component_id` that the class itself declares. It is not inherited, because a
+    subclass computes something else. A class without one is identified by its import path.
+
+    Args:
+        component_class: The class of a method, masking, metric or other component.
+
+    Returns:
+        The ID. Stored rows stay valid for as long as it does not change.
+    """
+    import_path = lasting(f"{component_class.__module__}.{component_class.__qualname__}")
+    return vars(component_class).get("component_id", import_path)
+
+
 def content(component: Any, model: Any = None) -> Any:
     """What a component is: its class, the class's `version` and its settings, nested ones too; and
     what it says it does otherwise on this `model` (`of_model`)."""
@@ -267,8 +283,7 @@ def content(component: Any, model: Any = None) -> Any:
         if model is not None and hasattr(kind, "of_model"):
             settings |= component.of_model(model)
         version = getattr(kind, "version", 1)
-        name = lasting(f"{kind.__module__}.{kind.__qualname__}")
-        return {"class": name, "version": version} | settings
+        return {"class": get_component_id(kind), "version": version} | settings
     if isinstance(component, list | tuple):
         return [content(value, model) for value in component]
     if isinstance(component, Mapping):

@@ -23,6 +23,8 @@ class Boxes(Component, place="judge"):
     """Boxes are of the image as it is stored and turn with it, or of the upright one where
     dataset.exif=true says so."""
 
+    component_id: ClassVar[str] = "pipeline.judges.boxes.Boxes"
+
     measure: Literal["pointing", "energy"] = "pointing"
     field: str = "boxes"  # of the sample's json: a box or a list of boxes, in pixels of the image
     # xyxy: left, top, right, bottom | xywh: left, top, width, height

@@ -24,6 +24,8 @@ class Complexity(Component, place="judge"):
     """`measure`: sparseness or entropy. Both need scores, which some searches do not give; those of
     a heat map are its means over players, so that all methods are measured alike."""
 
+    component_id: ClassVar[str] = "pipeline.judges.complexity.Complexity"
+
     measure: Literal["sparseness", "entropy"] = "sparseness"
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"sparseness": True, "entropy": False}

@@ -7,6 +7,7 @@ m - |m - d| of insertion, m + |m - d| of deletion, kept within 0 to 1.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 
@@ -20,6 +21,8 @@ from pipeline.methods import Attribution
 @dataclass(frozen=True, kw_only=True)
 class Mas(Component):
     """Over players; magnitudes are those of a method's scores, or ranks along an order."""
+
+    component_id: ClassVar[str] = "pipeline.judges.mas.Mas"
 
     def forwards(self, n_players: int) -> int:
         return n_players - 1

@@ -21,6 +21,8 @@ from pipeline.methods import Attribution
 class Monotonicity(Component):
     """No settings; the row's curve is the one looked at."""
 
+    component_id: ClassVar[str] = "pipeline.judges.monotonicity.Monotonicity"
+
     more_is_better: ClassVar[Mapping[str, bool]] = {
         "monotonicity": True,
         "auc_probability": False,  # what matters appears last, and vanishes first

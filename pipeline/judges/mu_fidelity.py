@@ -26,6 +26,8 @@ from pipeline.players import cells
 class MuFidelity(Component, place="judge"):
     """The run's masking hides the cells."""
 
+    component_id: ClassVar[str] = "pipeline.judges.mu_fidelity.MuFidelity"
+
     samples: int = setting(32, at_least(3))  # random sets of cells
     grid: int | None = setting(9, at_least(1))  # cells a side; null: the players
     subset: float = setting(0.2, inside(0, 1))  # of the cells are hidden at a time

@@ -6,6 +6,7 @@ of equal size. Pixels of equal heat follow each other row by row.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -29,6 +30,8 @@ class PixelSteps(Component):
     Heat is the method's own, in cells (see `pipeline.players.coarse`); an order without
     heat ranks pixels by their players. The flip counts steps.
     """
+
+    component_id: ClassVar[str] = "pipeline.judges.pixel_steps.PixelSteps"
 
     insertion_steps: int | None = None
     deletion_steps: int | None = None

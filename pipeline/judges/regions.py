@@ -1,7 +1,7 @@
 """Insertion and deletion curves along the players' order, one step a player."""
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import ClassVar, Literal
 
 from pipeline.components import name_of
 from pipeline.components.limits import Component, setting
@@ -18,6 +18,8 @@ Read = Literal["probability", "log_odds", "logit", "top1"]
 class Regions(Component, place="judge"):
     """One step a player. `value` is the area under what is `read` of the target, or under a scalar
     output, which is no class's."""
+
+    component_id: ClassVar[str] = "pipeline.judges.regions.Regions"
 
     # most | least important players first
     first: Literal["most", "least"] = setting("most", later=True)

@@ -29,6 +29,8 @@ from pipeline.models import Model
 class Sanity(Component):
     """`seed`: of the shuffle, the same for every image. What a method costs is spent again."""
 
+    component_id: ClassVar[str] = "pipeline.judges.sanity.Sanity"
+
     seed: int = 0
 
     version: ClassVar[int] = 2

@@ -20,6 +20,8 @@ from pipeline.methods import Attribution
 class Srg(Component):
     """Of probabilities. The row's curve is that of the most important first; higher is better."""
 
+    component_id: ClassVar[str] = "pipeline.judges.srg.Srg"
+
     more_is_better: ClassVar[Mapping[str, bool]] = {"srg": True}
 
     def forwards(self, n_players: int) -> int:

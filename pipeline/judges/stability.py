@@ -35,6 +35,8 @@ class _Changed(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Stability(Component, place="judge"):
+    component_id: ClassVar[str] = "pipeline.judges.stability.Stability"
+
     measure: Literal["max_sensitivity", "relative_stability"] = "max_sensitivity"
     samples: int = setting(10, at_least(1))  # changed images; the method explains each
     radius: float = setting(0.02, above(0))  # by which pixels move at most, 1 from black to white

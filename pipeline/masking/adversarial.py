@@ -7,7 +7,7 @@ FGSM (Goodfellow et al. 2015, arXiv:1412.6572) is one such step of epsilon.
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any, ClassVar, cast
 
 import torch
 from torch import Tensor
@@ -25,6 +25,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class Adversarial(PixelMasking):
     """There is no random start; fgsm leaves `steps` and `step_size` unread."""
+
+    component_id: ClassVar[str] = "pipeline.masking.adversarial.Adversarial"
 
     attack: str = setting("pgd", one_of("pgd", "fgsm"))  # fgsm | pgd
     epsilon: float = setting(8 / 255, above(0))  # raw pixels of 0..1: 8/255

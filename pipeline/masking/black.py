@@ -1,6 +1,7 @@
 """Black before normalisation: hidden pixels are 0 in raw pixels (SMDL's setting)."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -11,6 +12,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class Black(PixelMasking):
     """No settings."""
+
+    component_id: ClassVar[str] = "pipeline.masking.black.Black"
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """Normalised black (C, 1, 1)."""

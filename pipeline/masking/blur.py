@@ -1,6 +1,7 @@
 """Gaussian blur: hidden pixels keep their surroundings' colour and lose their detail."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from torch import Tensor
 from torchvision.transforms.functional import gaussian_blur
@@ -14,6 +15,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class Blur(PixelMasking):
     """`sigma` and `kernel` (odd) in pixels of the model's input; reflected at the border."""
+
+    component_id: ClassVar[str] = "pipeline.masking.blur.Blur"
 
     sigma: float = setting(5.0, above(0))
     kernel: int = setting(11, odd())

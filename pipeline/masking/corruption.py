@@ -4,6 +4,7 @@ Hendrycks and Dietterich 2019 (arXiv:1903.12261); deletion by it is MoXI's Figur
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 from zlib import crc32
 
 import numpy as np
@@ -43,6 +44,8 @@ class Corruption(PixelMasking):
     What is random depends on `seed` and the image's pixels alone: an image is always corrupted
     alike, and two images differently. Unlike the published ImageNet-C files, not compressed again.
     """
+
+    component_id: ClassVar[str] = "pipeline.masking.corruption.Corruption"
 
     kind: str = setting(limit=one_of(*KINDS))
     severity: int = setting(5, one_of(1, 2, 3, 4, 5))

@@ -6,6 +6,7 @@ the diagonal ones, at the border those that exist; Gaussian noise on hidden pixe
 
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -23,6 +24,8 @@ class LinearImputation(PixelMasking):
     """The noise is as the authors add it, not clipped, and the same for all images of a size, so
     that equal coalitions show equal pixels. Where all is hidden, and nothing can be imputed, the
     data set's mean colour is shown, with noise."""
+
+    component_id: ClassVar[str] = "pipeline.masking.linear_imputation.LinearImputation"
 
     noise: float = setting(0.01, at_least(0))  # standard deviation, raw pixels of 0..1
     seed: int = 0

@@ -8,7 +8,7 @@ networks take tokens is told in `pipeline.models.tokens`.
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 import torch
@@ -46,6 +46,8 @@ class Embedded(NamedTuple):
 class TokenDrop:
     """No settings. Needs a plain Vision Transformer: timm's VisionTransformer or Eva, torchvision's
     or transformers' (`pipeline.models.tokens`)."""
+
+    component_id: ClassVar[str] = "pipeline.masking.token_drop.TokenDrop"
 
     def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> Begun:
         """Raises UsageError for models of other kinds and players that cut patches."""

@@ -7,6 +7,7 @@ The heat of a patch is its share in the class token's row.
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -21,6 +22,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class AttentionRelevance(HeatMap):
     """No settings. Needs a plain Vision Transformer and reads rows of the matrix, as rollout."""
+
+    component_id: ClassVar[str] = "pipeline.methods.attention_relevance.AttentionRelevance"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""

@@ -7,7 +7,7 @@ g A over sum of A (Fu et al., BMVC 2020); `hirescam`: g itself (Draelos & Carin,
 """
 
 from dataclasses import dataclass
-from typing import Any, Literal, cast
+from typing import Any, ClassVar, Literal, cast
 
 from torch import Tensor
 from torchcam.methods import GradCAM, LayerCAM, XGradCAM
@@ -47,6 +47,8 @@ KINDS = {
 class Cam(HeatMap, place="cam"):
     """`kind`: one of KINDS. The layer is the model's `feature_layer`."""
 
+    component_id: ClassVar[str] = "pipeline.methods.cams.Cam"
+
     kind: Literal["gradcam_pp", "layercam", "xgradcam", "hirescam"]
 
     of_model = of_model
@@ -64,6 +66,8 @@ class Cam(HeatMap, place="cam"):
 class EigenCam(HeatMap):
     """The feature map's first principal component (Muhammad & Yeasin, IJCNN 2020), whatever the
     target: see `first_component`."""
+
+    component_id: ClassVar[str] = "pipeline.methods.cams.EigenCam"
 
     of_model = of_model
 

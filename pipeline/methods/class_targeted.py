@@ -28,6 +28,8 @@ class ClassTargeted(Component):
     The order is A, then B.
     """
 
+    component_id: ClassVar[str] = "pipeline.methods.class_targeted.ClassTargeted"
+
     searches = True
     scored = False
     objectives: ClassVar[tuple[Objective, ...]] = ("deletion",)

@@ -5,6 +5,7 @@ alone are rewarded by judges that retrain or fill in (Song et al., 2023, arXiv:2
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -19,6 +20,8 @@ from pipeline.methods import Coroutine, HeatMap, HeatRequest, Scoring, from_heat
 @dataclass(frozen=True, kw_only=True)
 class CenterGaussian(HeatMap, place="center_gaussian"):
     """exp(-d^2 / 2), d the distance from the centre in units of `sigma` sides, for every image."""
+
+    component_id: ClassVar[str] = "pipeline.methods.controls.CenterGaussian"
 
     sigma: float = setting(0.25, above(0))  # of a side
 
@@ -37,6 +40,8 @@ class CenterGaussian(HeatMap, place="center_gaussian"):
 class BlurredRandom(Scoring, place="blurred_random"):
     """Gaussian noise, a number a pixel, blurred by `sigma` sides of the image; the same for the
     same `seed` and sample key. It has no heat of its own: a key is not known to an image alone."""
+
+    component_id: ClassVar[str] = "pipeline.methods.controls.BlurredRandom"
 
     sigma: float = setting(0.1, up_to(0.25))  # of a side
     seed: int = 0

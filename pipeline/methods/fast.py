@@ -5,7 +5,7 @@ least. docs/benchmarks.md has the losses. A test compares the searches with conf
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, get_args
+from typing import Any, ClassVar, Literal, get_args
 
 from pipeline.components import content
 from pipeline.components.limits import Component
@@ -176,6 +176,8 @@ SCORES: Mapping[Objective, Target] = {
 class Fast(Component):
     """An order for each objective, by the search that suits masking and number of players."""
 
+    component_id: ClassVar[str] = "pipeline.methods.fast.Fast"
+
     searches = True
     scored = False
     objectives = OBJECTIVES
@@ -213,6 +215,8 @@ class Fast(Component):
 @dataclass(frozen=True, kw_only=True)
 class FastSubmodular(Component):
     """One order for SMDL's `score`, found from both ends (`searches.core`) or by greedy search."""
+
+    component_id: ClassVar[str] = "pipeline.methods.fast.FastSubmodular"
 
     searches = True
     score: Submodular

@@ -6,6 +6,7 @@ enlarged; s scales a part of an image to 0..1, as the authors do.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -21,6 +22,8 @@ from pipeline.models.relevance import bias_gradients
 @dataclass(frozen=True, kw_only=True)
 class FullGrad(HeatMap):
     """No settings. Needs a network whose layers give maps (B, D, h, w)."""
+
+    component_id: ClassVar[str] = "pipeline.methods.fullgrad.FullGrad"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W). Raises UsageError for a network of tokens."""

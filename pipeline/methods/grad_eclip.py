@@ -8,6 +8,7 @@ keys behind the output projection, and computes the last layer with one head.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -26,6 +27,8 @@ from pipeline.models.tokens.network import Heads
 @dataclass(frozen=True, kw_only=True)
 class GradEclip(HeatMap):
     """No settings. Needs a plain Vision Transformer whose head reads class tokens alone."""
+
+    component_id: ClassVar[str] = "pipeline.methods.grad_eclip.GradEclip"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""

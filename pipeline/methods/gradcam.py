@@ -6,7 +6,7 @@ target's logit. Of a transformer A is the patch tokens on their grid.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any, ClassVar, cast
 
 import torch
 from torch import Tensor
@@ -37,6 +37,8 @@ class GradCam(HeatMap):
     `eigen_smooth`: the first principal component of the weighted activations instead of their sum.
     `aug_smooth`: the mean map of six inputs, each flip times each of FACTORS, in normalised values.
     """
+
+    component_id: ClassVar[str] = "pipeline.methods.gradcam.GradCam"
 
     eigen_smooth: bool = False
     aug_smooth: bool = False

@@ -8,6 +8,7 @@ HSIC_i = 2 x_i^T (H L H) x_i / (m - 1)^2, x_i the m bits of player i.
 
 import warnings
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from scipy.stats import qmc
@@ -21,6 +22,8 @@ from pipeline.methods.sampling import result, values_of
 
 @dataclass(frozen=True, kw_only=True)
 class Hsic(Scoring, place="hsic"):
+    component_id: ClassVar[str] = "pipeline.methods.hsic.Hsic"
+
     forwards: int = setting(500, at_least(2))  # designs
     read: Read = "probability"  # probability | log_odds | logit
     seed: int = 0

@@ -4,6 +4,7 @@ Sum over channels of x d y_t / d x, y the logit or the probability, x after norm
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -15,6 +16,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class InputXGradient(HeatMap, place="input_x_gradient"):
     """`read`: `logit` or `probability`."""
+
+    component_id: ClassVar[str] = "pipeline.methods.input_x_gradient.InputXGradient"
 
     read: Read = "logit"  # logit | probability
 

@@ -5,6 +5,7 @@ Pixels add their channels up, so that all of them together are y_t(x) - y_t(x0),
 """
 
 from dataclasses import dataclass, field
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -21,6 +22,8 @@ from pipeline.models import Model
 
 @dataclass(frozen=True, kw_only=True)
 class IntegratedGradients(Stepping, place="integrated_gradients"):
+    component_id: ClassVar[str] = "pipeline.methods.integrated_gradients.IntegratedGradients"
+
     forwards: int = setting(80, at_least(1))  # steps from the baseline, each with a backward
     # a pixel masking, which hides the whole image
     baseline: PixelMasking = field(default_factory=Zero)

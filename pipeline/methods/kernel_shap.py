@@ -9,6 +9,7 @@ complement (Covert & Lee, AISTATS 2021). Where the budget holds all 2^n - 2 the 
 from dataclasses import dataclass
 from itertools import combinations
 from math import comb
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -25,6 +26,8 @@ DRAWS = 4
 
 @dataclass(frozen=True, kw_only=True)
 class KernelShap(Scoring, place="kernel_shap"):
+    component_id: ClassVar[str] = "pipeline.methods.kernel_shap.KernelShap"
+
     # coalitions at the most; all of them, and so exact, where they are fewer
     forwards: int = setting(1000, at_least(2))
     read: Read = "probability"  # probability | log_odds | logit

@@ -8,7 +8,7 @@ logit that the head gives the mean of all tokens behind layer l.
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor, nn
@@ -23,6 +23,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class LeGrad(HeatMap):
     """No settings. Needs a plain Vision Transformer, as rollout."""
+
+    component_id: ClassVar[str] = "pipeline.methods.legrad.LeGrad"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""

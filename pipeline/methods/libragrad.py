@@ -15,6 +15,8 @@ from pipeline.models.balance import Rule, balanced
 class LibraGrad(HeatMap, place="libragrad"):
     """`method`: whose gradients these are; `rule`: `libragrad` or `attnlrp`."""
 
+    component_id: ClassVar[str] = "pipeline.methods.libragrad.LibraGrad"
+
     method: HeatMap = field(default_factory=InputXGradient)  # any method of gradients
     rule: Rule = "libragrad"  # libragrad | attnlrp
 

@@ -6,6 +6,7 @@ images in the authors' package. The scores are the slopes.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -18,6 +19,8 @@ from pipeline.methods.sampling import result, values_of
 
 @dataclass(frozen=True, kw_only=True)
 class Lime(Scoring, place="lime"):
+    component_id: ClassVar[str] = "pipeline.methods.lime.Lime"
+
     forwards: int = setting(1000, at_least(1))  # coalitions at the most
     width: float = setting(0.25, above(0))  # of the kernel, in cosine distance
     ridge: float = setting(1.0, above(0))  # penalty of the slopes

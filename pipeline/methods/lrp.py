@@ -5,6 +5,7 @@ The logit is handed back layer by layer; see `pipeline.models.relevance`.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -16,6 +17,8 @@ from pipeline.models.relevance import relevance
 
 @dataclass(frozen=True, kw_only=True)
 class Lrp(HeatMap, place="lrp"):
+    component_id: ClassVar[str] = "pipeline.methods.lrp.Lrp"
+
     # how much more contributions count that have the sign of their sum
     gamma: float = setting(0.25, at_least(0))
     epsilon: float = setting(1e-6, above(0))  # keeps sums away from 0

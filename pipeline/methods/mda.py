@@ -11,7 +11,7 @@ the reversed prior's window that raises p least. Scores are the steps of the con
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from math import inf, isqrt
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -30,6 +30,8 @@ WIDEST = 28
 
 @dataclass(frozen=True, kw_only=True)
 class Mda(Scoring, place="mda"):
+    component_id: ClassVar[str] = "pipeline.methods.mda.Mda"
+
     insertion_masking: Masking
     deletion_masking: Masking
     # a method, whose order for its first objective is trusted; null: the probability of each player

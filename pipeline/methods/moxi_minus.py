@@ -4,6 +4,7 @@ The ablation of MoXI (CVPR 2024): v({i}) - v(empty), or v(N) - v(N \\ i). n forw
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 
@@ -14,6 +15,8 @@ from pipeline.methods import Attribution, Coroutine, Explanation, Scoring, rank
 @dataclass(frozen=True, kw_only=True)
 class MoxiMinus(Scoring):
     """No settings; an order for each objective."""
+
+    component_id: ClassVar[str] = "pipeline.methods.moxi_minus.MoxiMinus"
 
     def most_forwards(self, n_players: int) -> int:
         return 2 * n_players

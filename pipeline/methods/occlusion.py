@@ -5,7 +5,7 @@ heat of a pixel = mean, over the windows that cover it, of y_t(x) - y_t(x with t
 
 from collections.abc import Generator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -26,6 +26,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class Occlusion(HeatMap, place="occlusion"):
     """Windows are cut off at the border. The defaults are Xplique's for SMDL's tables."""
+
+    component_id: ClassVar[str] = "pipeline.methods.occlusion.Occlusion"
 
     patch: int = setting(10, at_least(1))  # pixels a side
     stride: int = setting(5, at_least(1))  # pixels between windows

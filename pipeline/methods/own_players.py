@@ -6,7 +6,7 @@ heat; all are then judged alike, and may cut players in turn.
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -28,6 +28,8 @@ NOMINAL = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
 class OwnPlayers(Component):
     """`method` on `players`, hidden by `masking`. A pixel has its player's score, or where the
     method gives none the rank along its order; `smooth`: bilinear between patches of a grid."""
+
+    component_id: ClassVar[str] = "pipeline.methods.own_players.OwnPlayers"
 
     method: Method
     players: Players

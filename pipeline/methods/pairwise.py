@@ -6,6 +6,7 @@ each objective, beside the two end points.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 
@@ -22,6 +23,8 @@ class Pairwise(Scoring):
     Players are ranked by their share of the game truncated after pairs: what a player does alone
     and half of each of its joint effects (the Shapley value of that game).
     """
+
+    component_id: ClassVar[str] = "pipeline.methods.pairwise.Pairwise"
 
     def most_forwards(self, n_players: int) -> int:
         """n singles and n(n-1)/2 pairs for each objective."""

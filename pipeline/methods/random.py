@@ -1,6 +1,7 @@
 """A random order: the control that every method must beat."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from pipeline.game import Game
 from pipeline.methods import Attribution, Coroutine, Scoring, same_for_all
@@ -9,6 +10,8 @@ from pipeline.methods import Attribution, Coroutine, Scoring, same_for_all
 @dataclass(frozen=True, kw_only=True)
 class Random(Scoring):
     """Uniform over orders; the same for the same `seed` and sample key."""
+
+    component_id: ClassVar[str] = "pipeline.methods.random.Random"
 
     scored = False
     seed: int = 0

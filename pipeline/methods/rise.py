@@ -7,7 +7,7 @@ towards 0 after normalisation.
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -25,6 +25,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class Rise(HeatMap, place="rise"):
     """The same masks for every image."""
+
+    component_id: ClassVar[str] = "pipeline.methods.rise.Rise"
 
     forwards: int = setting(4000, at_least(1))  # an image, each of a mask
     grid: int = setting(7, at_least(1))  # cells of a mask a side

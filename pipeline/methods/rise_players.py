@@ -4,6 +4,7 @@ score_i = mean of f(S) over random coalitions S that keep player i.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 
@@ -15,6 +16,8 @@ from pipeline.methods.sampling import result, values_of
 
 @dataclass(frozen=True, kw_only=True)
 class RisePlayers(Scoring, place="rise_players"):
+    component_id: ClassVar[str] = "pipeline.methods.rise_players.RisePlayers"
+
     forwards: int = setting(4000, at_least(1))  # coalitions at the most
     keep: float = setting(0.5, inside(0, 1))  # chance of each player to be visible
     read: Read = "probability"  # probability | log_odds | logit

@@ -7,7 +7,7 @@ heat of a patch is its share in the class token's row. Every target class gets t
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -26,6 +26,8 @@ class Rollout(HeatMap):
     Where the head does not read the class token, the mean row of the tokens that it pools counts,
     or the rows as they are weighed by an attention pool.
     """
+
+    component_id: ClassVar[str] = "pipeline.methods.rollout.Rollout"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""

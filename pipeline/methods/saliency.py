@@ -4,6 +4,7 @@ max over channels of |d y_t / d x|, y the logit or the probability.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from torch import Tensor
 
@@ -15,6 +16,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class Saliency(HeatMap, place="saliency"):
     """`read`: `logit` or `probability`."""
+
+    component_id: ClassVar[str] = "pipeline.methods.saliency.Saliency"
 
     read: Read = "logit"  # logit | probability
 

@@ -6,7 +6,7 @@ feature map, scaled to 0..1 and enlarged. Subtracting y_t of a baseline changes 
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 import torch
@@ -27,6 +27,8 @@ from pipeline.models import Model
 @dataclass(frozen=True, kw_only=True)
 class ScoreCam(HeatMap, place="scorecam"):
     """The layer is the model's `feature_layer`; constant channels show nothing and are left out."""
+
+    component_id: ClassVar[str] = "pipeline.methods.scorecam.ScoreCam"
 
     forwards: int = setting(2048, at_least(1))  # channels at the most, those that vary most
     read: Read = "logit"  # logit | probability

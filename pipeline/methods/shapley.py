@@ -39,6 +39,8 @@ class ShapleyMoxi(Scoring):
     is over the other sizes: it tends to (n phi_i - [v(N) - v(N \\ i)]) / (n - 1), not to phi_i.
     """
 
+    component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyMoxi"
+
     rounds: int = setting(200, at_least(1))
     seed: int = 0
 
@@ -67,6 +69,8 @@ class ShapleyPermutation(Scoring):
     Unbiased, and sum_i phi_i = v(N) - v(empty). One order and its reverse suffice for a game
     without interactions of three players or more.
     """
+
+    component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyPermutation"
 
     version: ClassVar[int] = 2
     # n - 1 an order: 50 orders of 49 players; one order or pair at least
@@ -112,6 +116,8 @@ class ShapleyPermutation(Scoring):
 @dataclass(frozen=True, kw_only=True)
 class ShapleyExact(Scoring):
     """The definition itself, for at most 16 players."""
+
+    component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyExact"
 
     def most_forwards(self, n_players: int) -> int:
         """2^n - 2. Raises UsageError, a ValueError, for more than 16 players."""

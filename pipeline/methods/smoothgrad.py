@@ -6,7 +6,7 @@ variance of g (VarGrad; Adebayo et al., ICLR workshop 2018).
 """
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import ClassVar, Literal
 from zlib import crc32
 
 import numpy as np
@@ -26,6 +26,8 @@ POWERS = {"mean": (1,), "square": (2,), "variance": (1, 2)}
 @dataclass(frozen=True, kw_only=True)
 class SmoothGrad(Stepping, place="smoothgrad"):
     """The noise belongs to `seed` and the image's pixels."""
+
+    component_id: ClassVar[str] = "pipeline.methods.smoothgrad.SmoothGrad"
 
     forwards: int = setting(80, at_least(1))  # noisy copies an image, each with a backward
     noise: float = setting(0.15, above(0))  # of the image's range of values

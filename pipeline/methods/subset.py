@@ -7,7 +7,7 @@ decomposition printed as eq. 13 is not equivalent to it).
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 import torch
@@ -26,6 +26,8 @@ from pipeline.searches import Found, Search, Stop
 @dataclass(frozen=True, kw_only=True)
 class Subset(Component):
     """Any score under any search. It stops where any of its settings says so."""
+
+    component_id: ClassVar[str] = "pipeline.methods.subset.Subset"
 
     searches = True
     score: Score

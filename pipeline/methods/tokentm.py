@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor, nn
@@ -34,6 +34,8 @@ all others."""
 @dataclass(frozen=True, kw_only=True)
 class TokenTM(HeatMap):
     """No settings. Needs a plain Vision Transformer and reads rows of the matrix, as rollout."""
+
+    component_id: ClassVar[str] = "pipeline.methods.tokentm.TokenTM"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""

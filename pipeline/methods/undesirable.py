@@ -18,7 +18,7 @@ products do for batches of 4 rows or more on the CPUs measured, so smaller ones 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from math import isfinite
-from typing import Any, Literal, NamedTuple
+from typing import Any, ClassVar, Literal, NamedTuple
 
 import torch
 from torch import Tensor
@@ -42,6 +42,8 @@ class Undesirable(HeatMap):
     """One variant with its hyper-parameters; the defaults are the paper's, where it gives them.
     `seed` decides `start` and `noise`, with the sample's key and the trial; alone where the mask
     serves as a heat map."""
+
+    component_id: ClassVar[str] = "pipeline.methods.undesirable.Undesirable"
 
     # which logits are held: none (base) | others (F-TC, their mean) | target (F-NTC)
     anchor: Anchor = "none"

@@ -7,7 +7,7 @@ import os
 import zipfile
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import fsspec
 import numpy as np
@@ -42,6 +42,8 @@ class LabelMaps:
     Members are part of a row's `content`, so that an image whose map changes is computed anew; a
     folder is known by its name alone: give new maps a new folder.
     """
+
+    component_id: ClassVar[str] = "pipeline.players.label_maps.LabelMaps"
 
     member: str | None = None  # in the tar beside the image: <key>.seg.png; null with a folder
     folder: str | None = None  # or <folder>/<key>.png or .npz, a path or fsspec URL

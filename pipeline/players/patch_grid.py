@@ -16,6 +16,8 @@ from pipeline.players import View
 class PatchGrid:
     """`grid` x `grid` patches; both sides of the input must be multiples of `grid`."""
 
+    component_id: ClassVar[str] = "pipeline.players.patch_grid.PatchGrid"
+
     alike: ClassVar[bool] = True
     grid: int = setting(14, at_least(1))
 

@@ -5,7 +5,7 @@ The prior decides what belongs together, not what is important.
 """
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -23,6 +23,8 @@ class SaliencyGroups:
     A cell's heat is the map's, bilinear without antialiasing; of equal ones the first, row by row,
     is the hotter. Cells left over join the last group.
     """
+
+    component_id: ClassVar[str] = "pipeline.players.saliency_groups.SaliencyGroups"
 
     prior: Any
     cells: int = 10  # a side

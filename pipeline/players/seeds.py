@@ -1,6 +1,7 @@
 """SEEDS superpixels (Van den Bergh et al., IJCV 2015): blocks that trade pixels, by OpenCV."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -17,6 +18,8 @@ from pipeline.players.connected import connected, opencv
 class Seeds:
     """Of the image as the model sees it. The defaults are those of SMDL-Attribution (ICLR 2024): 49
     at 224 x 224."""
+
+    component_id: ClassVar[str] = "pipeline.players.seeds.Seeds"
 
     num_superpixels: int = setting(50, at_least(1))  # about so many
     # of blocks, each of 2 x 2 of the level below, which trade them

@@ -30,6 +30,8 @@ class SegmentAnything:
     are not counted, and rows keep its regions.
     """
 
+    component_id: ClassVar[str] = "pipeline.players.segment_anything.SegmentAnything"
+
     checkpoint: str  # a .pth file of Meta's, such as /models/sam_vit_h_4b8939.pth
     network: Literal["vit_h", "vit_l", "vit_b"] = "vit_h"
     stability_score_thresh: float = 0.8

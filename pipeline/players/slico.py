@@ -1,6 +1,7 @@
 """SLICO superpixels: SLIC (Achanta et al., TPAMI 2012) with an adaptive compactness, by OpenCV."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -17,6 +18,8 @@ from pipeline.players.connected import connected, opencv
 class Slico:
     """Of the image as the model sees it. The defaults are those of SMDL-Attribution (ICLR 2024): 49
     at 224 x 224, half of them in pieces."""
+
+    component_id: ClassVar[str] = "pipeline.players.slico.Slico"
 
     region_size: int = setting(30, at_least(1))  # their width in pixels, about
     ruler: float = setting(20.0, above(0))  # their first compactness

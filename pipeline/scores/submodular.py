@@ -7,7 +7,7 @@ nor submodular in general, so no bound holds for a greedy search.
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -39,6 +39,8 @@ def iclr() -> dict[str, Term]:
 @dataclass(frozen=True, kw_only=True)
 class Submodular(Component):
     """`terms` by names of one's own; those of weight 0 cost nothing."""
+
+    component_id: ClassVar[str] = "pipeline.scores.submodular.Submodular"
 
     terms: Mapping[str, Term] = field(default_factory=iclr)
 

@@ -6,7 +6,7 @@ Algs. 1, 2, for v = log-odds).
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import torch
 from torch import Tensor
@@ -23,6 +23,8 @@ patch equal to its fill, say)."""
 @dataclass(frozen=True, kw_only=True)
 class Target(Component, place="score"):
     """`read`: `log_odds` or `probability`; `visible`: `picked` or `others`; `sign`: 1 or -1."""
+
+    component_id: ClassVar[str] = "pipeline.scores.target.Target"
 
     read: Literal["log_odds", "probability"] = "log_odds"
     visible: Literal["picked", "others"] = "picked"

@@ -31,6 +31,8 @@ from pipeline.searches.probes.kv_frozen import KvFrozen, probed
 class Backward(Component, place="search"):
     """What is said in the target's probability is in F where F is no log-odds."""
 
+    component_id: ClassVar[str] = "pipeline.searches.backward.Backward"
+
     version: ClassVar[int] = 2
     # of the players that remain, who may go in a round; 0: one goes
     share: float = setting(0.4, between(0, 1))

@@ -6,7 +6,7 @@ on as the better of them. Width 1 is greedy search.
 
 from collections.abc import Generator
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -20,6 +20,8 @@ from pipeline.searches import Found, Stop, Walk, first_best, joined
 @dataclass(frozen=True, kw_only=True)
 class Beam(Component, place="search"):
     """`width` sets at once: so many times the forwards of greedy search, less where orders meet."""
+
+    component_id: ClassVar[str] = "pipeline.searches.beam.Beam"
 
     width: int = setting(4, at_least(1))
 

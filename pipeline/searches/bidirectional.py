@@ -8,7 +8,7 @@ instead of S + a, where F has such a term.)
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -21,6 +21,8 @@ from pipeline.searches import Found, Stop, Walk, ended, falling, first_best, joi
 @dataclass(frozen=True, kw_only=True)
 class Bidirectional(Component, place="search"):
     """With all pending it is greedy search."""
+
+    component_id: ClassVar[str] = "pipeline.searches.bidirectional.Bidirectional"
 
     pending: int = setting(8, at_least(1))  # players that may be the worst of a round
 

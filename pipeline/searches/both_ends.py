@@ -11,7 +11,7 @@ given up, and elimination, which starts from all, orders everybody.
 
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 
@@ -27,6 +27,8 @@ from pipeline.searches.screened import Screened
 @dataclass(frozen=True, kw_only=True)
 class BothEnds(Component, place="search"):
     """`details` say how many of the order the `front` picked, 0 where it was given up."""
+
+    component_id: ClassVar[str] = "pipeline.searches.both_ends.BothEnds"
 
     front: Search = field(default_factory=Screened)  # the search that picks the first players
     steps: int = setting(10, at_least(1))  # players that the front picks

@@ -9,7 +9,7 @@ of what it costs among all. The order with more area stays, and in it neighbours
 
 from collections.abc import Generator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -28,6 +28,8 @@ ROUNDS = 3
 @dataclass(frozen=True, kw_only=True)
 class Core(Component, place="search"):
     """`details` say whose order the core has: `core` is `greedy` or `backward`."""
+
+    component_id: ClassVar[str] = "pipeline.searches.core.Core"
 
     behind: Backward = field(default_factory=lambda: Backward(share=0.3))  # orders everybody
     # of the players, the core, that greedy search orders anew

@@ -6,7 +6,7 @@ submodular F, prefixes reach 1 - 1/e of the optimum (Nemhauser et al., 1978).
 
 from collections.abc import Generator
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 import torch
@@ -99,6 +99,8 @@ def roughly(coroutine: Generator[Ask, Any, T]) -> Generator[Any, Any, T]:
 @dataclass(frozen=True, kw_only=True)
 class Greedy(Component):
     """No settings."""
+
+    component_id: ClassVar[str] = "pipeline.searches.greedy.Greedy"
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
         """Step k scores the n - k + 1 players that remain; with `stop.gain` one step may be in

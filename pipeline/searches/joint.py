@@ -8,7 +8,7 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from itertools import combinations
 from math import comb
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -22,6 +22,8 @@ from pipeline.searches import Found, Stop, Walk, ended, falling, first_best
 
 @dataclass(frozen=True, kw_only=True)
 class Joint(Component, place="search"):
+    component_id: ClassVar[str] = "pipeline.searches.joint.Joint"
+
     r: int = setting(2, at_least(1))  # players a step
     top: int = 10  # of which they are chosen
     share: float = setting(1.0, between(0, 1))  # of the players, the others one a step

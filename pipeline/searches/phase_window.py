@@ -15,7 +15,7 @@ Without the authors' random deferral of players.
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 
@@ -28,6 +28,8 @@ from pipeline.searches import Found, Stop, Walk, ended, falling, first_best
 
 @dataclass(frozen=True, kw_only=True)
 class PhaseWindow(Component, place="search"):
+    component_id: ClassVar[str] = "pipeline.searches.phase_window.PhaseWindow"
+
     window: float = setting(0.3, up_to(1))  # share of the players
     prune: float = setting(0.05, between(0, 1))  # of the largest gain; less is set aside
     accept: float = setting(0.6, up_to(1))  # of the largest gain; as much may be picked

@@ -26,6 +26,8 @@ from pipeline.searches.greedy import Greedy
 class Revised(Component, place="search"):
     """What is said in the target's probability is in F where F is no log-odds."""
 
+    component_id: ClassVar[str] = "pipeline.searches.revised.Revised"
+
     version: ClassVar[int] = 2
     # what finds the order, and whose details a row has
     search: Search = field(default_factory=Greedy)

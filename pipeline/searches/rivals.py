@@ -6,7 +6,7 @@ curve were at the top from there on: of an image that the first search orders we
 
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, ClassVar
 
 from pipeline.components.limits import Component
 from pipeline.game import Ask, Game
@@ -22,6 +22,8 @@ class Rivals(Component):
     target's probability where F is log-odds, else in F, and then it is never given up). Both order
     all players, so that who ends early has the head of the same order. `details` are those of the
     search whose order it is, and say whether that is the `rival`."""
+
+    component_id: ClassVar[str] = "pipeline.searches.rivals.Rivals"
 
     search: Search = field(default_factory=Backward)
     rival: Search = field(default_factory=Greedy)

@@ -83,6 +83,8 @@ class Screened(Component, place="search"):
     1/n in the area under the curve, `risk` is of the size of the area lost. `details` say after how
     many players the `tail` began, from where on nobody was verified; None: nowhere."""
 
+    component_id: ClassVar[str] = "pipeline.searches.screened.Screened"
+
     version: ClassVar[int] = 2
     probe: Probe = field(default_factory=Stale)
     # of the target's probability, that a step may be expected to lose

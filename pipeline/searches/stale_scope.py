@@ -6,7 +6,7 @@ first `scope` of that order are. The last `pending` of it, by F without each, sa
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -18,6 +18,8 @@ from pipeline.searches import Found, Stop, Walk, ended, falling, first_best, joi
 
 @dataclass(frozen=True, kw_only=True)
 class StaleScope(Component, place="search"):
+    component_id: ClassVar[str] = "pipeline.searches.stale_scope.StaleScope"
+
     scope: int = setting(8, at_least(1))  # players scored for the next place
     pending: int = setting(4, at_least(1))  # and for the last
     update: int = setting(10, at_least(1))  # rounds from one full scoring to the next

@@ -6,7 +6,7 @@ than n * window sets. A window of n is greedy search.
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -18,6 +18,8 @@ from pipeline.searches import Found, Stop, Walk, falling
 
 @dataclass(frozen=True, kw_only=True)
 class Windowed(Component, place="search"):
+    component_id: ClassVar[str] = "pipeline.searches.windowed.Windowed"
+
     window: int = setting(28, at_least(1))
     # a method, whose order for its first objective is trusted; null: the score of each player alone
     prior: Any = None

@@ -5,7 +5,7 @@ of features (SMDL, eq. 8).
 """
 
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
@@ -16,6 +16,8 @@ from pipeline.scores.terms import Seen, cosine, probability
 @dataclass(frozen=True, kw_only=True)
 class Collaboration(Component, place="collaboration"):
     """`read`: `probability` or `cosine`."""
+
+    component_id: ClassVar[str] = "pipeline.scores.terms.collaboration.Collaboration"
 
     weight: float = 1.0
     read: Literal["probability", "cosine"] = "probability"

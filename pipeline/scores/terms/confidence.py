@@ -9,7 +9,7 @@ import hashlib
 import math
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import torch
 from safetensors import SafetensorError, safe_open
@@ -22,6 +22,8 @@ from pipeline.scores.terms import Seen
 
 @dataclass(frozen=True, kw_only=True)
 class Confidence(Component):
+    component_id: ClassVar[str] = "pipeline.scores.terms.confidence.Confidence"
+
     weight: float = 1.0
     # an evidential head's file (`pixel-quorum evidential`); null: the model's own entropy
     head: str | None = None

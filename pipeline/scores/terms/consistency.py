@@ -5,7 +5,7 @@ cos(F(S), F(N)) of features (SMDL, eq. 7).
 """
 
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
@@ -16,6 +16,8 @@ from pipeline.scores.terms import Seen, cosine, probability
 @dataclass(frozen=True, kw_only=True)
 class Consistency(Component, place="consistency"):
     """`read`: `probability` or `cosine`."""
+
+    component_id: ClassVar[str] = "pipeline.scores.terms.consistency.Consistency"
 
     weight: float = 1.0
     read: Literal["probability", "cosine"] = "probability"

@@ -5,7 +5,7 @@ features of player i alone (SMDL, ICLR 2024); 0 for a single player.
 """
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -20,6 +20,8 @@ ROWS = 64
 @dataclass(frozen=True, kw_only=True)
 class Effectiveness(Component):
     """No settings but the weight."""
+
+    component_id: ClassVar[str] = "pipeline.scores.terms.effectiveness.Effectiveness"
 
     weight: float = 1.0
 

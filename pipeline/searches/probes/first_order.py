@@ -10,7 +10,7 @@ added are asked of a pass with frozen keys and values.
 
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 import torch
@@ -35,6 +35,8 @@ LEAST = 1e-3
 class FirstOrder(KvFrozen):
     """As `KvFrozen`, and where players are taken away of first order; `share` is of the passes for
     players that are added."""
+
+    component_id: ClassVar[str] = "pipeline.searches.probes.first_order.FirstOrder"
 
     # steps at first in which all players are verified, if not yet saturated: it may rank the very
     # one last without whom the model sees the image otherwise

@@ -2,7 +2,7 @@
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 
@@ -21,6 +21,8 @@ T = TypeVar("T")
 class KvFrozen(Component, place="search.probe"):
     """The first pass is exact for insertion. Between passes a candidate is expected to add what it
     added in the last."""
+
+    component_id: ClassVar[str] = "pipeline.searches.probes.kv_frozen.KvFrozen"
 
     first: int = setting(1, at_least(1))  # steps at first with a pass each
     # steps from one pass to the next after that; null: not again

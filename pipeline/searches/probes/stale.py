@@ -2,7 +2,7 @@
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -15,6 +15,8 @@ from pipeline.searches.probes import worth
 
 @dataclass(frozen=True, kw_only=True)
 class Stale(Component, place="search.probe"):
+    component_id: ClassVar[str] = "pipeline.searches.probes.stale.Stale"
+
     first: int = setting(1, at_least(1))  # steps at first in which all players are verified
     # steps from one such step to the next; null: not again
     refresh: int | None = setting(None, at_least(1))
