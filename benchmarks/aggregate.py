@@ -19,9 +19,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pipeline.rows import METADATA_KEY
-from pipeline.rows.parts import ROWS_PER_GROUP
-from pipeline.studies.curves.rows import SCHEMA
+from pipeline.evaluation.rows import SCHEMA
+from pipeline.storage import METADATA_KEY
+from pipeline.storage.parts import ROWS_PER_GROUP
 
 OBJECTIVES = ("insertion", "deletion")
 IMAGES_PER_PART = 200

@@ -22,9 +22,6 @@ from pipeline.answers import Whole
 from pipeline.answers.similarity import Similarity
 from pipeline.answers.words import Words
 from pipeline.api import explain
-from pipeline.experiments.digits import reader
-from pipeline.experiments.digits.pictures import PROMPT, SIZE
-from pipeline.experiments.digits.training import STD
 from pipeline.models import Model
 from pipeline.models.detectors import BoxQuestion, TransformersDetector
 from pipeline.models.embedders import Embedder
@@ -33,6 +30,9 @@ from pipeline.models.language_inputs import LanguageInputs
 from pipeline.models.loading import ready
 from pipeline.models.segmenters import MaskQuestion, Segmenter, cells
 from pipeline.models.torchvision import TorchvisionModel
+from pipeline.reproductions.digits import reader
+from pipeline.reproductions.digits.pictures import PROMPT, SIZE
+from pipeline.reproductions.digits.training import STD
 
 SIDE, SIZES = 256, (1, 2, 4, 8, 16)
 REPLY = "three seven"

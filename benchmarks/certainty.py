@@ -12,16 +12,16 @@ from itertools import combinations, product
 
 import numpy as np
 
-from pipeline.questions.reevaluation.verdicts import LEAST, Quantity, Rule, decided
+from pipeline.evaluation.analysis.best_method import verdicts
+from pipeline.evaluation.analysis.comparisons import compared
+from pipeline.evaluation.analysis.judged_alike import ALIKE, ComparedMethod, ComparisonGroup
+from pipeline.reevaluation.verdicts import LEAST, Quantity, Rule, decided
 from pipeline.report import Name
 from pipeline.report.tables import ruled
 from pipeline.statistics import DEFAULTS
 from pipeline.statistics.certainty import conclusions, estimate, interval
 from pipeline.statistics.decision import decide
 from pipeline.statistics.paired import paired
-from pipeline.studies.curves.analysis.best_method import verdicts
-from pipeline.studies.curves.analysis.comparisons import compared
-from pipeline.studies.curves.analysis.judged_alike import ALIKE, ComparedMethod, ComparisonGroup
 
 SIZES = (5, 8, 16, 50, 500)
 CLUSTERS = {

@@ -22,12 +22,12 @@ import webdataset
 from scipy.stats import kendalltau
 
 from benchmarks.papers import job
+from pipeline.evaluation.rows import CURVES
 from pipeline.game import OBJECTIVES
-from pipeline.questions.recommendation import known
+from pipeline.recommendation import known
 from pipeline.report.tables import Table
-from pipeline.rows import RunDir
 from pipeline.statistics.certainty import estimate
-from pipeline.studies.curves.rows import CURVES
+from pipeline.storage import RunDir
 
 METHODS = (
     *("random_0", "gradcam", "gradcam_pp", "layercam", "eigencam", "saliency", "input_x_gradient"),

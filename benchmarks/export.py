@@ -17,8 +17,8 @@ import numpy as np
 import torch
 
 from pipeline import players
-from pipeline.rows import RunDir, parts
-from pipeline.studies.curves.rows import CURVES, SCHEMA
+from pipeline.evaluation.rows import CURVES, SCHEMA
+from pipeline.storage import RunDir, parts
 
 PLAYERS = 14 * 14
 PART = 500

@@ -22,18 +22,18 @@ from torch import Tensor
 from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine, Task
+from pipeline.evaluation.work import CurvesWork, Ready
 from pipeline.game import OBJECTIVES, Game, Objective
-from pipeline.judges.regions import Regions
 from pipeline.masking import Shown
 from pipeline.masking.token_drop import row_lengths
 from pipeline.methods import Attribution, Coroutine
 from pipeline.methods.subset import Subset
+from pipeline.metrics.regions import Regions
 from pipeline.models import Model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
-from pipeline.studies.curves.evaluate.work import CurvesWork, Ready
 
 ANSWERS_BK = torch.randn(1 << 16, 2, generator=torch.Generator().manual_seed(0))
 SPENT: defaultdict[str, float] = defaultdict(float)

@@ -18,9 +18,9 @@ import numpy as np
 import pyarrow as pa
 import ray
 
+from pipeline.counters import Counters
 from pipeline.data.index import ShardIndex
-from pipeline.host import Counters
-from pipeline.rows import Committed
+from pipeline.evaluation.rows import CURVES
 from pipeline.run import actors as ray_actors
 from pipeline.run import schedule
 from pipeline.run.cluster import plan, session
@@ -28,7 +28,7 @@ from pipeline.run.driver import Driver
 from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import ActorReport
 from pipeline.run.worklist import Worklist
-from pipeline.studies.curves.rows import CURVES
+from pipeline.storage import Committed
 
 SHARD = 1000
 

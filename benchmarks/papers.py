@@ -18,11 +18,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from pipeline.evaluation.analysis.sums import HIGHEST, highest
+from pipeline.evaluation.rows import CURVES
 from pipeline.report.tables import Table
-from pipeline.rows import RunDir
 from pipeline.statistics.certainty import estimate, share
-from pipeline.studies.curves.analysis.sums import HIGHEST, highest
-from pipeline.studies.curves.rows import CURVES
+from pipeline.storage import RunDir
 
 SMALL = "model.preprocessing.input_size=[3,112,112]"
 LISTS = {

@@ -12,8 +12,8 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from pipeline.rows import METADATA_KEY, Committed, RunDir, parts
-from pipeline.studies.curves.rows import CURVES, SCHEMA
+from pipeline.evaluation.rows import CURVES, SCHEMA
+from pipeline.storage import METADATA_KEY, Committed, RunDir, parts
 
 SHARD, PART = 1_000, 6_250
 """Images of each."""

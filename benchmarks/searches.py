@@ -31,10 +31,10 @@ from pipeline.engine import Engine
 from pipeline.game import OBJECTIVES, Game, Play
 from pipeline.game.cache import remembered
 from pipeline.game.session import ImageSession, Turn
-from pipeline.judges.regions import Regions
 from pipeline.masking import Masking
 from pipeline.methods import Method
 from pipeline.methods.subset import Subset
+from pipeline.metrics.regions import Regions
 from pipeline.models import Model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from pipeline.config.files import filled, read_text
-from pipeline.studies.curves.rows import CURVES
+from pipeline.evaluation.rows import CURVES
 
 ROOT = Path(__file__).resolve().parent.parent
 CONF = ROOT / "conf"
@@ -285,7 +285,7 @@ marks a value that you have to give.
 
 
 ELSEWHERE = {PAGES / "families.md", PAGES / "comparison.md", PAGES / "labels.md"}
-"""Made by tests/test_families.py and benchmarks/comparison.py."""
+"""Made by tests/models/test_families.py and benchmarks/comparison.py."""
 
 
 def pages() -> dict[Path, str]:

@@ -1,13 +1,11 @@
-"""Entry points: `pixel-quorum <name> key=value ...` or `python -m jobs.<name> key=value ...`."""
+"""The command line programs: `pixel-quorum <job> key=value ...` or `python -m jobs.<job> ...`.
 
-from importlib.util import find_spec
-from pathlib import Path
+The modules in this folder are loaded as `pixel_quorum.jobs.<job>`, and `jobs` is a second name for
+that package.
+"""
 
-if __name__ == "jobs":  # and not pixel_quorum.jobs, which needs nobody's `pipeline`
-    _found = find_spec("pipeline")
-    _ours = Path(__file__).resolve().parent.parent / "pipeline" / "__init__.py"
-    if _found and (not _found.origin or Path(_found.origin).resolve() != _ours):
-        raise ImportError(
-            f"`pipeline` is another project's here ({_found.origin}): run `python -m pixel_quorum "
-            "<job>` instead of `python -m jobs.<job>`, and import `pixel_quorum`"
-        )
+import sys
+
+import pixel_quorum.jobs
+
+sys.modules[__name__] = pixel_quorum.jobs

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from difflib import get_close_matches
 from pathlib import Path
 
-from pipeline.host.failures import guard_output
+from pipeline.system.failures import guard_output
 
 HELP = """\
 Which pixels carry an image model's decision, and which method finds them best?

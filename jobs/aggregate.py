@@ -20,7 +20,7 @@ from pipeline.config.schema import DIRECTORY, TrackingConfig
 
 if TYPE_CHECKING:
     from pipeline.report.tables import Table
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
     from pipeline.studies import Findings
     from pipeline.sweep.comparison import CellScores
 
@@ -58,7 +58,7 @@ def aggregated(settings: dict[str, Any]) -> "tuple[str, str, Sequence[Findings]]
     """Tables as text, where the report is, and what was found."""
     from pipeline import statistics, studies, tracking
     from pipeline.report import page
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
     from pipeline.sweep import comparison, remembered
 
     statistics.check(settings)

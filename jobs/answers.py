@@ -16,9 +16,9 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig, conclude
-from pipeline import UsageError
 from pipeline.components.limits import at_least, inside, setting
 from pipeline.config import entry_point, record
+from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
     from pipeline.run.outcome import Outcome
@@ -43,13 +43,13 @@ def main(settings: dict[str, Any]) -> None:
     import numpy as np
 
     from pipeline.data.packing import pack, planned
-    from pipeline.experiments.digits import evidence
-    from pipeline.experiments.digits.networks import NETWORKS, made
-    from pipeline.experiments.digits.pictures import DigitPictures, Painter
-    from pipeline.experiments.setsum.digits import split
-    from pipeline.rows import RunDir
-    from pipeline.rows.directory import Storage
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.reproductions.digits import evidence
+    from pipeline.reproductions.digits.networks import NETWORKS, made
+    from pipeline.reproductions.digits.pictures import DigitPictures, Painter
+    from pipeline.reproductions.setsum.digits import split
+    from pipeline.storage import RunDir
+    from pipeline.storage.directory import Storage
 
     explained, seed = settings.pop("explained"), settings["seed"]
     if others := [kind for kind in explained if kind not in NETWORKS]:

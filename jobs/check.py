@@ -30,10 +30,10 @@ def main(settings: dict[str, Any]) -> None:
     import torch
 
     from pipeline import answers
-    from pipeline.check import check
     from pipeline.components import part
     from pipeline.data import dataset
-    from pipeline.work import load, methods
+    from pipeline.preflight import check
+    from pipeline.studies.work import load, methods
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
     model, data = load(settings, device), dataset(settings)

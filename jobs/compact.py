@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
 from pipeline.config import entry_point
 from pipeline.config.schema import LockConfig
+from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
-    from pipeline.rows import RunDir
+    from pipeline.storage import RunDir
 
 
 @dataclass
@@ -31,9 +31,9 @@ class CompactConfig:
 @entry_point("compact", CompactConfig)
 def main(settings: dict[str, Any]) -> None:
     """A line for each kind of rows."""
-    from pipeline.rows import RunDir, Storage, writer
-    from pipeline.rows.rewrite import Size, compact
     from pipeline.run.lock import Lock
+    from pipeline.storage import RunDir, Storage, writer
+    from pipeline.storage.rewrite import Size, compact
     from pipeline.studies import row_kinds
 
     runs = [RunDir(settings["out"], kind) for kind in row_kinds()]
@@ -55,7 +55,7 @@ def main(settings: dict[str, Any]) -> None:
 
 def counted(run: "RunDir") -> tuple[int, int]:
     """Parts and rows in them."""
-    from pipeline.rows.rewrite import extent
+    from pipeline.storage.rewrite import extent
 
     extents = run.look(lambda path: extent(run, path))
     return len(extents), sum(e.rows for e in extents)

@@ -58,14 +58,14 @@ class CompareConfig:
 @entry_point("compare", CompareConfig)
 def main(settings: dict[str, Any]) -> None:
     """A line for each game, method and objective; files; what was not compared."""
-    from pipeline.questions.compare.agreement import agreements, exceeded, save, table
-    from pipeline.questions.compare.drift import drift
-    from pipeline.questions.compare.matching import matched
-    from pipeline.questions.compare.page import section
+    from pipeline.comparison.agreement import agreements, exceeded, save, table
+    from pipeline.comparison.drift import drift
+    from pipeline.comparison.matching import matched
+    from pipeline.comparison.page import section
+    from pipeline.evaluation.report.image_figure import pictures
+    from pipeline.evaluation.rows import CURVES
     from pipeline.report import page
-    from pipeline.rows import RunDir
-    from pipeline.studies.curves.report.image_figure import pictures
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.storage import RunDir
 
     here, there = (RunDir(settings[name], CURVES) for name in ("out", "against"))
     pairs = matched(

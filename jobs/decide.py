@@ -41,10 +41,10 @@ def main(settings: dict[str, Any]) -> None:
     """One line; with several orders another one, on how many images each took."""
     import numpy as np
 
-    from pipeline.rows import RunDir
+    from pipeline.evaluation.rows import CURVES
     from pipeline.statistics.attributes import judges
     from pipeline.statistics.decision import Answers, Question, shuffled, written
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.storage import RunDir
 
     run, seed = RunDir(settings["out"], CURVES), settings["seed"]
     names = [name for name in settings if name not in ("out", "seed", "orders")]

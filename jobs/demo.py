@@ -33,7 +33,7 @@ def main(settings: dict[str, Any]) -> None:
     """Write the tars that are not there, and the picture."""
     from pipeline.data.packers.demo import Demo
     from pipeline.data.packing import pack, planned
-    from pipeline.rows.directory import Storage
+    from pipeline.storage.directory import Storage
 
     plan = planned(Demo(), name="demo", samples_per_shard=settings["samples_per_shard"])
     pack(plan, Storage(settings["out"]), source={"packages": "scikit-image, scikit-learn"})

@@ -31,10 +31,10 @@ from pipeline.config.schema import (
 from pipeline.sweep import Sweep
 
 if TYPE_CHECKING:
-    from pipeline.rows import RowKind
     from pipeline.run.outcome import Outcome
     from pipeline.run.session import First
     from pipeline.run.worklist import Worklist
+    from pipeline.storage import RowKind
     from pipeline.sweep.running import Prepare
 
 AGAIN = "retry=failed computes them again"
@@ -91,7 +91,7 @@ def computed(
     from pipeline.run.session import run
 
     if settings.get("orders"):
-        from pipeline.studies.curves.evaluate.stored_orders import located
+        from pipeline.evaluation.stored_orders import located
 
         settings = located(settings)
     with tracking.evaluation(settings) as tell:
@@ -143,8 +143,8 @@ def complete_all(study: str, kind: "RowKind", sweep: Sweep, prepare: "Prepare") 
 
 def sweep(found: Sweep) -> int:
     """Rows of curves, of many cells."""
-    from pipeline.studies.curves.evaluate.stored_orders import located
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.evaluation.stored_orders import located
 
     return complete_all("curves", CURVES, found, located)
 

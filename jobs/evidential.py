@@ -14,9 +14,9 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline import UsageError
 from pipeline.components.limits import above, at_least, inside, setting
 from pipeline.config import entry_point
+from pipeline.errors import UsageError
 
 
 @dataclass
@@ -53,8 +53,8 @@ def main(settings: dict[str, Any]) -> None:
 
     from pipeline.components import part
     from pipeline.data import dataset
-    from pipeline.experiments.features import Training, labelled, split, uncertainty
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
+    from pipeline.training.features import Training, labelled, split, uncertainty
 
     out, seed = Path(settings["out"]), settings["seed"]
     if out.suffix != ".safetensors":

@@ -15,10 +15,10 @@ from typing import Any
 from omegaconf import MISSING
 
 from jobs.pack import progress
-from pipeline import RunError
 from pipeline.components.limits import FORMATS, SIZES, at_least, one_of, setting
 from pipeline.config import entry_point
 from pipeline.config.schema import DIRECTORY
+from pipeline.errors import RunError
 
 FORMS = dict.fromkeys(form for forms in FORMATS.values() for form in forms)
 
@@ -40,7 +40,7 @@ class ExportConfig:
 @entry_point("export", ExportConfig)
 def main(settings: dict[str, Any]) -> None:
     """Says how many maps there are, how large and where."""
-    from pipeline.questions.export import export
+    from pipeline.export import export
 
     found = export(**settings, progress=partial(progress, "exported", things="maps"))
     if found.failed:

@@ -21,11 +21,11 @@ def main(settings: dict[str, Any]) -> None:
     import numpy as np
 
     from pipeline.data.packing import pack, planned
-    from pipeline.experiments.composites import Composites
-    from pipeline.rows import RunDir
-    from pipeline.rows.directory import Storage
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.reproductions.composites import Composites
     from pipeline.run.session import run
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.storage import RunDir
+    from pipeline.storage.directory import Storage
 
     folder = Path(settings["dataset"]["shards"]).parent
     plan = planned(Composites(), name="composite", samples_per_shard=28)

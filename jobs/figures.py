@@ -10,9 +10,9 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline import UsageError
 from pipeline.components.limits import above, at_least, setting
 from pipeline.config import entry_point
+from pipeline.errors import UsageError
 
 
 @dataclass
@@ -32,7 +32,7 @@ class FiguresConfig:
 def main(settings: dict[str, Any]) -> None:
     """Draws what there is of what is asked for."""
     from pipeline.report import paper
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
 
     check("quantities", settings["quantities"], paper.SAID)
     check("formats", settings["formats"], paper.UNDATED)

@@ -20,14 +20,14 @@ from omegaconf import MISSING
 
 from jobs.evaluate import conclude
 from jobs.reevaluate import BoxesConfig
-from pipeline import UsageError
 from pipeline.components.limits import at_least, inside, one_of, setting
 from pipeline.config import entry_point
 from pipeline.config.schema import DIRECTORY
+from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
-    from pipeline.rows import RunDir
     from pipeline.run.session import RunSession
+    from pipeline.storage import RunDir
 
 BEST = ("moxi_fast", "moxi_insertion", "moxi_both_ends", "moxi_rivals")
 """Whose orders are taken where a run has several: the first that shows the target soonest."""
@@ -51,13 +51,13 @@ class FindingsConfig:
 @entry_point("findings", FindingsConfig)
 def main(settings: dict[str, Any]) -> None:
     """Evidence of each image, groups of it, trials of these; then the table."""
-    from pipeline.rows import RunDir
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.findings.rows import EVIDENCE
+    from pipeline.findings.steps import investigate
+    from pipeline.findings.study import findings
     from pipeline.run.lock import stop_of
     from pipeline.run.session import RunSession
-    from pipeline.studies.curves.rows import CURVES
-    from pipeline.studies.evidence.rows import EVIDENCE
-    from pipeline.studies.evidence.steps import investigate
-    from pipeline.studies.evidence.study import findings
+    from pipeline.storage import RunDir
 
     out = settings["out"]
     asked = _asked(RunDir(out, CURVES), settings["method"], settings["plugins"])
@@ -71,14 +71,14 @@ def main(settings: dict[str, Any]) -> None:
             investigate(run, asked, settings, partial(_complete, session))
     print(f"\n{findings(run, settings).table}")
     if settings["to"]:
-        from pipeline.questions.export.findings import export
+        from pipeline.export.findings import export
 
         print(export(run, settings))
 
 
 def _asked(run: "RunDir", method: str | None, plugins: Sequence[str]) -> dict[str, Any]:
     """The settings by which a run was made, the last ones, for one of its methods."""
-    from pipeline.questions.verify import accepted_last
+    from pipeline.verification import accepted_last
 
     made = [one["config"] for one in run.metadata() if one.get("config")]
     if not made:

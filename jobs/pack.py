@@ -50,7 +50,7 @@ class PackConfig:
 def main(settings: dict[str, Any]) -> None:
     """Look at all images, then write the tars that are missing."""
     from pipeline.data.packing import pack, planned
-    from pipeline.rows.directory import Storage
+    from pipeline.storage.directory import Storage
 
     reader = component(settings["source"], "source", settings["plugins"])
     with progress("looked at") as told:

@@ -29,10 +29,10 @@ def main(settings: dict[str, Any]) -> None:
     """Time a few images on this machine's device; nothing is written."""
     import torch
 
-    from pipeline.check import plan
-    from pipeline.host.failures import grouped
-    from pipeline.studies.curves.evaluate.build import build
-    from pipeline.studies.curves.evaluate.stored_orders import located
+    from pipeline.evaluation.build import build
+    from pipeline.evaluation.stored_orders import located
+    from pipeline.preflight import plan
+    from pipeline.system.failures import grouped
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
     _say("loading the model")

@@ -14,8 +14,8 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline import UsageError
 from pipeline.config import entry_point
+from pipeline.errors import UsageError
 
 
 @dataclass
@@ -37,9 +37,9 @@ def main(settings: dict[str, Any]) -> None:
 
     from pipeline.components import part
     from pipeline.data import dataset
-    from pipeline.experiments.features import labelled, prototypes
     from pipeline.models.dual_encoder import DualEncoder
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
+    from pipeline.training.features import labelled, prototypes
 
     spec, out = part(settings, "model"), Path(settings["out"])
     if not isinstance(spec, DualEncoder):

@@ -15,12 +15,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig
-from pipeline import UsageError
 from pipeline.components.limits import between, inside, one_of, setting
 from pipeline.config import entry_point, record
+from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
-    from pipeline.questions.recommendation import Recommendation
+    from pipeline.recommendation import Recommendation
     from pipeline.run.session import RunSession
 
 FIRST = 8
@@ -43,7 +43,7 @@ class RecommendConfig(EvaluateConfig):
 @entry_point("recommend", RecommendConfig, places="dataset")
 def main(settings: dict[str, Any]) -> None:
     """A few lines, a table, and what it took."""
-    from pipeline.questions.recommendation import save
+    from pipeline.recommendation import save
     from pipeline.run.lock import stop_of
     from pipeline.run.session import RunSession
 
@@ -75,16 +75,9 @@ def recommended(
 ) -> "tuple[Recommendation, int]":
     """What is recommended, and the forwards that all methods on all images would take."""
     from pipeline.data import dataset
-    from pipeline.questions.recommendation import (
-        COLUMNS,
-        Candidates,
-        Race,
-        Recommendation,
-        known,
-        needed,
-    )
-    from pipeline.rows import RunDir
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.recommendation import COLUMNS, Candidates, Race, Recommendation, known, needed
+    from pipeline.storage import RunDir
 
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
     candidates = Candidates.of(settings, objectives)

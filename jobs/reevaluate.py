@@ -24,7 +24,7 @@ from pipeline.config import entry_point
 from pipeline.config.schema import DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
 
 if TYPE_CHECKING:
-    from pipeline.questions.reevaluation.baselines import Baseline
+    from pipeline.reevaluation.baselines import Baseline
 
 EXIT = {"pass": 0, "regression": 3, "inconclusive": 0}
 UNDECIDED = 4
@@ -85,10 +85,10 @@ def main(settings: dict[str, Any]) -> None:
         promote(settings)
         return
     from pipeline import tracking
-    from pipeline.questions.reevaluation import baselines, judging
-    from pipeline.studies.curves.evaluate.stored_orders import located
-    from pipeline.studies.curves.report.image_figure import pictures
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.report.image_figure import pictures
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.evaluation.stored_orders import located
+    from pipeline.reevaluation import baselines, judging
 
     tracking.check(settings)
     base = baselines.found(settings["baselines"], settings["baseline"], CURVES, settings["where"])
@@ -105,9 +105,9 @@ def main(settings: dict[str, Any]) -> None:
 
 def promote(settings: dict[str, Any]) -> None:
     """Point the baseline's name at what `out` holds: its last checkpoint, or what `where` says."""
-    from pipeline.questions.reevaluation import baselines, judging
-    from pipeline.rows import RunDir
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.reevaluation import baselines, judging
+    from pipeline.storage import RunDir
 
     run = RunDir(settings["out"], CURVES)
     where = settings["where"] or judging.last(run)
@@ -121,9 +121,9 @@ def promote(settings: dict[str, Any]) -> None:
 def wanted(settings: dict[str, Any], base: "Baseline") -> dict[str, Any]:
     """The baseline's settings with another model or place, on its images: as jobs.evaluate takes
     them."""
-    from pipeline.questions.reevaluation import baselines
-    from pipeline.rows import Storage
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.reevaluation import baselines
+    from pipeline.storage import Storage
 
     config = baselines.settings(base, CURVES, settings["plugins"])
     asked = {f.name: _default(f) for f in fields(EvaluateConfig)} | config

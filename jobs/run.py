@@ -19,8 +19,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from jobs import aggregate, evaluate
-from pipeline import RunError, UsageError, config
+from pipeline import config
 from pipeline.config import entry_point
+from pipeline.errors import RunError, UsageError
 
 if TYPE_CHECKING:
     from pipeline.data.shards import Shards
@@ -38,9 +39,9 @@ LARGE = 200_000_000
 def main(settings: dict[str, Any]) -> None:
     """Compute what is missing, write the report, say what was found."""
     from pipeline.data import dataset
-    from pipeline.rows import RunDir
+    from pipeline.evaluation.rows import CURVES
     from pipeline.run.session import First
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.storage import RunDir
 
     check_place(settings)
     data = dataset(settings)
@@ -95,9 +96,9 @@ def check_place(settings: dict[str, Any]) -> None:
     photographs would be in the report as well."""
     if any(word.startswith("out=") for word in config.COMMAND):
         return
-    from pipeline.questions.verify import accepted_last
-    from pipeline.rows import RunDir
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.storage import RunDir
+    from pipeline.verification import accepted_last
 
     out, now = settings["out"], _folders(settings)
     before = [place for one in accepted_last(RunDir(out, CURVES)) for place in _folders(one)]
@@ -131,7 +132,7 @@ class Look:
         """Of what will be computed."""
         import torch
 
-        from pipeline.check import check, seconds_per_forward
+        from pipeline.preflight import check, seconds_per_forward
         from pipeline.run.progress import spoken
 
         if self.said:

@@ -13,9 +13,9 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
 from pipeline.config import entry_point
+from pipeline.errors import UsageError
 
 Place = tuple[str, str]
 """Shard and key."""
@@ -38,8 +38,8 @@ def main(settings: dict[str, Any]) -> None:
     import fsspec
 
     from pipeline.data.selection import lines
-    from pipeline.rows import RunDir
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.storage import RunDir
 
     columns = ["shard", "key", "label", "prediction", "status"]
     rows = RunDir(settings["out"], CURVES).read(columns).to_pylist()

@@ -60,12 +60,12 @@ def main(settings: dict[str, Any]) -> None:
 
     from pipeline import studies
     from pipeline.data.packing import pack, planned
-    from pipeline.experiments.setsum import digits, figure
-    from pipeline.experiments.setsum.train import Training, accuracy, checkpoint
-    from pipeline.rows import RunDir
-    from pipeline.rows.directory import Storage
+    from pipeline.evaluation.rows import CURVES
+    from pipeline.reproductions.setsum import digits, figure
+    from pipeline.reproductions.setsum.train import Training, accuracy, checkpoint
     from pipeline.run.session import run
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.storage import RunDir
+    from pipeline.storage.directory import Storage
 
     place = RunDir(settings["out"], CURVES)
     seed, composites = settings["seed"], settings["composites"]

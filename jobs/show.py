@@ -10,9 +10,9 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
 from pipeline.config import entry_point
+from pipeline.errors import UsageError
 
 
 @dataclass
@@ -31,11 +31,11 @@ class ShowConfig:
 @entry_point("show", ShowConfig)
 def main(settings: dict[str, Any]) -> None:
     """Says where the picture is."""
+    from pipeline.evaluation.report.image_figure import figure, pictures
+    from pipeline.evaluation.rows import CURVES
     from pipeline.report.gallery import Gallery, of_key
     from pipeline.report.tables import file_name
-    from pipeline.rows import RunDir, Storage
-    from pipeline.studies.curves.report.image_figure import figure, pictures
-    from pipeline.studies.curves.rows import CURVES
+    from pipeline.storage import RunDir, Storage
     from pipeline.studies.titles import names
 
     run, key = RunDir(settings["out"], CURVES), settings["key"]

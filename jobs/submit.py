@@ -22,12 +22,12 @@ from typing import TYPE_CHECKING, Any
 from hydra.core.override_parser.types import Quote, QuotedString
 from omegaconf import MISSING
 
-from pipeline import RunError, UsageError
 from pipeline.components import component, fingerprint, suggestion
 from pipeline.components.limits import above, one_of, setting
 from pipeline.config import entry_point
 from pipeline.config.sweeps import first
-from pipeline.host.failures import redacted
+from pipeline.errors import RunError, UsageError
+from pipeline.system.failures import redacted
 
 if TYPE_CHECKING:
     from pipeline.submission import Backend, Job

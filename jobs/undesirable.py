@@ -50,7 +50,7 @@ class UndesirableConfig:
 
 def sweep(found: Sweep) -> int:
     """Rows of masks, of many cells."""
-    from pipeline.studies.masks.rows import MASKS
+    from pipeline.undesirable.rows import MASKS
 
     return complete_all("masks", MASKS, found, dict)
 

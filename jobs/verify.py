@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
-from pipeline import RunError, UsageError
 from pipeline.config import entry_point
+from pipeline.errors import RunError, UsageError
 
 if TYPE_CHECKING:
-    from pipeline.questions.verify import RowCheck
+    from pipeline.verification import RowCheck
 
 
 @dataclass
@@ -37,9 +37,9 @@ class VerifyConfig:
 @entry_point("verify", VerifyConfig)
 def main(settings: dict[str, Any]) -> None:
     """A table of what is wrong, with examples."""
-    from pipeline.questions.verify import verify
-    from pipeline.rows import RunDir
+    from pipeline.storage import RunDir
     from pipeline.studies import row_kinds
+    from pipeline.verification import verify
 
     out = settings["out"]
     runs = [RunDir(out, kind) for kind in row_kinds()]

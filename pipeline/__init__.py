@@ -1,36 +1,38 @@
-"""Pixel Quorum: which group of pixels carries an image classifier's decision, over whole data sets.
+"""The source of the library. `pipeline` is a second name for the package `pixel_quorum`.
 
-Words: a *player* is one region of an image; a *coalition* is a bool vector over players, True =
-visible; a *masking* hides the absent players; an *order* ranks players, most important first.
+The modules in this folder are loaded as `pixel_quorum.<module>`, because many projects have a
+`pipeline` package of their own. `import pipeline.api` gives the same module as
+`import pixel_quorum.api`; see `compat/imports.py`.
 
-Shape suffixes, used in names throughout: B rows of a device batch, C coalitions of one query,
-N players, H W pixels, K classes of the model, T classes read out, L tokens, D token width,
-G points of a curve, R bootstrap resamples.
+Terms:
+    player: One region of an image, such as a patch or a superpixel.
+    coalition: A boolean vector over the players. True means that the player is visible.
+    masking: The rule that fills in the players that are not visible.
+    order: A ranking of the players, the most important player first.
+    heatmap: An importance value for each pixel.
+    metric: The way an order or a heatmap is scored. The setting `judge` chooses it.
+    row: One line of a result table, such as one (image, method, objective).
+    fingerprint: A hash of everything that determines the values of a row.
+
+Suffixes of tensor names give the shape, as in `image_CHW` and `coalitions_CN`:
+    B: The samples of a device batch.
+    C: The coalitions of one query, or the colour channels where H and W follow.
+    N: The players.
+    H, W: The height and width in pixels.
+    K: The classes of the model.
+    T: The classes whose outputs are read.
+    L, D: The tokens and the width of a token.
+    G: The points of a curve.
+    R: The bootstrap resamples.
 """
 
 import sys
-from importlib import import_module
-from importlib.metadata import version
-from typing import Any
+from typing import TYPE_CHECKING
 
-from .earlier import renamed
+import pixel_quorum
 
+if TYPE_CHECKING:
+    from .errors import RunError as RunError
+    from .errors import UsageError as UsageError
 
-class UsageError(ValueError):
-    """The request cannot be served; the one-line message names what is wrong and the fix."""
-
-
-class RunError(RuntimeError):
-    """Work stopped through no fault of the request; the one-line message says why."""
-
-
-def __getattr__(name: str) -> Any:
-    """The version, and what most programs need of `api`, which takes seconds to import."""
-    if name == "__version__":
-        return version("pixel-quorum")
-    if name in ("explain", "judge", "value_function"):
-        return getattr(import_module(f"{__name__}.api"), name)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-sys.meta_path.insert(0, renamed.Finder())
+sys.modules[__name__] = pixel_quorum

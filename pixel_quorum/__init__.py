@@ -1,26 +1,38 @@
-"""Pixel Quorum by a name that no other project has: `from pixel_quorum import explain`.
+"""Pixel Quorum: find the groups of pixels that carry a vision model's decisions.
 
-This is the package `pipeline` beside it, which `pipeline/earlier/renamed.py` explains.
+Example:
+    >>> from pixel_quorum import explain
+    >>> explain("resnet18", "cat.jpg").show()
+
+The submodules of this package live in the folder `pipeline/`, and those of `pixel_quorum.jobs` in
+the folder `jobs/`.
 """
 
-import sys
-from importlib.util import module_from_spec, spec_from_file_location
+from importlib import import_module
+from importlib.metadata import version
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+__path__.append(str(Path(__file__).resolve().parent.parent / "pipeline"))
+
+from pixel_quorum.compat.imports import install_finder
+from pixel_quorum.errors import RunError, UsageError
 
 if TYPE_CHECKING:
-    from pipeline import RunError as RunError
-    from pipeline import UsageError as UsageError
-    from pipeline.api import explain as explain
-    from pipeline.api import judge as judge
-    from pipeline.api import value_function as value_function
+    from pipeline.api import explain, judge, value_function
 
     __version__: str
 
-_folder = Path(__file__).resolve().parent.parent / "pipeline"
-_spec = spec_from_file_location(
-    __name__, _folder / "__init__.py", submodule_search_locations=[str(_folder), *__path__]
-)
-assert _spec and _spec.loader
-sys.modules[__name__] = module_from_spec(_spec)
-_spec.loader.exec_module(sys.modules[__name__])
+__all__ = ["RunError", "UsageError", "explain", "judge", "value_function"]
+
+
+def __getattr__(name: str) -> Any:
+    """Import the Python API on first use, because importing PyTorch takes seconds."""
+    if name == "__version__":
+        return version("pixel-quorum")
+    if name in __all__:
+        return getattr(import_module(f"{__name__}.api"), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+install_finder()

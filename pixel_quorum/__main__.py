@@ -1,12 +1,6 @@
-"""`python -m pixel_quorum <job> key=value ...`, the same as `pixel-quorum <job> key=value ...`."""
+"""Run `python -m pixel_quorum <job> key=value ...`, which is the same as `pixel-quorum`."""
 
-from importlib import import_module
-
-
-def main() -> None:
-    """Run the job that the first argument names, or list the jobs."""
-    import_module("pixel_quorum.jobs.__main__").main()
-
+from pixel_quorum.jobs.__main__ import main
 
 if __name__ == "__main__":
     main()

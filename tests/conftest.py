@@ -1,39 +1,31 @@
-import rare_collections  # noqa: F401
+from tests.support import rare_collections  # noqa: F401
 
 # isort: split
 import atexit
 import functools
 import gc
-import io
-import tarfile
+import re
 from pathlib import Path
 
 import pytest
 import torch
-from forked_workers import forked_workers
-from PIL import Image
-from processes import ROOT, ray_cluster
 
 from jobs import demo
-from pipeline import UsageError
-from pipeline.engine import Engine
-from pipeline.game.session import ImageSession
-from pipeline.masking import Shown
-from pipeline.methods.subset import Subset
+from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
-from pipeline.players import View, prefixes
-from pipeline.scores.target import Target
-from pipeline.searches.greedy import Greedy
+from tests.support.forked_workers import forked_workers
+from tests.support.games import Linear
+from tests.support.processes import ROOT, ray_cluster
 
-OF_ALL_PRESETS = ("test_components.py", "test_fake_gpu.py", "test_identity.py")
+OF_ALL_PRESETS = ("test_components.py", "test_fake_gpu.py", "test_fingerprints.py")
 """Modules that one tester takes together: a process composes a preset once."""
 
 
 @functools.cache
 def starts_jobs(path: str) -> bool:
     """Whether a module of tests does; such modules take longest."""
-    return "from processes import" in (ROOT / path).read_text()
+    return bool(re.search(r"processes import .*\b(job|Started)\b", (ROOT / path).read_text()))
 
 
 def pytest_collection_modifyitems(items):
@@ -77,22 +69,6 @@ def pytest_xdist_make_scheduler(config, log):
     return Modules(config, log)
 
 
-def write_tar(path: Path, members: dict[str, bytes]) -> Path:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with tarfile.open(path, "w") as tar:
-        for name, content in members.items():
-            info = tarfile.TarInfo(name)
-            info.size = len(content)
-            tar.addfile(info, io.BytesIO(content))
-    return path
-
-
-def encode(image: Image.Image, format: str = "JPEG", **options) -> bytes:
-    buffer = io.BytesIO()
-    image.save(buffer, format, **options)
-    return buffer.getvalue()
-
-
 @pytest.fixture(scope="session")
 def photographs() -> dict[str, bytes]:
     """The demo photographs, {file name: bytes}."""
@@ -114,7 +90,7 @@ def demo_shards(tmp_path_factory) -> str:
 @pytest.fixture(scope="session")
 def forked():
     """The environment for a Ray whose workers are forked, and find the plugins of tests."""
-    with forked_workers(str(ROOT / "tests" / "data")) as env:
+    with forked_workers(str(ROOT / "tests" / "fixtures")) as env:
         yield env
 
 
@@ -147,18 +123,6 @@ def resnet18() -> Model:
         pytest.skip(str(error))
 
 
-class Linear(torch.nn.Module):
-    """Logits that are linear in the pixels: the gradient is known."""
-
-    def __init__(self):
-        super().__init__()
-        generator = torch.Generator().manual_seed(0)
-        self.weight_KP = torch.nn.Parameter(torch.randn(3, 3 * 12 * 12, generator=generator) / 20)
-
-    def forward(self, x_BCHW):
-        return x_BCHW.flatten(1) @ self.weight_KP.T
-
-
 @pytest.fixture(scope="session")
 def linear() -> Model:
     preprocessing = {"input_size": (3, 12, 12), "mean": (0.0,) * 3, "std": (1.0,) * 3}
@@ -172,65 +136,3 @@ def one_thread():
     torch.set_num_threads(1)
     yield
     torch.set_num_threads(threads)
-
-
-def heats(model, method, images, targets, **engine):
-    """Maps of several images, through one engine."""
-    found = {}
-
-    def task(i):
-        coroutine, reply = method.heat(images[i], targets[i]), None
-        while True:
-            try:
-                request = coroutine.send(reply)
-            except StopIteration as stop:
-                found[i] = stop.value
-                return
-            reply = (yield request).answer
-
-    engine = Engine(model, **engine)
-    list(engine.run((task(i) for i in range(len(images))), in_flight=len(images)))
-    return [found[i] for i in range(len(images))], engine
-
-
-def sharpened(model):
-    """Larger weights: attention of the initial ones is nearly uniform."""
-    for parameter in model.module.parameters():
-        if parameter.ndim > 1:
-            torch.nn.init.normal_(
-                parameter, std=0.1, generator=torch.Generator().manual_seed(parameter.numel())
-            )
-    return model
-
-
-def moxi(objective: str, **stop) -> Subset:
-    """MoXI's search for one objective, as its configuration files say it."""
-    insertion = objective == "insertion"
-    score = Target(visible="picked" if insertion else "others", sign=1 if insertion else -1)
-    return Subset(score=score, search=Greedy(), **stop)
-
-
-def coalitions(order: list[int], n_players: int, objective: str) -> torch.Tensor:
-    """What is visible after each pick."""
-    picked_CN = prefixes(order, n_players)
-    return picked_CN if objective == "insertion" else ~picked_CN
-
-
-def prepared(model, masking, image_CHW, regions_HW):
-    """What a masking makes of one image."""
-    session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, "")
-    list(Engine(model).run([session.prepare(masking)], in_flight=1))
-    return session._prepared[masking]
-
-
-def logits(model, masking, ready, coalitions_CN):
-    """Logits (C, K) of coalitions of a prepared image."""
-    with torch.inference_mode():
-        return model.classify(masking.encode(model, [Shown(ready, coalitions_CN)]))
-
-
-def table_game(n_players: int, seed: int = 0):
-    """Any game: an independent random value for each of the 2^n coalitions."""
-    values = torch.randn(2**n_players, generator=torch.Generator().manual_seed(seed)).double()
-    powers = 2 ** torch.arange(n_players)
-    return lambda coalitions_CN: values[(coalitions_CN.long() * powers).sum(1)]

@@ -1,3 +1,3 @@
 # Which share of positive heat lies in the boxes of the sample
-_target_: pipeline.judges.boxes.Boxes
+_target_: pipeline.metrics.boxes.Boxes
 measure: energy

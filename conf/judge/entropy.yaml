@@ -1,3 +1,3 @@
 # Complexity: over how many players importance is spread, the entropy of scores in nats
-_target_: pipeline.judges.complexity.Complexity
+_target_: pipeline.metrics.complexity.Complexity
 measure: entropy

@@ -1,2 +1,2 @@
 # Magnitude-aligned scoring: curves that see how much, not only in which order
-_target_: pipeline.judges.mas.Mas
+_target_: pipeline.metrics.mas.Mas

@@ -1,2 +1,2 @@
 # Share of steps, from the least important player on, that move the expected way
-_target_: pipeline.judges.monotonicity.Monotonicity
+_target_: pipeline.metrics.monotonicity.Monotonicity

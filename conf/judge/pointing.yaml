@@ -1,2 +1,2 @@
 # Pointing game: whether the hottest pixel lies in one of the sample's boxes
-_target_: pipeline.judges.boxes.Boxes
+_target_: pipeline.metrics.boxes.Boxes

@@ -1,3 +1,3 @@
 # The same, least important first: what matters must come last
-_target_: pipeline.judges.regions.Regions
+_target_: pipeline.metrics.regions.Regions
 first: least

@@ -1,5 +1,5 @@
 # RISE (BMVC 2018): 224 pixels a step, inserted into a blurred image, deleted to the mean colour
-_target_: pipeline.judges.pixel_steps.PixelSteps
+_target_: pipeline.metrics.pixel_steps.PixelSteps
 pixels: 224
 insertion_masking:
   _target_: pipeline.masking.blur.Blur

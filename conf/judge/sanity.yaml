@@ -1,2 +1,2 @@
 # Parameter randomisation: rank correlation with the explanation of a model of shuffled weights
-_target_: pipeline.judges.sanity.Sanity
+_target_: pipeline.metrics.sanity.Sanity

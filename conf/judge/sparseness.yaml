@@ -1,2 +1,2 @@
 # Complexity: whether few players have all importance, the Gini index of a method's scores
-_target_: pipeline.judges.complexity.Complexity
+_target_: pipeline.metrics.complexity.Complexity

@@ -1,2 +1,2 @@
 # Symmetric relevance gain: the area between most and least important first
-_target_: pipeline.judges.srg.Srg
+_target_: pipeline.metrics.srg.Srg

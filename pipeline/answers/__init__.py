@@ -13,10 +13,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.data import Sample
 from pipeline.engine import Around, ObjectRows, PerRow, Reply, Request, Spent, asking
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.masking import image_tokens
 from pipeline.models import Model
 from pipeline.models.asked import AskedNetwork, MismatchError, Question

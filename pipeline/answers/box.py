@@ -9,10 +9,10 @@ import torch
 from torch import Tensor
 from torchvision.ops import box_iou
 
-from pipeline import UsageError
 from pipeline.answers import Target, Whole
 from pipeline.components import limits
 from pipeline.components.limits import at_least, between, setting
+from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.detectors import BoxQuestion, Proposals, phrases
 from pipeline.players.label_maps import boxes_of, visible

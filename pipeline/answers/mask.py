@@ -8,10 +8,10 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.answers import Whole
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
+from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.segmenters import MaskQuestion, cells, classes_of
 from pipeline.players import View

@@ -8,12 +8,12 @@ from typing import Any, ClassVar
 
 import fsspec
 
-from pipeline import UsageError
 from pipeline.answers import Whole
 from pipeline.data.images import read
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.embedders import SimilarityQuestion
+from pipeline.system.failures import one_line
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,11 +8,11 @@ from typing import Any, ClassVar, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.answers import Whole
 from pipeline.components import limits
 from pipeline.components.limits import at_least, inside, setting
 from pipeline.data.text import GAP, place
+from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.language import TRIAL, WordsQuestion
 from pipeline.models.language_inputs import LanguageInputs

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 import numpy as np
 from torch import Tensor, nn
 
-from pipeline import UsageError
 from pipeline.answers import Answer
 from pipeline.api.explained import Curve, Explained
 from pipeline.api.inputs import (
@@ -34,9 +33,10 @@ from pipeline.api.pictures import listed
 from pipeline.api.pictures import pictures as pictures_of
 from pipeline.api.playing import ValueFunction, played, value_function
 from pipeline.api.presets import answer_of, chosen
-from pipeline.judges import Judge
+from pipeline.errors import UsageError
 from pipeline.masking import Masking
 from pipeline.methods import HeatMap, HeatRequest, Method
+from pipeline.metrics import Judge
 from pipeline.models import Model, Output
 from pipeline.players import Players
 

@@ -16,7 +16,7 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 from PIL import Image, ImageShow
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.game import OBJECTIVES, Objective
 from pipeline.methods import Attribution
 from pipeline.players import assigned_values, both_ways, ranks

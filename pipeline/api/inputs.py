@@ -14,13 +14,12 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
-from pipeline import UsageError, work
 from pipeline.answers.box import Box
 from pipeline.api.modules import answering, borrowed, names_of, own_transform
 from pipeline.api.pictures import Picture, as_tensor
 from pipeline.api.presets import model_called
 from pipeline.data.class_numbers import imagenet
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.models import OUTPUTS, Model, Output, transform
 from pipeline.models.asked import AskedNetwork, LogitsOf
 from pipeline.models.examined import UnreadableError, hides_in_black
@@ -30,6 +29,8 @@ from pipeline.models.loading import unwrapped
 from pipeline.models.text_modules import asked, reads_prompts
 from pipeline.models.timm import preprocessing
 from pipeline.models.transformers import TransformersModel, is_own
+from pipeline.studies import work
+from pipeline.system.failures import one_line
 
 Images = Any
 """An image, or several: see `explain`."""

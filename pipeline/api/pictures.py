@@ -11,11 +11,11 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.data.images import check_file, opened_as, read, rgb
 from pipeline.data.packers.listed import Listed
 from pipeline.data.urls import is_pattern
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
+from pipeline.system.failures import failing
 
 Picture = Image.Image | np.ndarray | Tensor
 """An RGB image; shares of white (H, W, C) of other channels than grey or colours; or a tensor

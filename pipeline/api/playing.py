@@ -10,7 +10,6 @@ import torch
 from torch import Tensor, nn
 from tqdm import tqdm
 
-from pipeline import UsageError
 from pipeline.answers import Answer, about, posed
 from pipeline.api.explained import Curve, Explained
 from pipeline.api.inputs import (
@@ -27,6 +26,8 @@ from pipeline.api.modules import borrowed
 from pipeline.api.pictures import listed, pictures
 from pipeline.api.presets import chosen
 from pipeline.engine import Engine, Task
+from pipeline.errors import UsageError
+from pipeline.evaluation.work import Explainer, cut_by_heat
 from pipeline.game import OBJECTIVES, Coalitions, Game, Objective, Read
 from pipeline.game.session import ImageSession, Turn
 from pipeline.masking import Masking
@@ -37,7 +38,6 @@ from pipeline.models import Model, Output
 from pipeline.models.asked import YES
 from pipeline.players import Players, View
 from pipeline.players.patch_grid import grid_for
-from pipeline.studies.curves.evaluate.work import Explainer, cut_by_heat
 
 IN_FLIGHT = {"cpu": 16}
 """Images in memory at a time, by device; elsewhere MOST_IN_FLIGHT, as larger batches pay there."""

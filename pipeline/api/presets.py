@@ -5,11 +5,11 @@ from dataclasses import replace
 from types import MappingProxyType, ModuleType
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.answers import Answer, check
 from pipeline.answers.similarity import Similarity
 from pipeline.answers.words import Words
 from pipeline.components import component
+from pipeline.errors import UsageError
 from pipeline.models import Model
 
 

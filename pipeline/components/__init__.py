@@ -21,11 +21,11 @@ from importlib.util import find_spec
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
-from pipeline import UsageError
-from pipeline.earlier import aliases
-from pipeline.earlier.aliases import lasting
-from pipeline.earlier.renamed import here
-from pipeline.host.failures import one_line
+from pipeline.compat import settings as aliases
+from pipeline.compat.imports import resolve_module_name
+from pipeline.compat.settings import lasting
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line
 
 LATER = {"added": "later"}
 """Metadata of a dataclass's field that was added when rows of the class were already out there."""
@@ -168,7 +168,7 @@ def _class(target: str, name: str, allowed: Sequence[str]) -> type:
     where = f"{name}._target_".lstrip(".")
     place, _, attribute = target.rpartition(".")
     try:
-        module = import_module(here(place))
+        module = import_module(resolve_module_name(place))
     except ImportError as error:
         raise UsageError(f"{where}: {target} cannot be imported: {one_line(error)}") from error
     found = getattr(module, attribute, None)

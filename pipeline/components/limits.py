@@ -4,8 +4,8 @@ import dataclasses
 from collections.abc import Callable
 from typing import Any, ClassVar, Literal, NamedTuple, get_args, get_origin
 
-from pipeline import UsageError
 from pipeline.components import LATER
+from pipeline.errors import UsageError
 
 
 class Limit(NamedTuple):

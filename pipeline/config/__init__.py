@@ -26,15 +26,16 @@ from hydra.core.override_parser.types import Quote, QuotedString
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
 
-from pipeline import RunError, UsageError, host
 from pipeline.config import help, mistakes, named
 from pipeline.config.composition import NAME, chosen, commands, compose, resolve
 from pipeline.config.files import CONF
 from pipeline.config.sweeps import parsed
 from pipeline.config.typed import unfinished
-from pipeline.host.failures import guard_output, one_line, redacted
+from pipeline.errors import RunError, UsageError
 from pipeline.sweep import Sweep
 from pipeline.sweep.grid import combinations
+from pipeline.system import files as system
+from pipeline.system.failures import guard_output, one_line, redacted
 
 __all__ = ["CONF", "Command", "entry_point", "record"]
 
@@ -96,7 +97,6 @@ class Command:
             # a locale without letters, in which no name of a file can be read
             os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONUTF8": "1"})
         guard_output()
-        host.install()
         sys.path.append(os.getcwd())  # where a package of one's own may be, after all others
         # at its end Python would look through all of PyTorch once more for what nobody needs;
         # Triton wants that, or it tells users at length what it has leaked
@@ -127,11 +127,11 @@ class Command:
                         logging.getLogger(ours).setLevel(logging.INFO)
                 if swept:
                     sweep = parsed(given, self._composed)
-                    host.settle()
+                    system.settle()
                     sys.exit(self._swept(sweep))
                 settings = resolve(config, self.schema)
                 settings.pop("sweep", None)
-                host.settle()  # with all settings read, in which ~ is the user's own
+                system.settle()  # with all settings read, in which ~ is the user's own
                 self.job(settings)
         except (Exception, KeyboardInterrupt) as error:
             _exit(error)
@@ -187,7 +187,7 @@ def _exit(error: BaseException) -> NoReturn:
         said, status = one_line(error), 2 if isinstance(error, UsageError) else 1
     elif isinstance(error, KeyboardInterrupt):
         said, status = "interrupted; what is done stays: run the same command again", 130
-    elif of_store or getattr(error, "errno", None) in host.TROUBLE:
+    elif of_store or getattr(error, "errno", None) in system.TROUBLE:
         said, status = f"{one_line(error)}; mend it and run the same command again", 1
     else:
         raise error
@@ -198,7 +198,9 @@ def _exit(error: BaseException) -> NoReturn:
 def record(known: Sequence[Mapping[str, Any]], again: bool = False) -> None:
     """Write the resolved settings, a YAML document for each cell of a sweep, and, unless it is done
     `again`, append the command: when, which job, what was given."""
-    from pipeline.rows import Storage  # only runs need it, and it takes longer than all of --help
+    from pipeline.storage import (
+        Storage,  # only runs need it, and it takes longer than all of --help
+    )
 
     run = Storage(known[0]["out"])
     content = yaml.safe_dump_all([redacted(settings) for settings in known], sort_keys=False)

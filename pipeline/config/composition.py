@@ -24,13 +24,13 @@ from omegaconf.errors import (
     OmegaConfBaseException,
 )
 
-from pipeline import UsageError
+from pipeline.compat import settings as aliases
 from pipeline.components import check_plugins, check_targets, limits, suggestion, unknown
 from pipeline.config import mistakes, named
 from pipeline.config.files import CONF, SEARCHED, reading
 from pipeline.config.typed import kind_at, kind_of, meant, one_of, parsed
-from pipeline.earlier import aliases
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line
 
 OmegaConf.register_new_resolver("stem", named.stem, replace=True)
 NAME = "command.txt"
@@ -102,7 +102,7 @@ def commands(out: str) -> str:
             return Path(out, NAME).expanduser().read_text("utf8", "surrogateescape")
         except (OSError, RuntimeError):
             return ""
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
 
     run = Storage(out)
     there = run.fs.exists(run.path(NAME))

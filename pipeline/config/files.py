@@ -29,14 +29,13 @@ from hydra.plugins.config_source import ConfigLoadError, ConfigResult, ConfigSou
 from hydra.plugins.search_path_plugin import SearchPathPlugin
 from omegaconf import DictConfig, OmegaConf
 
-import pipeline
-from pipeline import UsageError
+from pipeline.compat.settings import as_then
 from pipeline.config.typed import NONE, SettingKind, meant, stated
 from pipeline.data.text import decoded
-from pipeline.earlier.aliases import as_then
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line
 
-CONF = Path(pipeline.__file__).resolve().parent.parent / "conf"
+CONF = Path(__file__).resolve().parents[2] / "conf"
 """Beside the package, in a checkout as where it is installed."""
 SEARCHED = "hydra.searchpath="
 """Begins the option that names folders and packages with further files."""

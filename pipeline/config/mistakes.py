@@ -5,10 +5,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.components import nearest, suggestion
 from pipeline.config.files import CONF, read_text
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line
 
 _KINDS = {"Integer": "a whole number", "Float": "a number", "Boolean": "true or false"}
 _OWN = {

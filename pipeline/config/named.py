@@ -11,8 +11,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pipeline import UsageError
 from pipeline.config.typed import parts
+from pipeline.errors import UsageError
 
 GROUPS = ("model", "dataset")
 """Of conf/, in which people call things by names of their own."""

@@ -8,9 +8,9 @@ from hydra.core.override_parser.overrides_parser import OverridesParser
 from hydra.core.override_parser.types import ChoiceSweep, IntervalSweep
 from hydra.errors import HydraException
 
-from pipeline import UsageError
 from pipeline.config.files import reading
 from pipeline.config.typed import parts
+from pipeline.errors import UsageError
 from pipeline.sweep import Axis, Combination, Sweep
 
 Compose = Callable[[Sequence[str]], dict[str, Any]]

@@ -24,11 +24,10 @@ from hydra.core.override_parser.overrides_parser import OverridesParser
 from hydra.core.override_parser.types import ChoiceSweep, Override
 from hydra.errors import HydraException
 
-import pipeline
-from pipeline import UsageError
 from pipeline.components import accepted
+from pipeline.errors import UsageError
 
-_FOLDER = Path(pipeline.__file__).resolve().parent
+_FOLDER = Path(__file__).resolve().parents[1]
 _OURS = ("pipeline", "pixel_quorum")
 _KNOWN: dict[str, Any] = {one.__name__: one for one in (Collection, Mapping, Sequence)}
 _KNOWN |= {"Any": Any, "Literal": Literal}

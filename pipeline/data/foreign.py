@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from PIL.TiffImagePlugin import ImageFileDirectory_v2
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 
 FIX = "save it as a PNG of 8 or 16 bits"
 _WIDTH, _BITS, _SAMPLES = 256, 258, 339  # tags of TIFF

@@ -14,11 +14,11 @@ import fsspec
 import numpy as np
 import pyarrow as pa
 
-from pipeline import host
 from pipeline.data import SampleRef
 from pipeline.data.members import Ranges, ranges
 from pipeline.data.tars import scanned
 from pipeline.data.urls import local_path, told
+from pipeline.system import files as system
 
 logger = logging.getLogger(__name__)
 
@@ -129,7 +129,7 @@ def load(url: str, shard: str) -> ShardIndex:
             content = _beside(url, file.size) or found(url, file)
             if file.stamp:
                 with suppress(OSError):  # the next run is slower
-                    host.write(str(place), dumped(content))
+                    system.write(str(place), dumped(content))
     samples, meta = content
     for problem in meta["problems"]:
         logger.warning("%s: %s", url, problem)
@@ -207,7 +207,7 @@ def cache_folder(kind: str = "index") -> Path:
     if named := os.environ.get("PIXEL_QUORUM_CACHE"):
         return Path(named) / kind
     home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    return Path(host.writable(home)) / "pixel-quorum" / kind
+    return Path(system.writable(home)) / "pixel-quorum" / kind
 
 
 def sealed(content: bytes) -> bytes:

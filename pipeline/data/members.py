@@ -19,10 +19,10 @@ import fsspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pipeline import UsageError
 from pipeline.data import SampleRef, Unreadable
 from pipeline.data.urls import local_path
-from pipeline.host.failures import one_line, retried
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line, retried
 
 Result = TypeVar("Result")
 PAUSES_S: tuple[float, ...] = (0.5, 1, 2, 4, 8, 15)

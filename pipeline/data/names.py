@@ -3,9 +3,9 @@
 import json
 import re
 
-from pipeline import UsageError
 from pipeline.data.text import composed, letters, one_line, unquoted
 from pipeline.data.urls import read_text
+from pipeline.errors import UsageError
 
 _HEADERS = {"category", "class", "classes", "classname", "classnames", "label", "labels", "name"}
 _HEADERS |= {"names"}

@@ -10,11 +10,11 @@ from pathlib import PurePosixPath
 
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.index import ShardIndex
 from pipeline.data.packers import key_of
 from pipeline.data.text import composed, unquoted
+from pipeline.errors import UsageError
 
 Chosen = tuple[ShardIndex, np.ndarray]
 Labels = Callable[[ShardIndex, np.ndarray], np.ndarray]

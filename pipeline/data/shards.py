@@ -15,7 +15,6 @@ from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
 from pipeline.data import IMAGE_EXTENSIONS, Sample, SampleRef, selection
@@ -40,6 +39,7 @@ from pipeline.data.urls import (
     tars,
     tars_below,
 )
+from pipeline.errors import UsageError
 
 logger = logging.getLogger(__name__)
 

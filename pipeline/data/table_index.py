@@ -16,7 +16,6 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import types
 
-from pipeline import UsageError
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.index import ShardIndex, placed
 from pipeline.data.members import Cell, TableFile, is_bytes, is_text, ranges
@@ -25,6 +24,7 @@ from pipeline.data.packers.table import NAMES, PATHS, of_classes, to_names
 from pipeline.data.paths import labelled
 from pipeline.data.text import Classes, UnclearError, cell, classes, letters
 from pipeline.data.urls import local_path, told
+from pipeline.errors import UsageError
 
 IMAGES = ("image", "img", "picture", "photo", "pixels", "jpg", "png", "webp", "bytes")
 """Names of columns, the likeliest first, without case and punctuation."""

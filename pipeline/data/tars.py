@@ -12,10 +12,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
-from pipeline import UsageError
 from pipeline.data import IMAGE_EXTENSIONS, JUNK
 from pipeline.data.members import Ranges
 from pipeline.data.text import parse_label
+from pipeline.errors import UsageError
 
 BLOCK = 512
 _ZEROS = bytes(BLOCK)

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.data.class_numbers import places, spelled
+from pipeline.errors import UsageError
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),

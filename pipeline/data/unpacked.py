@@ -14,7 +14,6 @@ from typing import Any
 import fsspec
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.data import Sample, SampleRef
 from pipeline.data.class_numbers import Places, places, renumbered, spelled
 from pipeline.data.index import ShardIndex, placed
@@ -27,6 +26,7 @@ from pipeline.data.paths import folder_split
 from pipeline.data.shards import FoundShard, Shards
 from pipeline.data.table_index import ImageTables, is_list
 from pipeline.data.urls import braces, is_pattern, literal, local_path, shard_names, told
+from pipeline.errors import UsageError
 
 METADATA = ("metadata.csv", "metadata.jsonl", "metadata.parquet", "images.csv")
 """Lists beside images in a folder, or in those of splits: as `datasets` has them, and as

@@ -18,10 +18,10 @@ from typing import Any
 import fsspec
 from braceexpand import UnbalancedBracesError, braceexpand
 
-from pipeline import UsageError
 from pipeline.data.paths import path_says_split, same_split
 from pipeline.data.text import decoded, whole
-from pipeline.host.failures import one_line, redacted
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line, redacted
 
 MANIFEST = "manifest.json"
 NAMES = "classnames.txt"

@@ -16,6 +16,7 @@ import numpy as np
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
+from pipeline.counters import Counters
 from pipeline.engine.device import (
     TokenBudget,
     keep_freed_memory,
@@ -23,7 +24,6 @@ from pipeline.engine.device import (
     quadratic,
     seconds_between,
 )
-from pipeline.host import Counters
 from pipeline.models import Model
 from pipeline.models.loading import COUNTED
 

@@ -14,10 +14,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import OBJECTIVES as OBJECTIVES
 from pipeline.components.limits import Objective as Objective
 from pipeline.engine import Program, Request
+from pipeline.errors import UsageError
 from pipeline.players import View
 
 Read = Literal["log_odds", "probability", "logit"]

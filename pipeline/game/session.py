@@ -12,10 +12,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components import name_of
 from pipeline.engine import Reply, Request, Spent, asking
 from pipeline.engine.device import to_device, to_host
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Coalitions, Elsewhere, Game, GameContext, Outputs
 from pipeline.masking import Masking, Shown
 from pipeline.masking.token_drop import TokenDrop, reads_frozen_tokens

@@ -13,11 +13,11 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from pipeline import UsageError
 from pipeline.components import limits
 from pipeline.components.limits import above, at_least, one_of, setting
 from pipeline.engine import ObjectRows, PerRow, Request, Spent
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.masking import Filled, PixelMasking, gradient_tokens
 from pipeline.models import Model
 

@@ -11,9 +11,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components import limits
 from pipeline.components.limits import one_of, setting
+from pipeline.errors import UsageError
 from pipeline.masking import PixelMasking
 from pipeline.models import Model
 

@@ -14,9 +14,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.engine import ObjectRows, PerRow, Request, Spent
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.masking import Shown, image_tokens
 from pipeline.models import Model
 from pipeline.models.asked import kind

@@ -17,10 +17,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import Component
 from pipeline.engine import ObjectRows, Request, Spent
 from pipeline.engine.device import to_device, to_host
+from pipeline.errors import UsageError
 from pipeline.game import OBJECTIVES, Ask, Game, Objective, Outputs, drive, toy
 from pipeline.masking import OfImages
 from pipeline.methods.readings import ROWS, Places, Read, target_outputs

@@ -12,7 +12,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap
 from pipeline.methods.readings import target_outputs
 from pipeline.methods.rollout import followed, patch_heat, plain_vit

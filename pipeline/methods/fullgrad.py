@@ -11,7 +11,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap, with_gradient
 from pipeline.methods.gradcam import enlarged
 from pipeline.methods.readings import target_outputs

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import normalize
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap, with_gradient
 from pipeline.methods.legrad import apart
 from pipeline.methods.readings import target_outputs

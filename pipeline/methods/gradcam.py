@@ -13,7 +13,7 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 from torchcam.methods import GradCAM
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap, with_gradient
 from pipeline.models import Model
 

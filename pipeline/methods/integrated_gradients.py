@@ -10,9 +10,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.masking import PixelMasking
 from pipeline.masking.zero import Zero
 from pipeline.methods import HeatRequest, Stepping, on_device

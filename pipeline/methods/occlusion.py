@@ -11,10 +11,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
 from pipeline.engine import Request
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.game import Game
 from pipeline.masking import PixelMasking
 from pipeline.masking.zero import Zero

@@ -12,8 +12,8 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline import UsageError
 from pipeline.components.limits import Component
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Elsewhere, Game, Objective
 from pipeline.masking import Masking
 from pipeline.methods import Attribution, Coroutine, Explanation, Method, from_heatmap

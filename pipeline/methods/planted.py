@@ -9,9 +9,9 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline import UsageError
 from pipeline.answers import about
 from pipeline.engine import Engine
+from pipeline.errors import UsageError
 from pipeline.game.session import ImageSession, Turn
 from pipeline.masking.zero import Zero
 from pipeline.models import Model

@@ -11,9 +11,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.engine import Spent
 from pipeline.engine.device import to_device, to_host
+from pipeline.errors import UsageError
 from pipeline.masking import image_tokens
 from pipeline.models import Model
 

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap
 from pipeline.models import Model
 from pipeline.models.asked import kind

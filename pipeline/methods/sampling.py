@@ -7,7 +7,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.game import OBJECTIVES, Ask, Coalitions, Game, Outputs, Read
 from pipeline.methods import Attribution, Explanation, rank, same_for_all
 

@@ -17,8 +17,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
+from pipeline.errors import UsageError
 from pipeline.game import Coalitions, Game
 from pipeline.methods import Coroutine, Scoring
 from pipeline.methods.sampling import result

@@ -13,9 +13,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import above, at_least, setting
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.methods import HeatRequest, Stepping, on_device
 from pipeline.methods.readings import Places, Read
 from pipeline.models import Model

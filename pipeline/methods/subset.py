@@ -13,8 +13,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, at_least, setting, up_to
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game, Objective, Outputs, tallied
 from pipeline.game.cache import remembered
 from pipeline.methods import Attribution, Coroutine, Explanation

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cosine_similarity
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap, with_gradient
 from pipeline.methods.attention_relevance import kept
 from pipeline.methods.readings import target_outputs

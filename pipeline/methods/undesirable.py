@@ -25,8 +25,8 @@ from torch import Tensor
 from torch.nn.functional import interpolate, pad
 from torchvision.transforms.functional import gaussian_blur
 
-from pipeline import UsageError
 from pipeline.components.limits import above, at_least, odd, setting
+from pipeline.errors import UsageError
 from pipeline.methods import HeatMap
 from pipeline.models import Model
 

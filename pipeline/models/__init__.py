@@ -12,7 +12,7 @@ from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD, create_transf
 from torch import Tensor, nn
 from torchvision.transforms import Compose, Grayscale
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models.asked import AskedNetwork
 from pipeline.models.feature_maps import FeatureMap, feature_map
 from pipeline.models.layers import Parts, dtype_of, example, split

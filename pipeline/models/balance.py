@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - as everybody does
 from torch.overrides import TorchFunctionMode
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models.layers import entered
 
 GATED = {"GluMlp": "fc2", "SwiGLU": "fc2", "Dinov2SwiGLUFFN": "weights_out"}

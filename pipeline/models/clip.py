@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models import Device, Model, Output, Plugins, openclip, timm_clip
 from pipeline.models.dual_encoder import checked, classified
 from pipeline.models.embedders import Embedder, Towers, reader

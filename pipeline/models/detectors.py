@@ -9,9 +9,9 @@ import torch
 from torch import Tensor, nn
 from torchvision.ops import box_convert, box_iou
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models.asked import AskedNetwork, MismatchError, Question, kind
+from pipeline.system.failures import failing
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)

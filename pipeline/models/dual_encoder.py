@@ -5,9 +5,9 @@ from typing import Any
 
 from torch import nn
 
-from pipeline import UsageError
 from pipeline.components import limits
 from pipeline.components.limits import above, setting
+from pipeline.errors import UsageError
 from pipeline.models import Device, Model, Output, Plugins, openclip, timm, transformers_encoders
 from pipeline.models.layers import example, split
 from pipeline.models.loading import check_settings, hash_weights, ready, tried

@@ -12,8 +12,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline import UsageError
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.models import Output
 from pipeline.models.asked import AskedNetwork, LogitsOf, Step
 from pipeline.models.layers import device_of, dtype_of
@@ -27,6 +26,7 @@ from pipeline.models.outputs import (
     yes_or_no,
 )
 from pipeline.models.segmenters import Segmenter, is_segmented, maps_in
+from pipeline.system.failures import one_line
 
 AGAIN = 32
 """How often a network is asked that draws random numbers, which may change its answer seldom."""

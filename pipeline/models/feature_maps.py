@@ -15,7 +15,7 @@ import torch
 from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models.asked import AskedNetwork, kind
 from pipeline.models.layers import ImageTokens, Layout, Output, called, example, outputs_of
 from pipeline.models.planted import Changes, Planted

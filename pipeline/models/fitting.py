@@ -13,7 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models.layers import classifier
 
 logger = logging.getLogger(__name__)

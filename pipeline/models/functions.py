@@ -12,7 +12,7 @@ from PIL import Image
 from torch import Tensor, nn
 from torchvision.transforms.functional import to_tensor
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models import Device, Model, Output, Plugins, as_it_is
 from pipeline.models.asked import AskedNetwork, Question
 from pipeline.models.examined import UnreadableError, examined

@@ -14,9 +14,9 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import PREPROCESSING, as_it_is, transform
+from pipeline.system.failures import failing
 
 NEAR = 2 / 255
 """Mean difference of pixels from 0 to 1 by which two ways of resampling and rounding may differ."""

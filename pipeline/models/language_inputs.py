@@ -9,10 +9,10 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components import fingerprint
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import image_processors
+from pipeline.system.failures import failing
 
 EDGE = 448
 """Of images for models that read any size: 256 tokens of Qwen2-VL."""

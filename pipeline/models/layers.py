@@ -17,7 +17,7 @@ from typing import Any, Literal, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 
 Axes = Literal["BDhw", "BhwD", "BLD", "LBD", "BDL"]
 

@@ -25,12 +25,12 @@ from torch.nn.utils.fusion import fuse_conv_bn_eval
 from torch.optim.swa_utils import AveragedModel
 from torch.utils.flop_counter import conv_flop_count
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import OUTPUTS, PRECISIONS, PREPROCESSING, Device, Model, Output
 from pipeline.models.asked import AskedNetwork
 from pipeline.models.examined import ROUNDED, examined, hides_in_black
 from pipeline.models.layers import dtype_of, example, forward, outputs_of
+from pipeline.system.failures import failing
 
 logger = logging.getLogger(__name__)
 

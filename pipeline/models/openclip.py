@@ -10,14 +10,14 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import Plugins
 from pipeline.models.embedders import TextEncoder, Towers
 from pipeline.models.fitting import fit_weights
 from pipeline.models.layers import replaced
 from pipeline.models.loading import hash_weights
 from pipeline.models.weights import one_at_a_time, read_weights
+from pipeline.system.failures import failing
 
 PREFIX = "open_clip:"
 PLACES = ("hf-hub:", "local-dir:")

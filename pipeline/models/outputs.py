@@ -7,7 +7,6 @@ exported, frozen and quantised ones.
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from inspect import unwrap
 from typing import Any, NamedTuple
 
 import torch
@@ -15,8 +14,7 @@ from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from pipeline import UsageError
-from pipeline.host import not_compiled
+from pipeline.errors import UsageError
 from pipeline.models import Output
 from pipeline.models.asked import Step
 
@@ -264,10 +262,6 @@ class Traced(TorchDispatchMode):
             if isinstance(one, Tensor):
                 one._made = operation  # type: ignore[attr-defined]
         return found
-
-
-# PyTorch would load its compiler to leave this out
-Traced.__torch_dispatch__ = not_compiled(unwrap(Traced.__torch_dispatch__))
 
 
 def _passes(func: Any) -> bool:

@@ -7,13 +7,13 @@ import torch
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import nn
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import Device, Model, Output, Plugins
 from pipeline.models.fitting import fit_weights
 from pipeline.models.functions import imported
 from pipeline.models.loading import check_settings, hash_weights, ready
 from pipeline.models.weights import read_weights
+from pipeline.system.failures import failing
 
 USUAL = {
     "input_size": (3, 224, 224),

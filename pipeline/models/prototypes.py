@@ -17,14 +17,15 @@ from safetensors.torch import load_file
 from torch import Tensor, nn
 from torch.nn.functional import normalize
 
-from pipeline import UsageError, host
 from pipeline.data.index import cache_folder, sealed, unsealed
 from pipeline.data.names import names_in
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import Device
 from pipeline.models.embedders import TextEncoder
 from pipeline.models.loading import hash_weights
 from pipeline.models.weights import one_at_a_time
+from pipeline.system import files as system
+from pipeline.system.failures import failing
 
 logger = logging.getLogger(__name__)
 
@@ -192,7 +193,7 @@ def kept(key: Any, make: Callable[[], TextPrototypes]) -> TextPrototypes:
             said = found._asdict() | {"shape": found.rows_KD.shape}
             body = said.pop("rows_KD").numpy().tobytes()
             try:
-                host.write(str(place), sealed(json.dumps(said).encode() + b"\n" + body))
+                system.write(str(place), sealed(json.dumps(said).encode() + b"\n" + body))
             except OSError:
                 logger.warning(
                     "%s cannot be written, so every process encodes the texts of classes anew: "

@@ -6,12 +6,12 @@ from typing import Any
 import torch
 from torch import nn
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models import Model, openclip, timm_clip
 from pipeline.models.embedders import Embedder, reader
 from pipeline.models.transformers import is_own, package_for
 from pipeline.models.transformers_tasks import WORDS, task_for
+from pipeline.system.failures import failing
 
 
 def reads_prompts(transform: Any) -> bool:

@@ -15,12 +15,12 @@ from timm.data import resolve_model_data_config
 from timm.layers.space_to_depth import SpaceToDepth
 from torch import nn
 
-from pipeline import UsageError
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.models import PREPROCESSING, Device, Model, Output, Plugins
 from pipeline.models.fitting import fit_weights
 from pipeline.models.loading import check_classes, check_settings, hash_weights, ready
 from pipeline.models.weights import PACKAGES, no_network, one_at_a_time, read_weights
+from pipeline.system.failures import one_line
 
 logger = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from typing import Any
 import timm
 from torch.nn.functional import cosine_similarity
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models import Plugins, openclip
 from pipeline.models import timm as timm_models
 from pipeline.models.embedders import TextEncoder, Towers

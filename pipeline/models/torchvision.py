@@ -13,8 +13,7 @@ import torchvision
 from torch import nn
 from torchvision.models import WeightsEnum, get_model, get_model_weights, list_models
 
-from pipeline import UsageError
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.models import Device, Model, Output, Plugins, as_it_is
 from pipeline.models.asked import AskedNetwork
 from pipeline.models.fitting import fit_weights
@@ -22,6 +21,7 @@ from pipeline.models.loading import check_classes, check_settings, hash_weights,
 from pipeline.models.segmenters import Segmenter
 from pipeline.models.torchvision_detectors import TorchvisionDetector
 from pipeline.models.weights import one_at_a_time, read_weights
+from pipeline.system.failures import one_line
 
 logger = logging.getLogger(__name__)
 

@@ -12,14 +12,14 @@ from typing import Any
 import torch
 from torch import nn
 
-from pipeline import UsageError
 from pipeline.components import fingerprint
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.models import PREPROCESSING, Device, Model, Output, Plugins, as_it_is
 from pipeline.models.fitting import fit
 from pipeline.models.loading import check_settings, hash_weights, ready
 from pipeline.models.transformers_tasks import CLASSES, WORDS, Task, task_of
 from pipeline.models.weights import no_network, one_at_a_time, read_weights
+from pipeline.system.failures import one_line
 
 OUTPUTS: dict[str | None, Output] = {
     "single_label_classification": "softmax",

@@ -7,12 +7,12 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline import UsageError
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
 from pipeline.models.embedders import TextEncoder, Towers, of_transformers
 from pipeline.models.image_processors import preprocessing
 from pipeline.models.transformers import architecture, at_any_size, package_for
 from pipeline.models.weights import one_at_a_time
+from pipeline.system.failures import failing
 
 KINDS = {
     "clip": ("CLIPModel", "CLIPVisionModelWithProjection"),

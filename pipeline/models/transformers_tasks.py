@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from torch import nn
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.models import image_processors, language_inputs
 from pipeline.models.asked import LogitsOf
 from pipeline.models.detectors import PromptedDetector, TransformersDetector

@@ -6,7 +6,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 
 
 def connected(regions_HW: Tensor) -> Tensor:

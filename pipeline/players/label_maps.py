@@ -15,11 +15,11 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.data import Sample
 from pipeline.data.images import check_size, size, upright
 from pipeline.data.members import patiently
 from pipeline.data.urls import local_path, told
+from pipeline.errors import UsageError
 from pipeline.models import transform
 from pipeline.players import View, numbered, stand_in
 

@@ -6,9 +6,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
+from pipeline.errors import UsageError
 from pipeline.players import View
 
 

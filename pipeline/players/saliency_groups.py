@@ -11,8 +11,8 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline import UsageError
 from pipeline.components import with_changes
+from pipeline.errors import UsageError
 from pipeline.players import View
 
 

@@ -7,9 +7,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components import limits, with_changes
 from pipeline.components.limits import at_least, one_of, setting
+from pipeline.errors import UsageError
 from pipeline.players import View, numbered
 from pipeline.players.connected import connected, opencv
 

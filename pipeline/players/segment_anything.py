@@ -10,11 +10,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components import with_changes
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.players import View, stand_in
 from pipeline.players.label_maps import disjoint
+from pipeline.system.failures import one_line
 
 _turn = threading.Lock()
 """A generator holds the image that it works on: one at a time."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from markupsafe import Markup
 
-from pipeline.rows import RunDir
+from pipeline.storage import RunDir
 
 if TYPE_CHECKING:
     from pipeline.statistics import Band

@@ -14,19 +14,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from PIL import Image
 
-from pipeline import UsageError
 from pipeline.components import component
 from pipeline.data import SampleRef
 from pipeline.data.class_numbers import imagenet
 from pipeline.data.images import of_sample
 from pipeline.data.index import ShardIndex
 from pipeline.data.text import marked
+from pipeline.errors import UsageError
 from pipeline.models import transform
 from pipeline.players import View as Seen
 from pipeline.players.png import unpacked
 from pipeline.report import Exhibit, Name, PhotoView, coded
-from pipeline.rows import RunDir, parts
 from pipeline.statistics.attributes import judges
+from pipeline.storage import RunDir, parts
 
 COLUMNS = ("answer", "box", "region", "prompt", "reply", "phrase", "span")
 """Of a row; rows that differ here answer different questions."""

@@ -21,7 +21,7 @@ from markupsafe import Markup
 from pipeline.report import Exhibit, MeanCurve, Section, figures
 from pipeline.report.provenance import failures, provenance
 from pipeline.report.tables import rendered
-from pipeline.rows import Storage
+from pipeline.storage import Storage
 
 INLINE = 200
 """Images within the page."""

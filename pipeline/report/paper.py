@@ -14,11 +14,11 @@ from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.report import MeanCurve, Name, figures
 from pipeline.report.tables import slug
-from pipeline.rows import Storage
 from pipeline.statistics import LABELS, Band
+from pipeline.storage import Storage
 
 FILE = "curves.parquet"
 POINT = ("fraction", "mean", "low", "high")

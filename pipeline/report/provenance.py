@@ -11,9 +11,9 @@ from typing import Any
 
 import pyarrow.compute as pc
 
-from pipeline.host.failures import reasons
-from pipeline.rows import RunDir, Storage
 from pipeline.statistics import IMAGE
+from pipeline.storage import RunDir, Storage
+from pipeline.system.failures import reasons
 
 FILES = {
     "config.yaml": "Settings that were accepted last",

@@ -3,7 +3,6 @@
 docs/architecture.md says in which order it is best read.
 """
 
-from pipeline import host
+from pipeline.system import files as system
 
-host.install()  # an actor is a process of ours, and imports nothing before this
-host.settle()
+system.settle()

@@ -20,14 +20,14 @@ from typing import Any, cast
 import ray
 from ray.exceptions import OutOfMemoryError, RayError
 
-from pipeline import UsageError
-from pipeline.host import Counters
-from pipeline.rows import RunDir
-from pipeline.rows.writer import Identity, forget, register, take_over
+from pipeline.counters import Counters
+from pipeline.errors import UsageError
 from pipeline.run.cluster import PREPARED, ActorGroup, ActorLayout
 from pipeline.run.outcome import write_errors_named
 from pipeline.run.schedule import ActorReport, Image, Lease
 from pipeline.run.settings import ENVIRONMENT
+from pipeline.storage import RunDir
+from pipeline.storage.writer import Identity, forget, register, take_over
 
 logger = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ class Worker:
         import torch
 
         from pipeline.engine import Engine
-        from pipeline.work import load
+        from pipeline.studies.work import load
 
         gc.freeze()  # nor does a device wait later while all that is looked through
         gc.enable()
@@ -64,9 +64,9 @@ class Worker:
         """Be ready for a run's images, whose rows go to this writer: how many can be under way
         here, this node's id and its host's name. Nothing else is asked meanwhile."""
         from pipeline import studies
-        from pipeline.rows import Writer
         from pipeline.run.image_pipeline import ImagePipeline
-        from pipeline.work import provenance
+        from pipeline.storage import Writer
+        from pipeline.studies.work import provenance
 
         work = studies.build(study, settings, model=self.model)
         if self.model.device.type != "cpu":  # as the driver has checked it

@@ -29,10 +29,11 @@ from ray._private.node import Node
 from ray.job_config import JobConfig
 from ray.util.client import ray as client
 
-from pipeline import UsageError, host
-from pipeline.host.failures import one_line, ray_token
+from pipeline.errors import UsageError
 from pipeline.run.lock import LostError
 from pipeline.run.settings import ENVIRONMENT, ClusterSettings
+from pipeline.system import files as system
+from pipeline.system.failures import one_line, ray_token
 
 logger = logging.getLogger(__name__)
 
@@ -82,7 +83,7 @@ def session(cluster: ClusterSettings) -> Iterator[None]:
         os.environ.update(SETTINGS | os.environ | ENVIRONMENT)  # which workers inherit
         options |= {"include_dashboard": False, "resources": {PREPARED: 1}}
         usual = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
-        if not (len(usual) <= LONGEST and PLAIN.fullmatch(usual) and host.can_write(usual)):
+        if not (len(usual) <= LONGEST and PLAIN.fullmatch(usual) and system.can_write(usual)):
             options["_temp_dir"] = short(usual)
     try:
         with _alone() if address is None else nullcontext():
@@ -169,7 +170,7 @@ def short(usual: str) -> str:
     """Another folder for Ray's sockets than the usual one: their paths may not be longer than 107
     bytes, as those of Slurm and macOS are, and Ray knows plain letters only."""
     for other in ("/tmp", "/var/tmp", "/dev/shm"):
-        if host.can_write(other):
+        if system.can_write(other):
             return f"{other}/ray_{os.getuid()}"
     raise UsageError(
         f"TMPDIR={usual}: Ray needs a folder for its sockets that can be written, of at most "

@@ -11,9 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from ray.exceptions import RayError, RayTaskError
 
-from pipeline import RunError, UsageError
-from pipeline.rows import RunDir, Writer
-from pipeline.rows.writer import Identity, register
+from pipeline.errors import RunError, UsageError
 from pipeline.run.actors import ActorPool, PoolActor, PoolJob, reason_of
 from pipeline.run.cluster import Health
 from pipeline.run.lock import StopSignal
@@ -27,7 +25,9 @@ from pipeline.run.schedule import (
 )
 from pipeline.run.settings import ClusterSettings
 from pipeline.run.worklist import SUSPECTS, CrashHistory, Worklist
-from pipeline.work import provenance
+from pipeline.storage import RunDir, Writer
+from pipeline.storage.writer import Identity, register
+from pipeline.studies.work import provenance
 
 if TYPE_CHECKING:
     from pipeline.run.early_stopping import EarlyStopping

@@ -8,16 +8,16 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from pipeline import UsageError
-from pipeline.judges.direction import declared
-from pipeline.rows import RunDir, parts
-from pipeline.rows.writer import staged
+from pipeline.errors import UsageError
+from pipeline.metrics.direction import declared
 from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import Image, Span
 from pipeline.run.worklist import Worklist
 from pipeline.statistics.bootstrap import unit
 from pipeline.statistics.decision import Answers, Decision, Question, shuffled, written
-from pipeline.work import Work
+from pipeline.storage import RunDir, parts
+from pipeline.storage.writer import staged
+from pipeline.studies.work import Work
 
 logger = logging.getLogger(__name__)
 

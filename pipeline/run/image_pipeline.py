@@ -20,12 +20,12 @@ from typing import Any
 
 import torch
 
+from pipeline.counters import Counters
 from pipeline.engine import Engine
-from pipeline.host import Counters
-from pipeline.host.failures import retried
-from pipeline.rows import RunDir, Writer
 from pipeline.run.schedule import ActorReport, Image, Lease
-from pipeline.work import Known, Row, Work
+from pipeline.storage import RunDir, Writer
+from pipeline.studies.work import Known, Row, Work
+from pipeline.system.failures import retried
 
 logger = logging.getLogger(__name__)
 

@@ -31,9 +31,9 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Self
 
-from pipeline import RunError, UsageError
-from pipeline.host.failures import redacted, retried
-from pipeline.rows.directory import Storage
+from pipeline.errors import RunError, UsageError
+from pipeline.storage.directory import Storage
+from pipeline.system.failures import redacted, retried
 
 logger = logging.getLogger(__name__)
 

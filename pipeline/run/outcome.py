@@ -25,18 +25,17 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-import pipeline
-from pipeline import RunError, UsageError
+from pipeline.counters import Counters
 from pipeline.data import dataset
 from pipeline.data.index import ShardIndex
-from pipeline.host import Counters
-from pipeline.host.failures import one_line, told
-from pipeline.rows import Committed, RunDir, Storage
-from pipeline.rows.writer import Identity
+from pipeline.errors import RunError, UsageError
 from pipeline.run.worklist import Chosen
+from pipeline.storage import Committed, RunDir, Storage
+from pipeline.storage.writer import Identity
+from pipeline.system.failures import one_line, told
 
 if TYPE_CHECKING:
-    from pipeline.work import Work
+    from pipeline.studies.work import Work
 
 logger = logging.getLogger(__name__)
 
@@ -219,7 +218,7 @@ def origin_of(study: str, settings: Mapping[str, Any]) -> str | None:
     rest["model"] = model | {"name": "", "weights": "" if released else model["weights"]}
     named = None if data.get("class_names") else dataset(settings).names()
 
-    root = Path(pipeline.__file__).parent
+    root = Path(__file__).parents[1]
     files = [(str(path.relative_to(root)), path.stat()) for path in root.rglob("*.py")]
     program = sorted((name, stat.st_size, stat.st_mtime_ns) for name, stat in files)
     # not where a command happens to start, which Python may look through too

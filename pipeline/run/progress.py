@@ -19,10 +19,10 @@ from typing import Any, TextIO
 
 from tqdm import tqdm
 
-from pipeline import UsageError
-from pipeline.host import Counters
-from pipeline.host.failures import grouped, reasons, redacted
-from pipeline.rows import Storage
+from pipeline.counters import Counters
+from pipeline.errors import UsageError
+from pipeline.storage import Storage
+from pipeline.system.failures import grouped, reasons, redacted
 
 logger = logging.getLogger(__name__)
 

@@ -10,13 +10,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline import UsageError, studies
+from pipeline import studies
+from pipeline.compat import settings as aliases
 from pipeline.data.index import ShardIndex
-from pipeline.earlier import aliases
-from pipeline.rows import RunDir, rewrite
+from pipeline.errors import UsageError
+from pipeline.storage import RunDir, rewrite
 
 if TYPE_CHECKING:
-    from pipeline.work import Work
+    from pipeline.studies.work import Work
 
 READERS = 8
 NAMES = ("_target_", "name", "weights", "prototypes", "match")

@@ -16,9 +16,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from pipeline.counters import Counters
 from pipeline.data import SampleRef
-from pipeline.host import Counters
-from pipeline.rows import Part
+from pipeline.storage import Part
 
 Image = tuple[int, int]
 """Number of a shard, and a place in its index."""

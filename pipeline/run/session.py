@@ -11,9 +11,9 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from pipeline import RunError, studies
+from pipeline import studies
 from pipeline.data import dataset
-from pipeline.rows import RunDir
+from pipeline.errors import RunError
 from pipeline.run.lock import Lock, StopSignal, stop_of
 from pipeline.run.outcome import (
     Addresses,
@@ -30,6 +30,7 @@ from pipeline.run.outcome import (
 from pipeline.run.progress import Progress, Status
 from pipeline.run.resume import drop_replaced
 from pipeline.run.worklist import Stamps, Worklist, chosen_of, resumed
+from pipeline.storage import RunDir
 
 if TYPE_CHECKING:
     from pipeline.models import Model
@@ -139,7 +140,7 @@ class RunSession(ExitStack):
             wait([self._start_workers(settings)], timeout=BEGUN_S)
 
         if self._model is None or self._model[0] != model_settings(settings):
-            from pipeline.work import load
+            from pipeline.studies.work import load
 
             self._model, self._addresses = None, {}  # never two in memory
             self._model = (model_settings(settings), load(settings, "cpu"))

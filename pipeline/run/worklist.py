@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.data.index import ShardIndex
 from pipeline.data.shards import READ_AS
-from pipeline.host.failures import retried
-from pipeline.rows import Committed, Part, RunDir, Storage, writer
-from pipeline.rows.writer import Identity
+from pipeline.errors import UsageError
 from pipeline.run.resume import drop_changed, drop_failed
 from pipeline.run.schedule import CrashBisection, Image, Lease, Span
+from pipeline.storage import Committed, Part, RunDir, Storage, writer
+from pipeline.storage.writer import Identity
+from pipeline.system.failures import retried
 
 if TYPE_CHECKING:
-    from pipeline.work import Wanted, Work
+    from pipeline.studies.work import Wanted, Work
 
 logger = logging.getLogger(__name__)
 

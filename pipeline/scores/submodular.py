@@ -12,8 +12,8 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import Component
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Coalitions, Game, Objective, Outputs
 from pipeline.scores import Scored
 from pipeline.scores.terms import Need, Seen, Term

@@ -19,8 +19,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, at_least, between, setting
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.scores import Scored, SetFunction, drop
 from pipeline.searches import Found, Stop, Walk, falling, joined

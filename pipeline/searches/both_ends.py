@@ -15,8 +15,8 @@ from typing import Any, ClassVar
 
 import torch
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, at_least, setting
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.scores import SetFunction, chance
 from pipeline.searches import Found, Search, Stop, Walk

@@ -13,8 +13,8 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, at_least, setting, up_to
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.scores import Scored, SetFunction, heights
 from pipeline.searches import Found, Stop, Walk, first_best, joined

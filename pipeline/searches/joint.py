@@ -13,8 +13,8 @@ from typing import Any, ClassVar
 import numpy as np
 import torch
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, at_least, between, setting
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.scores import SetFunction
 from pipeline.searches import Found, Stop, Walk, ended, falling, first_best

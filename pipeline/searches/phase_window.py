@@ -19,8 +19,8 @@ from typing import Any, ClassVar, Literal
 
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, between, setting, up_to
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.scores import Scored, SetFunction
 from pipeline.searches import Found, Stop, Walk, ended, falling, first_best

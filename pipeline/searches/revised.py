@@ -12,8 +12,8 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline import UsageError
 from pipeline.components.limits import Component, at_least, setting
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.players import prefixes
 from pipeline.scores import Scored, SetFunction, heights, rise

@@ -14,12 +14,12 @@ import pyarrow.compute as pc
 import pyarrow.csv
 import pyarrow.parquet as pq
 
-from pipeline import UsageError
-from pipeline.host.failures import told
-from pipeline.rows import RunDir, Storage, parts
+from pipeline.errors import UsageError
 from pipeline.statistics.bootstrap import Band as Band
 from pipeline.statistics.bootstrap import bootstrap_weights as bootstrap_weights
 from pipeline.statistics.bootstrap import intervals as intervals
+from pipeline.storage import RunDir, Storage, parts
+from pipeline.system.failures import told
 
 LABELS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge", "method"),

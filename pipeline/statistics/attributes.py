@@ -16,14 +16,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline import UsageError
 from pipeline.components import component
 from pipeline.data import SampleRef
 from pipeline.data.members import contents
-from pipeline.judges.direction import Declared, declared
-from pipeline.rows import RunDir
+from pipeline.errors import UsageError
+from pipeline.metrics.direction import Declared, declared
 from pipeline.statistics import SUBSETS
 from pipeline.statistics.certainty import EVERYWHERE, Range
+from pipeline.storage import RunDir
 
 READERS = 16
 FORMS = "a column such as label, key:<what ends the part that counts>, or json.<field>"

@@ -29,10 +29,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline import UsageError
 from pipeline.components import suggestion
 from pipeline.components.limits import AUCS
-from pipeline.judges.direction import Declared, sign
+from pipeline.errors import UsageError
+from pipeline.metrics.direction import Declared, sign
 from pipeline.statistics import IMAGE
 from pipeline.statistics.bootstrap import unit
 from pipeline.statistics.certainty import estimate, few, least, side

@@ -13,9 +13,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline import UsageError
-from pipeline.rows import RunDir, parts
+from pipeline.errors import UsageError
 from pipeline.statistics import IMAGE, LABELS
+from pipeline.storage import RunDir, parts
 
 logger = logging.getLogger(__name__)
 

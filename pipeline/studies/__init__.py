@@ -13,17 +13,19 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline import UsageError
-from pipeline.rows import RowKind, RunDir
+from pipeline.errors import UsageError
+from pipeline.storage import RowKind, RunDir
 
 if TYPE_CHECKING:
     from pipeline.models import Model
     from pipeline.report import Section
     from pipeline.report.tables import Table
     from pipeline.statistics import Band
-    from pipeline.work import Work
+    from pipeline.studies.work import Work
 
-NAMES = [module.name for module in pkgutil.iter_modules(__path__) if module.ispkg]
+PACKAGES = {"curves": "evaluation", "evidence": "findings", "masks": "undesirable"}
+"""The package that implements each study."""
+NAMES = list(PACKAGES)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -96,8 +98,10 @@ def build(
 ) -> "Work":
     """The work that settings of a study describe; its model, unless it is there, is loaded on
     `device`."""
-    place = {"curves": "curves.evaluate.build", "masks": "masks.image"}.get(study, f"{study}.build")
-    return importlib.import_module(f"{__name__}.{place}").build(settings, device, model)
+    place = "image" if study == "masks" else "build"
+    return importlib.import_module(f"..{PACKAGES[study]}.{place}", __package__).build(
+        settings, device, model
+    )
 
 
 def study_of(settings: Mapping[str, Any]) -> str:
@@ -112,13 +116,13 @@ def row_kinds() -> list[RowKind]:
 
 def row_kind(study: str) -> RowKind:
     """What a study's rows are like, without what is found in them, which takes PyTorch."""
-    rows = importlib.import_module(f"{__name__}.{study}.rows")
+    rows = importlib.import_module(f"..{PACKAGES[study]}.rows", __package__)
     return next(one for one in vars(rows).values() if isinstance(one, RowKind))
 
 
 def study_called(name: str) -> Study:
     """The study of a folder here, imported only now, so that workers stay lean."""
-    return importlib.import_module(f"{__name__}.{name}.study").STUDY
+    return importlib.import_module(f"..{PACKAGES[name]}.study", __package__).STUDY
 
 
 def findings(settings: Mapping[str, Any]) -> list[Findings]:

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, cast
 
-from pipeline import RunError
+from pipeline.compat.imports import get_job_module_arguments
 from pipeline.components import fingerprint
-from pipeline.earlier.renamed import job_module
-from pipeline.host.failures import one_line, retried
+from pipeline.errors import RunError
 from pipeline.run.settings import ClusterSettings
+from pipeline.system.failures import one_line, retried
 
 Say = Callable[[str], None]
 
@@ -40,7 +40,7 @@ class Job:
 
     def command(self, python: str = "python") -> list[str]:
         """What is run."""
-        return [python, "-m", *job_module(self.name).split(), *self.overrides]
+        return [python, "-m", *get_job_module_arguments(self.name), *self.overrides]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar
 
-from pipeline import RunError
+from pipeline.errors import RunError
 from pipeline.submission import Job, Say, State, rendered
 from pipeline.submission.kubectl import found, kubectl, tried
 from pipeline.submission.kuberay import grace_s

@@ -4,7 +4,7 @@ import json
 import re
 from typing import Any
 
-from pipeline import RunError, UsageError
+from pipeline.errors import RunError, UsageError
 from pipeline.submission import answered
 
 ANSWER_S = 60

@@ -7,10 +7,10 @@ from dataclasses import asdict, dataclass
 from importlib.metadata import version
 from typing import Any, ClassVar
 
-from pipeline import UsageError
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
 from pipeline.submission import Job, Say, State, cluster_of, rendered
 from pipeline.submission.kubectl import found, kubectl, tried
+from pipeline.system.failures import one_line
 
 QUEUE = "kueue.x-k8s.io/queue-name"
 PHASES = {

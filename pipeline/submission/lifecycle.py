@@ -5,9 +5,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
-from pipeline import RunError, UsageError
-from pipeline.host.failures import retried
+from pipeline.errors import RunError, UsageError
 from pipeline.submission import Backend, Job, Say, State
+from pipeline.system.failures import retried
 
 Answer = TypeVar("Answer")
 SHOWN = 20

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from pipeline import RunError
-from pipeline.rows.directory import Storage
+from pipeline.errors import RunError
 from pipeline.run.lock import started
+from pipeline.storage.directory import Storage
 from pipeline.submission import Job, Say, State, rendered
 
 

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.data.urls import braces
+from pipeline.errors import UsageError
 
 LEFT_OUT = ("runs", "data", "outputs", "multirun", "wandb")
 """Top folders that are sent only where they are asked for."""

@@ -19,11 +19,11 @@ from urllib.parse import urlsplit
 import requests
 from requests.auth import AuthBase
 
-from pipeline import RunError, UsageError
-from pipeline.host.failures import one_line, ray_token, redacted, retried
+from pipeline.errors import RunError, UsageError
 from pipeline.run.settings import ClusterSettings
 from pipeline.submission import Job, Say, State, cluster_of
 from pipeline.submission.package import Package, lacking, packed
+from pipeline.system.failures import one_line, ray_token, redacted, retried
 
 TIMEOUT_S = 60.0
 LONGEST = 500

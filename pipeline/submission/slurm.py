@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from pipeline import RunError, UsageError
-from pipeline.host.failures import one_line
+from pipeline.errors import RunError, UsageError
 from pipeline.submission import Job, Say, State, answered, cluster_of, rendered
 from pipeline.submission.local import SubmissionFolder
+from pipeline.system.failures import one_line
 
 PENDING = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD RESV_DEL_HOLD
 SPECIAL_EXIT EXPEDITING SUSPENDED""".split()

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from pipeline import RunError, UsageError
-from pipeline.host.failures import retried
+from pipeline.errors import RunError, UsageError
+from pipeline.system.failures import retried
 
 if TYPE_CHECKING:
-    from pipeline.rows import Storage
+    from pipeline.storage import Storage
 
 FILE = "sweep.json"
 """Of a run directory: the cells of all its sweeps."""

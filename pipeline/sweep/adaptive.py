@@ -15,10 +15,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline import UsageError
 from pipeline.components import fingerprint, limits
 from pipeline.components.limits import at_least, setting
-from pipeline.rows import RunDir
+from pipeline.errors import UsageError
+from pipeline.storage import RunDir
 from pipeline.studies import Study
 from pipeline.sweep import Axis, named
 

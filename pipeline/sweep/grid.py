@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.sweep import Axis
 
 

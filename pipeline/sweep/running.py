@@ -4,18 +4,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pipeline import RunError, UsageError
 from pipeline.components import component
-from pipeline.host.failures import one_line
+from pipeline.errors import RunError, UsageError
 from pipeline.report.tables import ruled
-from pipeline.rows import RowKind, RunDir, Storage
 from pipeline.run.lock import LostError, stop_of
 from pipeline.run.outcome import Outcome
 from pipeline.run.session import Record, RunSession, model_settings
+from pipeline.storage import RowKind, RunDir, Storage
 from pipeline.studies import study_called
 from pipeline.sweep import CellRecord, Combination, Sweep, named, remember
 from pipeline.sweep.adaptive import Adaptive
 from pipeline.sweep.grid import combinations
+from pipeline.system.failures import one_line
 
 Prepare = Callable[[Mapping[str, Any]], dict[str, Any]]
 """Looks up what settings refer to; raises UsageError where it is not there."""

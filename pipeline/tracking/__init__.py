@@ -13,9 +13,9 @@ from importlib.util import find_spec
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-from pipeline import UsageError
 from pipeline.components import fingerprint
-from pipeline.rows import Storage
+from pipeline.errors import UsageError
+from pipeline.storage import Storage
 from pipeline.tracking import described, records
 from pipeline.tracking.live import Follower
 from pipeline.tracking.records import Record

@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 from torch.utils import tensorboard
 
-from pipeline.rows import Storage
 from pipeline.statistics import completed
+from pipeline.storage import Storage
 from pipeline.studies import Findings
 from pipeline.tracking import described
 

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from pipeline.components import fingerprint
-from pipeline.host.failures import redacted
-from pipeline.rows import Storage
+from pipeline.storage import Storage
 from pipeline.studies import Findings
+from pipeline.system.failures import redacted
 
 ELSEWHERE = ("cluster", "lock", "tracking", "retry", "max_failed", "published", "table")
 """Settings that do not say what is computed, or that are no settings to compare runs by."""

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from pipeline.rows import Storage
+from pipeline.storage import Storage
 
 EVERY_S = 5.0
 PATIENCE_S = 60.0

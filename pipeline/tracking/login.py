@@ -5,7 +5,7 @@ import os
 
 import wandb
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 
 OFF = ("offline", "dryrun", "disabled")
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 
-from pipeline.rows import Storage
+from pipeline.storage import Storage
 
 FOLDER = "wandb-runs"
 

@@ -14,8 +14,8 @@ from typing import Any
 
 import wandb
 
-from pipeline import RunError, UsageError
-from pipeline.rows import Storage
+from pipeline.errors import RunError, UsageError
+from pipeline.storage import Storage
 from pipeline.tracking import charts, login, records
 from pipeline.tracking.described import fit
 from pipeline.tracking.records import Record

@@ -15,12 +15,12 @@ import wandb
 from wandb.sdk.artifacts.artifact_manifest_entry import ArtifactManifestEntry
 from wandb.sdk.lib.paths import LogicalPath
 
-from pipeline import RunError
 from pipeline.components import one_line
-from pipeline.host.failures import redacted
-from pipeline.rows import Storage
+from pipeline.errors import RunError
 from pipeline.statistics import completed
+from pipeline.storage import Storage
 from pipeline.studies import Chart, Findings
+from pipeline.system.failures import redacted
 from pipeline.tracking import charts, described
 from pipeline.tracking.described import fit
 

@@ -15,10 +15,10 @@ from itertools import islice
 from pathlib import Path, PurePosixPath
 from typing import Any, Protocol, Self
 
-from pipeline import UsageError
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.tars import BLOCK, printable, split_name
-from pipeline.host.failures import one_line
+from pipeline.errors import UsageError
+from pipeline.system.failures import one_line
 
 Box = tuple[float, float, float, float]
 """Left, top, right, bottom in pixels of the file itself, from its upper left corner."""

@@ -6,7 +6,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.data.packers import Entry, key_of
 from pipeline.data.packers.folder import folder, located
 from pipeline.data.packers.lines import (
@@ -20,6 +19,7 @@ from pipeline.data.packers.lines import (
     number,
     whole,
 )
+from pipeline.errors import UsageError
 
 SPLITS = ("train", "validation", "test")
 """What 0, 1 and 2 of list_eval_partition.txt stand for."""

@@ -9,7 +9,6 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 from typing import ClassVar
 
-from pipeline import UsageError
 from pipeline.data.packers import Box, Entry, key_of
 from pipeline.data.packers.folder import folder
 from pipeline.data.packers.lines import AMBIGUOUS, malformed
@@ -33,6 +32,7 @@ from pipeline.data.text import (
     number,
     unknown,
 )
+from pipeline.errors import UsageError
 
 logger = logging.getLogger(__name__)
 

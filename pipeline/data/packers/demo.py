@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 
-from pipeline import UsageError
 from pipeline.data.packers import Entry
+from pipeline.errors import UsageError
 
 # (package, file below it, ImageNet class of what the photograph shows)
 PHOTOGRAPHS = (

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pipeline import UsageError
 from pipeline.data import FORMATS, IMAGE_EXTENSIONS, is_junk
 from pipeline.data.images import size
 from pipeline.data.packers import Entry, key_of
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
+from pipeline.system.failures import failing
 
 _SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 _ARRAYS = tuple(f".{extension}" for extension in FORMATS["NPY"])

@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
-from pipeline import UsageError
 from pipeline.data.packers import Entry, key_of
 from pipeline.data.packers.folder import folder, images_below, subfolders
 from pipeline.data.paths import are_splits
 from pipeline.data.text import by_index, check_labels, of_folders
+from pipeline.errors import UsageError
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,13 +11,13 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.data.class_numbers import imagenet
 from pipeline.data.packers import Box, Entry, key_of
 from pipeline.data.packers.folder import folder, images_below, subfolders
 from pipeline.data.packers.lines import WORDS, cut, lines, malformed, number, separating
 from pipeline.data.text import one_line
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
+from pipeline.system.failures import failing
 
 _WNID = re.compile(r"n[0-9]{8}")
 _CLASS = re.compile(r'"?(n[0-9]{8})"?(?:[\s,;|]+"?(.*?)[",;|\s]*)?')

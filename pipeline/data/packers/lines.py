@@ -10,10 +10,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from pipeline import UsageError
 from pipeline.data.packers import Box
 from pipeline.data.text import composed, decimal_mark, decoded, number, unquoted, whole
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
+from pipeline.system.failures import failing
 
 __all__ = ["Keyed", "Row", "box", "choice", "keyed", "lines", "malformed", "number", "whole"]
 SEPARATORS = (",", ";", "\t", "|")

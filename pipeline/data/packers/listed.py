@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 import fsspec
 
-from pipeline import UsageError
 from pipeline.data import IMAGE_EXTENSIONS, is_junk
 from pipeline.data.members import stamp_of
 from pipeline.data.packers import Entry, key_of
@@ -17,6 +16,7 @@ from pipeline.data.packers.folder import images_below
 from pipeline.data.paths import labelled, split_and_class
 from pipeline.data.text import by_index, classes, of_folders
 from pipeline.data.urls import is_pattern, literal, local_path, told
+from pipeline.errors import UsageError
 
 
 class File(NamedTuple):

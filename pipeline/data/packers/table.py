@@ -14,11 +14,11 @@ from typing import Any
 
 import pyarrow.parquet as pq
 
-from pipeline import UsageError
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.packers.lines import SEPARATORS, lines, malformed, read
 from pipeline.data.text import cell, letters, one_line, unquoted
-from pipeline.host.failures import failing
+from pipeline.errors import UsageError
+from pipeline.system.failures import failing
 
 PATHS = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
 """Other names of the column `path`, without case and punctuation."""

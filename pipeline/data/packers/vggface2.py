@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pipeline import UsageError
 from pipeline.data.packers import Entry, key_of
 from pipeline.data.packers.folder import folder, images_below, located, subfolders
 from pipeline.data.packers.lines import Keyed, box, choice, keyed, number, whole
+from pipeline.errors import UsageError
 
 
 @dataclass(frozen=True, kw_only=True)

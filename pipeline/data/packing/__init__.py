@@ -17,14 +17,14 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from pipeline import RunError, UsageError
 from pipeline.data.images import size
 from pipeline.data.index import BESIDE, dumped, found, loaded
 from pipeline.data.members import Ranges
 from pipeline.data.packers import Entry, Planned, Reader, check_word, looked_at, lost
 from pipeline.data.urls import MANIFEST, NAMES
-from pipeline.host.failures import failing, one_line, retried
-from pipeline.rows.directory import UNFINISHED, Storage
+from pipeline.errors import RunError, UsageError
+from pipeline.storage.directory import UNFINISHED, Storage
+from pipeline.system.failures import failing, one_line, retried
 
 FORMAT = 1
 """Part of every plan: raise it when a change alters a tar's bytes."""

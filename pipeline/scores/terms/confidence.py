@@ -15,8 +15,8 @@ import torch
 from safetensors import SafetensorError, safe_open
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import Component
+from pipeline.errors import UsageError
 from pipeline.scores.terms import Seen
 
 

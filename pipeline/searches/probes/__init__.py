@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from pipeline import UsageError
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Game
 from pipeline.scores import SetFunction
 from pipeline.searches import Walk

@@ -16,10 +16,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import UsageError
 from pipeline.components.limits import at_least, setting
 from pipeline.engine import ObjectRows, Request, Spent
 from pipeline.engine.device import to_device, to_host
+from pipeline.errors import UsageError
 from pipeline.game import Ask, Coalitions, GameContext, Outputs
 from pipeline.game.session import SetRows, read_out
 from pipeline.masking.token_drop import Embedded, TokenDrop

@@ -17,9 +17,9 @@ import torch
 from torch import Tensor
 from torch.nn.functional import scaled_dot_product_attention
 
-from pipeline import UsageError
 from pipeline.engine import ObjectRows, Request, Spent
 from pipeline.engine.device import to_device
+from pipeline.errors import UsageError
 from pipeline.game import Coalitions, GameContext, Outputs
 from pipeline.game.session import Landed, SetGame, SetRows
 from pipeline.masking import Shown

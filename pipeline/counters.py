@@ -1,0 +1,29 @@
+"""Counters of the engine's work.
+
+They live outside `engine`, so that the driver can add them up without importing PyTorch.
+"""
+
+from dataclasses import dataclass
+
+
+@dataclass
+class Counters:
+    """The work that an engine has done so far.
+
+    Attributes:
+        forwards: The number of forward passes, counting each row of a batch as one.
+        tokens: The number of tokens in those forward passes.
+        flops: The number of floating-point operations in those forward passes.
+        batches: The number of device batches.
+        seconds: The time spent on those batches.
+        images: The number of finished images.
+        finished: The number of forward passes that the finished images took.
+    """
+
+    forwards: int = 0
+    tokens: int = 0
+    flops: int = 0
+    batches: int = 0
+    seconds: float = 0.0
+    images: int = 0
+    finished: int = 0

@@ -1,1 +1,0 @@
-"""Questions that runs answer, a folder each."""

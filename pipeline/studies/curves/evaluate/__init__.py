@@ -1,1 +1,0 @@
-"""One image to its rows: play every method's game, judge the orders."""

@@ -1,0 +1,1 @@
+"""Access to the operating system: files, the terminal, credentials and error reporting."""

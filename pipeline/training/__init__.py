@@ -1,0 +1,1 @@
+"""Fit class prototypes and evidential heads on the features of a frozen encoder."""

@@ -1,0 +1,44 @@
+"""Rows of masks: their columns."""
+
+import pyarrow as pa
+
+from pipeline.components.limits import CONTROLS
+from pipeline.storage import RowKind
+
+THRESHOLDS = tuple(round(0.05 * i, 2) for i in range(1, 20))
+"""Blur 1 - M' above which a pixel counts as undesirable, for the column `fractions`."""
+THRESHOLD = 0.6
+
+SCHEMA = pa.schema(
+    [
+        *((name, pa.string()) for name in ("dataset", "shard", "key", "model", "method")),
+        ("trial", pa.int32()),
+        ("fingerprint", pa.string()),
+        ("content", pa.string()),
+        *((name, pa.int32()) for name in ("label", "prediction", "target", "prediction_after")),
+        *((name, pa.int32()) for name in ("label_rank_before", "label_rank_after")),
+        ("mask", pa.list_(pa.float16())),
+        ("mask_best", pa.list_(pa.float16())),
+        *((f"probability_{when}", pa.float64()) for when in ("before", "after", "best")),
+        *((f"residual_{when}", pa.float64()) for when in ("before", "after", "best")),
+        ("phi", pa.float64()),
+        *((f"logit_{when}", pa.float64()) for when in ("before", "after")),
+        *((f"others_{when}", pa.float64()) for when in ("before", "after")),
+        ("area", pa.float64()),
+        ("undesirable", pa.float64()),
+        ("undesirable_normalised", pa.float64()),
+        ("fractions", pa.list_(pa.float32())),
+        *((f"loss_{when}", pa.float64()) for when in ("ones", "after", "best")),
+        ("step_best", pa.int32()),
+        ("losses", pa.list_(pa.float32())),
+        ("improved", pa.bool_()),
+        ("converged", pa.bool_()),
+        *((f"residual_{name}", pa.float64()) for name in CONTROLS),
+        ("greedy_patches", pa.int32()),
+        ("evaluations", pa.int64()),
+        ("seconds", pa.float64()),
+        ("status", pa.string()),
+        ("error", pa.string()),
+    ]
+)
+MASKS = RowKind("masks", "masks", SCHEMA, "trial", "pixel-quorum undesirable")

@@ -1,0 +1,291 @@
+"""Images, classes, modules and maps as people have them; a module is given back as it was."""
+
+import warnings
+
+import numpy as np
+import pytest
+import timm
+import torch
+from captum.attr import LayerAttribution, LayerGradCam
+from PIL import Image
+from torch import nn
+from torch.nn.functional import normalize
+from torchvision import transforms
+
+from pipeline.api import explain, judge, value_function
+from pipeline.errors import UsageError
+from pipeline.models.timm import TimmModel
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+PIXELS = np.random.default_rng(0).integers(0, 256, (32, 32, 3), dtype=np.uint8)
+PIXELS[:16] //= 3
+READ = transforms.Compose([transforms.ToTensor(), transforms.Normalize([0.4] * 3, [0.2] * 3)])
+X_CHW = READ(Image.fromarray(PIXELS))
+
+
+def network(classes: int = 5) -> nn.Sequential:
+    torch.manual_seed(0)
+    layers = (nn.Conv2d(3, 8, 3, 2, 1), nn.BatchNorm2d(8), nn.ReLU(), nn.AdaptiveAvgPool2d(1))
+    return nn.Sequential(*layers, nn.Flatten(), nn.Linear(8, classes))
+
+
+def explained(model, images, **given):
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        return explain(model, images, **({"grid": 2, "transform": READ} | given))
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("files")
+    for name in ("a.png", "b.png"):
+        Image.fromarray(PIXELS).save(folder / name)
+    return folder
+
+
+FORMS = {
+    "uint8": lambda f: PIXELS,
+    "floats to 1": lambda f: (PIXELS / 255).astype(np.float32),
+    "floats to 255": lambda f: PIXELS.astype(float),
+    "whole numbers": lambda f: PIXELS.astype(int),
+    "channels first": lambda f: PIXELS.transpose(2, 0, 1),
+    "alpha": lambda f: np.dstack([PIXELS, np.full((32, 32), 255, np.uint8)]),
+    "several": lambda f: np.stack([PIXELS, PIXELS]),
+    "RGBA": lambda f: Image.fromarray(PIXELS).convert("RGBA"),
+    "str": lambda f: str(f / "a.png"),
+    "Path": lambda f: f / "a.png",
+    "glob": lambda f: f.glob("*.png"),
+    "bytes": lambda f: (f / "a.png").read_bytes(),
+    "names in an array": lambda f: np.array([str(f / "a.png")]),
+    "a mixed list": lambda f: [PIXELS, f / "b.png", X_CHW, X_CHW[None]],
+    "integer tensor": lambda f: torch.from_numpy(PIXELS).permute(2, 0, 1),
+    "double": lambda f: X_CHW.double(),
+    "with a gradient": lambda f: X_CHW.clone().requires_grad_(),
+}
+
+
+@pytest.mark.parametrize("form", [pytest.param(f, id=k) for k, f in FORMS.items()])
+def test_an_image_is_the_same_in_every_form(form, files):
+    found = explained(network(), form(files))
+    expected = network().eval()(X_CHW[None]).softmax(1).amax().item()
+    for pixels, curve in zip(found.pixels, found.curve, strict=True):
+        assert np.array_equal(pixels, PIXELS)
+        assert curve.probability[-1] == pytest.approx(expected, abs=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("images", "said"),
+    [
+        ([], "there are none"),
+        (PIXELS.astype(np.uint16) * 16, r"uint16 values from 0 to 4\d+; .*divide by"),
+        (X_CHW.permute(1, 2, 0).numpy(), "normalised images go as a float tensor"),
+        (np.full((8, 8, 3), np.nan), "NaN"),
+        (torch.from_numpy(PIXELS).permute(2, 0, 1).float(), r"values up to 2\d\d is not normal"),
+        ("nowhere.png", "nowhere.png.*No such file"),
+        ((X_CHW, 3), r"images\[1\]: int is no image"),
+        ({"photo": X_CHW}, "dict is no image"),
+        ([X_CHW, X_CHW[:, :16]], r"\(3, 16, 32\).*resize it"),
+    ],
+)
+def test_what_is_no_image_is_said_in_a_line(images, said):
+    with pytest.raises(UsageError, match=said) as caught:
+        explained(network(), images)
+    assert "\n" not in str(caught.value)
+
+
+def test_a_tensor_that_nobody_explains_is_doubted():
+    with pytest.warns(UserWarning, match="how these tensors are normalised is not known"):
+        explain(network(), X_CHW, grid=2)
+    module = timm.create_model("test_resnet", num_classes=5)
+    with pytest.warns(UserWarning, match="as before Normalize"):
+        explain(module, torch.rand(3, 160, 160), grid=2, method="random_0")
+
+
+@pytest.mark.parametrize(
+    "target",
+    [torch.tensor(3), torch.tensor([3]), np.int64(3), np.array([[3]]), 3.0, [torch.tensor(3)]],
+    ids=repr,
+)
+def test_a_class_is_any_whole_number(target):
+    assert explained(network(), X_CHW, target=target).target == [3]
+    assert value_function(network(), X_CHW, target=target, grid=2, transform=READ).target == 3
+
+
+@pytest.mark.parametrize("target", [-1, 2.5, "cat", torch.eye(5)[:1]], ids=repr)
+def test_what_is_no_class_is_refused(target):
+    with pytest.raises(UsageError, match="is no class"):
+        explained(network(), X_CHW, target=target)
+
+
+class Giving(nn.Module):
+    """A network whose output is something made of its logits."""
+
+    def __init__(self, form, classes: int = 5):
+        super().__init__()
+        self.net, self.form = network(classes), form
+
+    def forward(self, x):
+        features = self.net[:-1](x)
+        return self.form(self.net[-1](features), features)
+
+
+OUTPUTS = {
+    "object": lambda z, f: type("Output", (), {"logits": z})(),
+    "dict": lambda z, f: {"loss": None, "logits": z},
+    "tuple": lambda z, f: (z,),
+    "features, then logits": lambda z, f: (f, z),
+    "logits and features": lambda z, f: [z, f],
+    "probabilities": lambda z, f: z.softmax(1),
+    "their logarithms": lambda z, f: z.log_softmax(1),
+    "squeezed": lambda z, f: z.squeeze(),
+    "a pixel wide": lambda z, f: z[..., None, None],
+}
+
+
+@pytest.mark.parametrize("form", [pytest.param(f, id=k) for k, f in OUTPUTS.items()])
+def test_logits_are_found_in_what_a_module_gives(form):
+    expected = explained(network(), X_CHW, target=2).curve[0].probability
+    found = explained(Giving(form), [X_CHW, X_CHW], target=2).curve[0].probability
+    assert found == pytest.approx(expected, abs=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("form", "said"),
+    [
+        (lambda z, f: z.sigmoid(), "output='sigmoid'"),
+        (lambda z, f: (normalize(f), z), r"\(1, 8\).*wrap it"),
+        (lambda z, f: z.argmax(1), "one output"),
+        (lambda z, f: z.softmax(1).topk(3), "in the order of their probability"),
+        (lambda z, f: z[..., None].expand(-1, -1, 4), r"\(1, 5, 4\) for one image"),
+    ],
+)
+def test_an_output_that_is_not_clear_is_refused(form, said):
+    with pytest.raises(UsageError, match=said):
+        explained(Giving(form), X_CHW)
+
+
+def test_labels_a_yes_or_no_and_a_number():
+    logits_K = network().eval()(X_CHW[None])[0].detach()
+    for form in (lambda z, f: z, lambda z, f: z.sigmoid()):
+        found = explained(Giving(form), X_CHW, target=1, output="sigmoid").curve[0]
+        assert found.probability[-1] == pytest.approx(float(logits_K[1].sigmoid()), abs=1e-5)
+    z = network(1).eval()(X_CHW[None]).item()
+    for target, sign in ((1, 1), (0, -1)):
+        found = explained(network(1), X_CHW, target=target, output="sigmoid", method="gradcam")
+        assert found.curve[0].log_odds[-1] == pytest.approx(sign * z, abs=1e-4)
+        assert found.prediction == [int(z > 0)]
+    found = explained(network(1), X_CHW, output="scalar")
+    assert found.curve[0].output[-1] == pytest.approx(z, abs=1e-5)
+    assert found.auc[0] == found.curve[0].value and found.maps("assigned").shape == (1, 32, 32)
+    assert found.figure().axes[2].get_title() == "output"
+
+
+def state(module: nn.Module) -> list:
+    """All of a module that a call could change."""
+    parts = [
+        (m.training, len(m._forward_hooks), len(m._forward_pre_hooks)) for m in module.modules()
+    ]
+    weights = [(p.requires_grad, p.grad, p.dtype, p.device) for p in module.parameters()]
+    return [parts, weights, [held.sum().item() for held in module.state_dict().values()]]
+
+
+@pytest.mark.parametrize("given", [{}, {"target": 9}, {"by": "regions", "method": "saliency"}])
+def test_a_module_is_given_back_as_it_was(given):
+    module = network().train()
+    module[1].eval()  # a norm that is kept still
+    module[0].weight.requires_grad_(False)
+    before = state(module)
+    with torch.no_grad():
+        try:
+            explained(module, X_CHW, **given)
+        except UsageError:
+            assert given == {"target": 9}
+    assert state(module) == before and module.training
+    value = value_function(module, X_CHW, grid=2, transform=READ)
+    first = value(np.ones((1, 4)))
+    assert state(module) == before
+    assert value(np.ones((1, 4))) == first
+
+
+def test_a_wrapped_module_is_the_module():
+    expected = explained(network(), X_CHW, method="gradcam").auc
+    compiled = network()
+    compiled.compile(backend="eager")
+    for module in (
+        torch.compile(network(), backend="eager"),
+        nn.DataParallel(network()),
+        torch.optim.swa_utils.AveragedModel(network()),
+        compiled,
+    ):
+        assert explained(module, X_CHW, method="gradcam").auc == pytest.approx(expected)
+    assert compiled._compiled_call_impl is not None
+
+
+def test_modules_and_images_of_inference_mode():
+    with torch.inference_mode():
+        made, image = network(), READ(Image.fromarray(PIXELS))
+        found = explained(made, image, method="saliency")
+    assert found.order == explained(network(), X_CHW, method="saliency").order
+
+
+def test_a_transform_says_how_it_normalises():
+    """Measured, so that black is black whoever wrote it."""
+    for transform in (
+        READ,
+        lambda image: READ(image).numpy(),
+        lambda image: {"pixel_values": [READ(image)]},
+    ):
+        found = explained(network(), Image.fromarray(PIXELS), transform=transform, masking="black")
+        assert np.array_equal(found.pixels[0], PIXELS)
+        black_CHW = READ(Image.new("RGB", (32, 32)))
+        p = network().eval()(black_CHW[None]).softmax(1)[0, found.target[0]].item()
+        assert found.curve[0].probability[0] == pytest.approx(p, abs=1e-5)
+
+
+def test_a_transform_for_training_and_a_function_of_tensors_are_refused():
+    image = Image.fromarray(PIXELS)
+    turning = transforms.Compose([transforms.RandomHorizontalFlip(), READ])
+    with pytest.raises(UsageError, match="each time, as for training; give the one for evalua"):
+        explained(network(), image, transform=turning)
+    with pytest.raises(UsageError, match="given a PIL image and returns a number: for a network"):
+        explained(network().forward, image, transform=None)
+
+
+def test_timm_modules_of_another_size_and_of_one_channel():
+    image = Image.fromarray(PIXELS.repeat(4, 0).repeat(4, 1))
+    small = {"num_classes": 5, "img_size": 32, "depth": 1}
+    vit = timm.create_model("vit_tiny_patch16_224", **small)
+    assert explain(vit, image, method="random_0", grid=2).pixels[0].shape == (32, 32, 3)
+    spec = TimmModel(name="vit_tiny_patch16_224", weights="random", kwargs=small)
+    assert spec.load().input_hw == (32, 32)
+    grey = {"num_classes": 5, "in_chans": 1}
+    found = explain(timm.create_model("test_resnet", **grey), image, method="random_0", grid=2)
+    assert np.ptp(found.pixels[0], axis=2).max() == 0
+    model = TimmModel(name="test_resnet", weights="random", kwargs=grey).load()
+    assert model.preprocessing["mean"] == (0.5,) and model.transform(image).shape == (1, 160, 160)
+    four = TimmModel(name="test_resnet", weights="random", kwargs=grey | {"in_chans": 4}).load()
+    with pytest.raises(UsageError, match="has 3 channels, the model reads 4"):
+        four.transform(image)
+
+
+def test_maps_of_captum_are_judged_as_they_come():
+    module, x_BCHW = network().eval(), torch.stack([X_CHW, X_CHW.flip(-1)])
+    layer_B1hw = LayerGradCam(module, module[0]).attribute(x_BCHW, target=1)
+    maps_B1HW = LayerAttribution.interpolate(layer_B1hw, (32, 32))
+    assert maps_B1HW.requires_grad
+    given = {"target": 1, "grid": 2, "transform": READ}
+    one = judge(maps_B1HW[:, 0], module, x_BCHW, **given)
+    for form in (maps_B1HW, list(maps_B1HW[:, 0]), maps_B1HW[:, 0].detach().numpy()):
+        assert judge(form, module, x_BCHW, **given).order == one.order
+
+
+def test_results_print_in_a_line():
+    found = explained(network(), [X_CHW] * 9, target=1)
+    said = [
+        repr(found),
+        repr(found.curve[0]),
+        repr(value_function(network(), PIXELS, grid=2, transform=READ)),
+    ]
+    assert all(len(one) < 200 and "\n" not in one for one in said)
+    assert "9 images" in said[0] and "class 1: auc_probability 0." in said[0]

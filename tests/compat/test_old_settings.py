@@ -1,0 +1,183 @@
+"""Names that earlier releases offered, held against the code: none of them may be gone.
+
+Whoever renames a class or a setting adds its old name to pipeline/earlier/aliases.py, and here.
+"""
+
+import importlib
+
+import pytest
+import torch
+import yaml
+
+from jobs import aggregate, decide, evaluate, undesirable
+from pipeline.components import component
+from pipeline.config import CONF
+from pipeline.errors import UsageError
+from pipeline.evaluation.build import build
+from pipeline.methods import play
+from pipeline.methods.shapley import ShapleyPermutation
+from pipeline.methods.subset import Subset
+from pipeline.scores.target import Target
+from pipeline.searches.greedy import Greedy
+
+DELETION = Target(visible="others", sign=-1)
+UNDESIRABLE = Target(visible="others", sign=1)
+SHARDS = "name=x shards=x.tar label=cls class_names=null keys=null limit=9 seed=0 exif=false"
+MASK = (
+    "anchor=none gamma=.3 tv_weight=1.7 l1_weight=3. beta=2. cells=28 steps=200 rate=.1 decay=none "
+    "reduction=mean tv=root norm=mean score=probability start=ones noise=0. kernel=11 sigma=5. "
+    "align_corners=true seed=0"
+)
+TIMM = "name=resnet18 weights=hub match=name cam_layer=null kwargs={} preprocessing={}"
+CLASSES = {
+    "pipeline.data.shards.Shards": SHARDS,
+    "pipeline.masking.adversarial.Adversarial": "attack=pgd epsilon=.03 steps=9 step_size=.01",
+    "pipeline.masking.black.Black": "",
+    "pipeline.masking.blur.Blur": "sigma=5. kernel=11",
+    "pipeline.masking.corruption.Corruption": "kind=fog severity=5 seed=0",
+    "pipeline.masking.mean.Mean": "",
+    "pipeline.masking.token_drop.TokenDrop": "",
+    "pipeline.masking.zero.Zero": "",
+    "pipeline.methods.class_targeted.ClassTargeted": "",
+    "pipeline.methods.gradcam.GradCam": "eigen_smooth=false aug_smooth=false",
+    "pipeline.methods.moxi.Moxi": "objective=insertion stop=budget budget=3",
+    "pipeline.methods.moxi.MoxiMinus": "",
+    "pipeline.methods.moxi_minus.MoxiMinus": "",
+    "pipeline.methods.pairwise.Pairwise": "",
+    "pipeline.methods.random.Random": "seed=0",
+    "pipeline.methods.rollout.Rollout": "",
+    "pipeline.methods.shapley.ShapleyExact": "",
+    "pipeline.methods.shapley.ShapleyMoxi": "rounds=200 seed=0",
+    "pipeline.methods.shapley.ShapleyPermutation": "permutations=50 antithetic=true seed=0",
+    "pipeline.methods.undesirable.Undesirable": MASK,
+    "pipeline.methods.undesirable_greedy.UndesirableGreedy": "stop=gain budget=null",
+    "pipeline.models.TimmModel": TIMM,
+    "pipeline.models.timm.TimmModel": f"{TIMM} label=null output=softmax",
+    "pipeline.players.patch_grid.PatchGrid": "grid=7",
+    "pipeline.setsum.model.SetSumModel": "weights=x.safetensors width=128 depth=3",
+    "pipeline.experiments.setsum.model.SetSumModel": "weights=x.safetensors width=128 depth=3",
+}
+"""Every class that a YAML file named, with all of its settings then."""
+
+CHOICES = {
+    "cluster": "local ray",
+    "dataset": "celeba composite cub demo folder imagenet setsum vggface2 webdataset",
+    "experiment": "baselines_demo moxi_fig3_deit_tiny moxi_fig3_resnet18 moxi_fig3_vit_tiny "
+    "moxi_fig4 moxi_fig5 moxi_fig6 moxi_fig7 quickstart setsum smdl_clip smdl_demo smdl_division "
+    "smdl_table1 smdl_table1_celeba smdl_table1_cub smdl_table1_vggface2 smdl_table2_cub "
+    "two_phase_demo undesirable_consistency undesirable_demo undesirable_tables_resnet18 "
+    "undesirable_tables_vgg19",
+    "judge": "energy mas monotonicity moxi mu_fidelity pointing regions regions_least rise sanity "
+    "smdl_iclr smdl_region srg",
+    "masking": "black blur brightness fgsm fog gaussian_noise linear_imputation mean motion_blur "
+    "pgd token_drop zero",
+    "methods": "blurred_random center_gaussian chefer class_targeted eigencam f_ntc f_tc gradcam "
+    "gradcam_moxi gradcam_pp hirescam hsic hsic_grid8 input_x_gradient integrated_gradients "
+    "kernel_shap kernel_shap_slico layercam lime lime_slico mda moxi_backward moxi_backward_vit "
+    "moxi_beam moxi_bidirectional moxi_both_ends moxi_both_ends_many moxi_deletion moxi_insertion "
+    "moxi_joint moxi_minus moxi_phase_window moxi_rivals moxi_screened moxi_screened_deletion "
+    "moxi_screened_deletion_vit moxi_screened_vit moxi_stale_scope moxi_windowed occlusion "
+    "pairwise random_0 random_1 random_2 rise rise_1000 rise_players rollout saliency scorecam "
+    "shapley_exact shapley_moxi shapley_permutation smdl smdl_beam smdl_bidirectional smdl_iclr "
+    "smdl_joint smdl_lima smdl_paper_cosine smdl_phase_window smdl_stale_scope smdl_vggface2 "
+    "smdl_vps smdl_windowed smoothgrad squaregrad undesirable_base undesirable_greedy vargrad "
+    "xgradcam",
+    "model": "dual_encoder efficientnet_lite0 setsum timm torchvision",
+    "players": "groups_cub groups_face label_maps patch14 patch2 patch7 saliency_groups seeds "
+    "segment_anything slico",
+    "source": "celeba csv cub folder image_folder imagenet vggface2",
+    "submit": "cronjob kuberay local ray slurm",
+    "sweep": "grid optuna",
+    "tracking": "disabled offline online tensorboard",
+    "until": "decided never",
+}
+JOBS = (
+    "aggregate check compact compare decide demo evaluate evidential fig5 figures pack plan "
+    "prototypes reevaluate select setsum show submit sync undesirable verify"
+)
+
+
+@pytest.mark.parametrize("path", CLASSES)
+def test_a_yaml_of_an_earlier_release_still_makes_its_component(path):
+    given = (one.partition("=") for one in CLASSES[path].split())
+    made = component({"_target_": path} | {key: yaml.safe_load(value) for key, _, value in given})
+    assert type(made).__name__ in (path.rpartition(".")[2], "Subset")
+
+
+def test_groups_and_jobs_keep_their_names():
+    for group, names in CHOICES.items():
+        assert {path.stem for path in (CONF / group).glob("*.yaml")} >= set(names.split())
+    for name in JOBS.split():
+        assert importlib.import_module(f"jobs.{name}").main.name == name
+
+
+def test_what_was_renamed_does_the_same():
+    """An additive game: what searches found by their old names, from Python too."""
+    from pipeline.methods.moxi import Moxi, MoxiMinus
+    from pipeline.methods.undesirable_greedy import UndesirableGreedy
+
+    assert Moxi(objective="deletion") == Subset(score=DELETION, search=Greedy())
+    assert UndesirableGreedy(stop="gain") == Subset(score=UNDESIRABLE, search=Greedy(), gain=True)
+    few = ShapleyPermutation(permutations=4)
+    assert few.orders(99) == 4 and few.most_forwards(99) == 4 * 98
+    for method in (Moxi(objective="insertion", stop="budget", budget=2), MoxiMinus(), few):
+        found = play(method, lambda c_CN: c_CN.float() @ torch.tensor([1.0, 4, 2]), 3)
+        assert found["insertion"].order[:2] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("method", "option", "expected"),
+    [
+        ("shapley_permutation", "permutations=10", ShapleyPermutation(permutations=10)),
+        ("undesirable_greedy", "stop=gain", Subset(score=UNDESIRABLE, search=Greedy(), gain=True)),
+        ("moxi_deletion", "objective=deletion", Subset(score=DELETION, search=Greedy())),
+    ],
+)
+def test_options_of_earlier_commands_are_taken(method, option, expected):
+    given = ["dataset=demo", f"methods=[{method}]", f"methods.{method}.{option}"]
+    settings = evaluate.main.settings(given)
+    assert component(settings["methods"][method]) == expected
+
+
+def test_odd_numbers_of_antithetic_orders_are_refused():
+    with pytest.raises(UsageError, match="permutations=3: antithetic orders come in pairs"):
+        ShapleyPermutation(permutations=3)
+
+
+def test_a_setting_may_be_called_like_a_group_of_choices():
+    """Hydra takes `cluster=label` for the choice of a group, since others have `cluster=ray`."""
+    told = aggregate.main.settings(["out=x", "cluster=json.site", "tracking=disabled"])
+    assert (told["cluster"], told["tracking"]["mode"]) == ("json.site", "disabled")
+    assert aggregate.main.settings(["out=x"])["cluster"] is None  # not the one before
+    asked = ["out=x", "method=a", "against=b", "judge=regions"]
+    assert decide.main.settings(asked)["judge"] == "regions"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("experiment", "more"),
+    [
+        ("moxi_fig4", []),
+        ("moxi_fig6", []),
+        ("moxi_fig7", []),
+        ("moxi_fig3_resnet18", ["methods=[gradcam,saliency]"]),
+        ("moxi_fig3_vit_tiny", ["methods=[saliency]"]),
+    ],
+)
+def test_an_experiment_may_be_run_with_fewer_methods_than_its_table(experiment, more):
+    given = [f"experiment={experiment}", *more, "model.name=none"]
+    with pytest.raises(UsageError, match=r"model\.name='none'"):  # which is looked at last
+        build(evaluate.main.settings(given))
+
+
+def test_masks_have_their_settings_still():
+    given = ["dataset=demo", "methods=[f_tc]", "methods.f_tc.decay=none", "greedy_grid=7"]
+    assert undesirable.main.settings(given)["greedy_grid"] == 7
+
+
+def test_a_setting_of_an_earlier_default_brings_the_others_of_then():
+    data = ["dataset.name=x", "dataset.shards=x.tar", "out=nowhere"]
+    found = evaluate.main._composed([*data, "methods.moxi_insertion.budget=3"])
+    assert found["methods"]["moxi_insertion"]["budget"] == 3 and "moxi_minus" in found["methods"]
+    chosen = evaluate.main._composed([*data, "methods=[gradcam]"])
+    assert list(chosen["methods"]) == ["gradcam"]

@@ -1,0 +1,137 @@
+"""What people type after `key=` reaches the job as typed, and Hydra's grammar keeps working."""
+
+import pytest
+
+from jobs import evaluate, show
+from pipeline.config.sweeps import parsed
+from pipeline.config.typed import SettingKind, meant
+from pipeline.errors import UsageError
+
+NAMES = """
+Café|写真|photos (1)|photos(1)|photos [old]|[old]|Anna's|Tom & Ann|Smith, J|#1|it's "so"|a=b|a{b}c
+007|2024|1e5|1.10|1_000|True|nan|100%|$5|a;b|`x`|(a|[a|x,|epoch=9-step=100.ckpt|back\\slash|-5
+""".strip().replace("\n", "|")
+DATA = ("dataset.name=x", "dataset.shards=x.tar", "out=run")
+TIMM = (*DATA, "model=timm", "model.name=test_resnet")
+
+
+def found(command, *overrides: str, key: str = ""):
+    """The value of the last setting that is given."""
+    value = command.settings(overrides)
+    for name in (key or overrides[-1].partition("=")[0].lstrip("+")).split("."):
+        value = value[name]
+    return value
+
+
+def test_names_are_taken_as_they_are_typed():
+    for name in NAMES.split("|"):
+        for kind in (SettingKind(text=True), SettingKind(text=True, many=True)):
+            several = kind.many and name.startswith("[") and name.endswith("]")
+            assert meant(name, kind) == ([name[1:-1]] if several else name)
+            assert meant(f"/data/{name}", kind) == f"/data/{name}"
+    given = [f"{key}=Anna's (1), é" for key in ("out", "target", "model.weights", "dataset.shards")]
+    settings = evaluate.main.settings([*TIMM, *given])
+    assert settings["out"] == settings["target"] == settings["model"]["weights"] == "Anna's (1), é"
+    assert settings["dataset"]["shards"] == "Anna's (1), é"
+
+
+@pytest.mark.parametrize(
+    ("override", "value"),
+    [
+        ("dataset.shards=[a.tar,b.tar]", ["a.tar", "b.tar"]),
+        ("dataset.shards=[a (1).tar, 'b, c.tar', Café.tar]", ["a (1).tar", "b, c.tar", "Café.tar"]),
+        ("dataset.shards=x-{0..9}.tar", "x-{0..9}.tar"),
+        ('dataset.shards="x-{0..9}.tar"', "x-{0..9}.tar"),
+        ("dataset.keys='a b'", "a b"),
+        ("dataset.keys=a\\,b", "a,b"),
+        ("dataset.keys=null", None),
+        ("dataset.keys=${out}/é (1).txt", "run/é (1).txt"),
+        ("dataset.limit=5", 5),
+        ("dataset.exif=true", True),
+        ("tracking.tags=v1.10", ["v1.10"]),
+        ("tracking.tags=[1.10,b]", ["1.10", "b"]),
+        ("tracking.tags=a,b", ["a", "b"]),
+        ("model.kwargs.num_classes=2", 2),
+        ("+model.kwargs.num_classes=2", 2),
+        ("model.kwargs={num_classes: 2, checkpoint_path: a (1)}", None),
+    ],
+)
+def test_lists_numbers_and_quotes_mean_what_they_did(override, value):
+    value = value if "{num" not in override else {"num_classes": 2, "checkpoint_path": "a (1)"}
+    assert found(evaluate.main, *TIMM, override) == value
+
+
+def test_names_of_methods_need_no_brackets():
+    for given in ("gradcam,random_0", "[gradcam,random_0]", "[gradcam, random_0]"):
+        assert list(found(evaluate.main, *DATA, f"methods={given}")) == ["gradcam", "random_0"]
+    split = evaluate.main.settings([*DATA, "methods=[gradcam,", "random_0]"])  # by the shell
+    assert list(split["methods"]) == ["gradcam", "random_0"]
+    assert list(found(evaluate.main, *DATA, "methods=gradcam")) == ["gradcam"]
+
+
+def test_home_is_found_in_every_path(monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert found(evaluate.main, *DATA, "dataset.shards=[~/a,b~/c]") == [f"{tmp_path}/a", "b~/c"]
+    (tmp_path / "experiment").mkdir()
+    (tmp_path / "experiment" / "own.yaml").write_text(
+        "# @package _global_\ndataset: {name: x, shards: [~/a.tar], keys: ~/keys}\n"
+    )
+    where = f"hydra.searchpath=[file://{tmp_path}]"
+    settings = evaluate.main.settings([where, "experiment=own", "out=~"])
+    assert settings["out"] == str(tmp_path)
+    assert settings["dataset"]["shards"] == [f"{tmp_path}/a.tar"]
+    assert settings["dataset"]["keys"] == f"{tmp_path}/keys"
+
+
+def test_a_sweep_is_split_where_somebody_means_several():
+    given = ["masking=zero,blur", "out=a,b (1)", "model.label=1.10,2", "players.grid=7,14"]
+    given += ["dataset.seed=range(1,3)", "target='a,b'", "dataset.keys=a (1)"]
+    found = parsed(given, lambda given: {"given": given})
+    assert {axis.option: list(axis.values) for axis in found.axes} == {
+        "masking": ["zero", "blur"],
+        "out": ["a", "b (1)"],
+        "model.label": ["1.10", "2"],
+        "players.grid": ["7", "14"],
+        "dataset.seed": ["1", "2"],
+    }
+    assert found.compose({}).settings["given"] == ["target='a,b'", "dataset.keys=a (1)"]
+
+
+@pytest.mark.parametrize(
+    ("command", "words", "said"),
+    [
+        (
+            evaluate,
+            "out=x|photos",
+            "if it belongs to out=x, write 'out=x photos'",
+        ),
+        (evaluate, "out|=|runs/x", "out =: write out=runs/x, without blanks"),
+        (evaluate, "out=|runs/x", "write out=runs/x"),
+        (evaluate, "--out|runs/x", "--out: settings are given without dashes: out=runs/x"),
+        (evaluate, "--out=runs/x", "settings are given without dashes: out=runs/x"),
+        (evaluate, "--max-failed=1", "settings are given without dashes: max_failed=1"),
+        (show, "runs/x", "'runs/x': give key=value, such as out=runs/x"),
+        (evaluate, "quickstart", "'quickstart': give key=value, such as experiment=quickstart"),
+        (evaluate, "dataset.limit=1,000", "write dataset.limit=1000, without commas"),
+        (evaluate, "players.grid=7,14", "players.grid=7,14: give one value; with -m each is tried"),
+        (evaluate, "methods=[GradCAM]", "methods/GradCAM does not exist: use gradcam"),
+        (evaluate, "methods=[grad-cam]", "methods/grad-cam does not exist: use gradcam"),
+        (
+            evaluate,
+            "players=blur",
+            "blur is of masking, write masking=blur",
+        ),
+        (evaluate, "limit=5", "limit: no such setting; use dataset.limit"),
+        (
+            evaluate,
+            r"out=C:\data\pets",
+            "a path of Windows; WSL has it as /mnt/c/data/pets",
+        ),
+        (show, "out=x|ky=5", "ky: no such setting; use one of key"),
+    ],
+)
+def test_a_mistake_is_answered_with_what_to_write(command, words, said):
+    with pytest.raises(UsageError) as caught:
+        command.main.settings([*(DATA[:2] if command is evaluate else ()), *words.split("|")])
+    assert said in str(caught.value)
+    assert "\n" not in str(caught.value) and len(str(caught.value)) < 250

@@ -1,0 +1,154 @@
+"""Shards in an object store: a server on loopback that speaks S3."""
+
+import logging
+import threading
+
+import fsspec
+import pytest
+from werkzeug.serving import make_server
+from werkzeug.wrappers import Response
+
+from pipeline.data.index import load
+from pipeline.data.shards import Shards
+from pipeline.errors import UsageError
+from pipeline.storage import Storage
+from tests.support.files import write_tar
+
+pytest.importorskip("s3fs")
+server = pytest.importorskip("moto.server")
+
+
+@pytest.fixture(scope="module")
+def endpoint():
+    logging.getLogger("werkzeug").setLevel(logging.ERROR)
+    s3 = server.ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
+    s3.start()
+    host, port = s3.get_host_and_port()
+    yield f"http://{host}:{port}"
+    s3.stop()
+
+
+@pytest.fixture
+def store(endpoint, tmp_path, monkeypatch):
+    import s3fs
+
+    named = {"ACCESS_KEY_ID": "x", "SECRET_ACCESS_KEY": "y", "ENDPOINT_URL_S3": endpoint}
+    for name, value in named.items():
+        monkeypatch.setenv(f"AWS_{name}", value)
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
+    monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
+    s3fs.S3FileSystem.clear_instance_cache()
+    fs = s3fs.S3FileSystem()
+    if not fs.exists("bucket"):
+        fs.mkdir("bucket")
+    return fs
+
+
+def test_shards_of_a_bucket_are_indexed_and_read(store, tmp_path):
+    members = {f"{k}.{e}": c for k in "abc" for e, c in (("jpg", b"x" * 5000), ("cls", b"3"))}
+    content = write_tar(tmp_path / "0.tar", members).read_bytes()
+    for folder in "pq":
+        store.pipe_file(f"bucket/{folder}/0.tar", content)
+    data = Shards(name="x", shards=["s3://bucket/p/*.tar", "s3://bucket/q/0.tar"])
+    refs = list(data.index())
+    assert [(ref.shard, ref.key) for ref in refs] == [
+        (f"{f}/0.tar", k) for f in "pq" for k in "abc"
+    ]
+    assert data.read(refs[4]).encoded == b"x" * 5000 and data.read(refs[4]).label == 3
+    before = load("s3://bucket/p/0.tar", "0.tar").stamp
+    store.pipe_file("bucket/p/0.tar", content.replace(b"x" * 5000, b"y" * 5000))  # of equal size
+    assert load("s3://bucket/p/0.tar", "0.tar").stamp != before
+
+
+@pytest.mark.parametrize(
+    ("url", "said"),
+    [
+        ("s3://bucket/none.tar", "does not exist"),
+        ("s3://nobucket/x.tar", "bucket does not exist"),
+        ("s3://nobucket/*.tar", "nothing matches"),
+    ],
+)
+def test_what_is_not_there_is_one_line(store, url, said):
+    with pytest.raises(UsageError, match=said) as caught:
+        list(Shards(name="x", shards=url).index())
+    assert "\n" not in str(caught.value)
+
+
+REFUSALS = {
+    "minio": (412, "<Code>PreconditionFailed</Code><Message>not held</Message><Key>k</Key>"),
+    "without a word": (412, ""),
+    "conflict": (409, "<Code>ConditionalRequestConflict</Code><Message>try later</Message>"),
+}
+
+
+class Other:
+    """moto's store, which names the condition that failed as AWS does, with another's words."""
+
+    def __init__(self, status: int, said: str):
+        self.app = server.DomainDispatcherApplication(server.create_backend_app)
+        self.refusal = status, f"<Error>{said}</Error>".encode() if said else b""
+
+    def __call__(self, environ, start_response):
+        answer = Response.from_app(self.app, environ)
+        if answer.status_code == 412:
+            answer.status_code, answer.data = self.refusal
+        return answer(environ, start_response)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("who", REFUSALS)
+def test_a_race_that_is_lost_is_known_whatever_the_store_calls_it(who, store, monkeypatch):
+    other = make_server("127.0.0.1", 0, Other(*REFUSALS[who]), threaded=True)
+    threading.Thread(target=other.serve_forever, daemon=True).start()
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://127.0.0.1:{other.server_port}")
+    type(store).clear_instance_cache()
+    place = Storage("s3://bucket/run")
+    path = place.path("lock", f"{who}.json")
+    place.create(path, b"mine")
+    with pytest.raises(FileExistsError):
+        place.create(path, b"yours")
+    assert place.fs.cat_file(path) == b"mine"
+    other.shutdown()
+    type(store).clear_instance_cache()
+
+
+class Azure(fsspec.AbstractFileSystem):
+    """As adlfs: it writes over what is there unless told not to, and ignores words it does not
+    know."""
+
+    protocol = ("abfs", "az")
+
+    def __init__(self):
+        self.blobs = {}
+
+    def pipe_file(self, path, value, overwrite=True, **ignored):
+        if path in self.blobs and not overwrite:
+            error = OSError("The specified blob already exists.")
+            error.status_code, error.error_code = 409, "BlobAlreadyExists"
+            raise error
+        self.blobs[path] = value
+
+
+class Google(Azure):
+    """As gcsfs, whose errors carry a code."""
+
+    protocol = ("gs", "gcs")
+
+    def pipe_file(self, path, value, mode="overwrite"):
+        if path in self.blobs and mode == "create":
+            error = Exception("At least one of the pre-conditions you specified did not hold., 412")
+            error.code = 412
+            raise error
+        self.blobs[path] = value
+
+
+@pytest.mark.parametrize("fs", [Azure(), Google()], ids=["azure", "google"])
+def test_other_stores_create_once_too(fs, monkeypatch):
+    monkeypatch.setattr(fsspec.core, "url_to_fs", lambda url: (fs, "x"))
+    Storage("memory://x").create("x/1", b"mine")
+    with pytest.raises(FileExistsError):
+        Storage("memory://x").create("x/1", b"yours")
+    assert fs.blobs == {"x/1": b"mine"}
+    monkeypatch.setattr(fs, "pipe_file", lambda *_, **__: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        Storage("memory://x").create("x/2", b"mine")

@@ -1,0 +1,282 @@
+"""Tables and lists as spreadsheets, editors and Windows save them: read as clean ones, or told."""
+
+import codecs
+import logging
+import re
+from pathlib import Path
+
+import pytest
+
+from pipeline.data.names import listed_names
+from pipeline.data.packers.csv_file import CsvFile
+from pipeline.data.shards import Shards
+from pipeline.data.text import decimal_mark, decoded, number, whole
+from pipeline.errors import UsageError
+from tests.support.files import write_tar
+
+HEADER = "path,label,class_name,split,left,top,right,bottom,colour\n"
+CLEAN = HEADER + (
+    "cat/1.png,0,Café cat,train,1.5,2,30,1204.25,dark brown\n"
+    "dog 2.png,1,Dog,test,,,,,white\n"
+    "cat/3.png,0,Café cat,test,3,4,31,41.5,\n"
+)
+
+
+def entries(folder: Path, content: str | bytes, **options) -> list[tuple]:
+    """What a file says of its images."""
+    raw = content.encode() if isinstance(content, str) else content
+    (folder / "images.csv").write_bytes(raw)
+    reader = CsvFile(root=str(folder), **options)
+    names = reader.class_names()
+    found = []
+    for e in reader.entries():
+        name = names[e.label] if names and e.label is not None else None
+        found.append((e.key, e.label, name, e.boxes, e.split, e.identity, dict(e.attributes)))
+    return found
+
+
+def labels(folder: Path, *cells: str, **options) -> list[int | None]:
+    rows = "".join(f'{i}.png,"{cell}"\n' for i, cell in enumerate(cells))
+    return [found[1] for found in entries(folder, f"path,label\n{rows}", **options)]
+
+
+def semicolons(text: str) -> str:
+    """As spreadsheets save a table where the comma stands before decimals."""
+    return text.replace(",", ";").replace(".5", ",5").replace(".25", ",25")
+
+
+SAVED = {
+    "byte-order mark": CLEAN.encode("utf-8-sig"),
+    "UTF-16": CLEAN.replace(",", "\t").encode("utf-16"),
+    "UTF-16 without a mark": CLEAN.encode("utf-16-be"),
+    "UTF-32": codecs.BOM_UTF32_LE + CLEAN.encode("utf-32-le"),
+    "semicolons": semicolons(CLEAN),
+    "thousands": semicolons(CLEAN).replace("1204,25", "1.204,25"),
+    "tabs": CLEAN.replace(",", "\t"),
+    "bars": CLEAN.replace(",", "|"),
+    "a separator's line": "sep=;\n" + semicolons(CLEAN),
+    "Windows": CLEAN.replace("\n", "\r\n"),
+    "Windows twice": CLEAN.replace("\n", "\r\r\n"),
+    "an old Mac": CLEAN.replace("\n", "\r"),
+    "accents apart": CLEAN.replace("é", "e\N{COMBINING ACUTE ACCENT}"),
+    "one accent apart": CLEAN.replace("é", "e\N{COMBINING ACUTE ACCENT}", 1),
+    "a no-break space": CLEAN.replace("Café ", "Café\N{NO-BREAK SPACE}", 1),
+    "empty rows": CLEAN.replace("\ndog", "\n,,,,,,,,\n\n  \ndog") + ",,,,,,,,\n" * 3,
+    "empty columns": CLEAN.replace("\n", ",,\n"),
+    "a title": "Our pets,,,,,,,,\n\n" + CLEAN,
+    "a comment": "# exported today, by hand\n" + CLEAN,
+    "capitals": CLEAN.replace(HEADER, HEADER.upper().replace("COLOUR", "colour")),
+    "words": CLEAN.replace("class_name", " Class Name ").replace("label", "Label"),
+    "blanks": CLEAN.replace(",", " , "),
+    "quotes": "".join(f'"{line}"\n'.replace(",", '","') for line in CLEAN.splitlines()),
+    "quotes taken for text": CLEAN.replace("dark brown", '"""dark brown"""'),
+    "backslashes": CLEAN.replace("cat/", "cat\\"),
+    "labels as floats": CLEAN.replace(",0,", ",0.0,").replace(",1,", ",1.0,"),
+    "pandas": "".join(
+        f"{i - 1 if i else ''},{line}\n" for i, line in enumerate(CLEAN.splitlines())
+    ),
+    "header twice": CLEAN + HEADER,
+    "another name of path": CLEAN.replace("path", "file_name"),
+}
+
+
+@pytest.mark.parametrize("saved", SAVED)
+def test_a_table_is_read_however_it_was_saved(tmp_path, saved):
+    cat, dog, last = entries(tmp_path, SAVED[saved])
+    assert cat[:4] == ("cat/1", 0, "Café cat", ((1.5, 2, 30, 1204.25),))
+    assert dog == ("dog 2", 1, "Dog", (), "test", None, {"colour": "white"})
+    assert last[2:] == ("Café cat", ((3, 4, 31, 41.5),), "test", None, {})
+
+
+@pytest.mark.parametrize(
+    ("cells", "found"),
+    [
+        (["0.0", "1.0", "", "10.0"], [0, 1, None, 10]),
+        (["2", "n/a", "10", "-1", "NaN", "None", "?", "-", "NULL"], [2, None, 10] + [None] * 6),
+        (["007", "7", "8,0"], [7, 7, 8]),
+        (["dog", "N/A", "cat", "", "nan"], [1, None, 0, None, None]),
+        (["Ärger", "zebra", "Zug", "ant"], [3, 2, 0, 1]),
+        (["4000000001", "7"], [0, 1]),  # ids, sorted as text
+    ],
+)
+def test_numbers_stay_numbers_and_what_is_unknown_renumbers_nobody(tmp_path, cells, found):
+    assert labels(tmp_path, *cells) == found
+
+
+@pytest.mark.parametrize(
+    ("cells", "said"),
+    [
+        (["1", "2", "cat"], r"images.csv:4: 'cat': expected a class index, as '1' on line 2"),
+        (["cat", "dog", "3"], r"images.csv:4: '3': expected a class's name, as 'cat' on line 2"),
+        (["cat", "none"], r"images.csv:3: 'none': expected a class's name, or an empty cell"),
+        (["1", "1.000"], r"images.csv:3: '1.000': expected a class index"),
+        (["1", "2.5"], r"images.csv:3: '2.5': expected a class index"),
+    ],
+)
+def test_labels_of_two_kinds_are_refused(tmp_path, cells, said):
+    with pytest.raises(UsageError, match=f"{said}.*; source.labels=names takes every cell"):
+        labels(tmp_path, *cells)
+    assert None not in labels(tmp_path, *cells, labels="names")
+
+
+def test_names_alone_are_labels(tmp_path):
+    found = entries(tmp_path, "Image;Class name\nb.png;dog\na.png;cat\n")
+    assert [row[:3] for row in found] == [("b", 1, "dog"), ("a", 0, "cat")]
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("Datei,Klasse\na.png,3\n", r"images.csv:1: 'Datei,Klasse': expected names .* path among"),
+        ("path,Label,LABEL\na.png,3,4\n", r"expected one column label, not 'Label' and 'LABEL'"),
+        ("path,label\na.png,3\nb.png,3,4\n", r"csv:3: 'b.png,3,4': expected 2 fields: path, label"),
+        ("path,label\na.png\n", r"csv:2: 'a.png': expected 2 fields: path, label"),
+        ('path,label\na.png,"3\nb.png,4\n', r"csv:2: 'a.png,\"3': expected fields whose quotes"),
+        ("path;left;top;right;bottom\na.png;1.234;2;3;4\n", r"csv:2: '1.234': .* in one way"),
+        ('path,left,top,right,bottom\na.png,"1,234",2,3,4\n', r"csv:2: '1,234': .* in one way"),
+        ("path;left;top;right;bottom\na.png;1,5;2.5;3;4\n", r"csv:2: '2.5': .* in one way"),
+        ("path,left,top,right,bottom\na.png,n/a,2,3,4\n", r"csv:2: 'n/a,2,3,4': expected four"),
+        ("path,label\n/elsewhere/a.png,3\n", r"csv:2: '/elsewhere/a.png': expected a path below"),
+        ("", r"images.csv:1: '': expected names of columns"),
+    ],
+)
+def test_what_is_ambiguous_is_told_with_its_line(tmp_path, text, said):
+    with pytest.raises(UsageError, match=said) as caught:
+        entries(tmp_path, text)
+    assert "\n" not in str(caught.value)
+
+
+def test_a_code_page_is_named_or_refused(tmp_path):
+    saved = CLEAN.encode("cp1252")
+    with pytest.raises(UsageError, match=r"csv:2: 'Café cat' is .* source.encoding=cp1252 if it"):
+        entries(tmp_path, saved)
+    assert entries(tmp_path, saved, encoding="cp1252") == entries(tmp_path, CLEAN)
+    russian = "path,label\na.png,кошка\n".encode("cp1251")
+    assert entries(tmp_path, russian, encoding="cp1251")[0][2] == "кошка"
+    with pytest.raises(UsageError, match=r"csv:5: 'Café.png' has a letter that is no UTF-8"):
+        entries(tmp_path, CLEAN.encode("utf-8") + b"Caf\xe9.png,,,,,,,,\n")
+    with pytest.raises(UsageError, match=r"images.csv is no text"):
+        entries(tmp_path, CLEAN.replace("white", "white\0 "))
+    with pytest.raises(UsageError, match=r"images.csv is a workbook, no text"):
+        entries(tmp_path, b"PK\x03\x04\x14\x00\x06\x00\x08\x00\xff")
+    with pytest.raises(UsageError, match=r"source.encoding=windows: no such encoding"):
+        entries(tmp_path, CLEAN, encoding="windows")
+
+
+def test_classes_that_are_probably_one_are_named(tmp_path, caplog):
+    (tmp_path / "images.csv").write_text("path,label\na.jpg,Cat\nb.jpg,cat\nc.jpg,Dog\n")
+    assert CsvFile(root=str(tmp_path)).class_names() == ["Cat", "Dog", "cat"]
+    assert "'Cat', 'cat' count as 2 classes; write them alike if they are one" in caplog.text
+    assert "Dog" not in caplog.text
+
+
+def test_columns_that_mean_nothing_are_named(tmp_path, caplog):
+    with caplog.at_level(logging.WARNING):
+        (found,) = entries(tmp_path, "path,Lable,Art\na.png,3,cat\n")
+    assert found[1] is None and found[-1] == {"Lable": "3", "Art": "cat"}
+    assert "kept as attributes: Lable, Art; columns with a meaning that are not" in caplog.text
+
+
+def test_numbers():
+    assert [whole(text) for text in ("3", "-1", "3.", "3.0", "3,00", "3.000000", " 4 ")] == [
+        *(3, -1, 3, 3, 3, 3, 4)
+    ]
+    assert whole("1.000000000000000000e+01") == 10
+    for text in ("3.000", "3,000", "1.5", "1e5", "1.23E+05", "x", "1_0"):
+        with pytest.raises(ValueError, match=re.escape(text)):
+            whole(text)
+    assert number("1.234,5", ",") == number("1,234.5") == number("1234.5") == 1234.5
+    for text, mark in (("1,5", "."), ("1.5", ","), ("12,34.5", "."), ("inf", "."), ("1_0", ".")):
+        with pytest.raises(ValueError, match=text):
+            number(text, mark)
+    for texts, mark in (
+        (["1", "2"], "."),
+        (["1.234", "0.234"], "."),
+        (["1.234", "0,5"], ","),
+        (["1.234.567"], ","),
+        (["1.234,5", "7"], ","),
+    ):
+        assert decimal_mark(texts, points=False) == mark
+    assert decimal_mark(["1.234"], points=True) == "."
+
+
+KEYS = ("a", "b c", "d, e", 'the "f"', "Café", "кошка", "x/1 2", "x/1")
+
+
+@pytest.fixture
+def pets(tmp_path, monkeypatch) -> Path:
+    """A shard whose name and keys hold what names of people's files hold."""
+    monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
+    apart = {"Café": "Cafe\N{COMBINING ACUTE ACCENT}"}  # as a Mac packs it
+    return write_tar(tmp_path / "my pets-0.tar", {f"{apart.get(k, k)}.jpg": b"" for k in KEYS})
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    "row",
+    [
+        "{shard} {key}\n",
+        "{shard} {key} \r\n",
+        "{shard}\t{key}\n",
+        '"{shard}";"{quoted}"\n',
+        '{shard},"{quoted}",\n',
+    ],
+)
+def test_a_list_finds_its_samples_again(pets, caplog, row, encoding):
+    listed = pets.with_name("keys.txt")
+
+    def found(*keys):
+        said = [row.format(shard=pets.name, key=k, quoted=k.replace('"', '""')) for k in keys]
+        listed.write_bytes("".join(said).encode(encoding))
+        data = Shards(name="x", shards=str(pets), keys=str(listed))
+        return [KEYS[place] for _, places in data.indexed() for place in places]
+
+    for key in KEYS:
+        assert found(key) == [key]
+    assert found(*KEYS[::-1]) == list(KEYS) and not caplog.text
+    assert found("a", "nobody") == ["a"]
+    assert "1 of its paths are no samples here, the first: my pets-0.tar nobody" in caplog.text
+
+
+def test_a_list_of_paths_finds_its_samples(pets):
+    listed = pets.with_name("keys.txt")
+
+    def found(text):
+        listed.write_text(text, encoding="utf-8")
+        data = Shards(name="x", shards=str(pets), keys=str(listed))
+        return [KEYS[place] for _, places in data.indexed() for place in places]
+
+    for line in ("b c.jpg 3", "b c.jpg,3", '"b c.jpg";3.0;', "pets\\b c.JPG", "./b c.jpg", "b c"):
+        assert found(f"{line}\n") == ["b c"]
+    assert found("x\\1.jpg 2\nCafé.jpg 7\n") == ["Café", "x/1"]
+    with pytest.raises(UsageError, match=r"x/1 is my pets-0.tar x/1 2 and my pets-0.tar x/1; wri"):
+        found("x/1 2\n")  # the key, or x/1 of class 2
+    listed.write_bytes("Café.jpg\n".encode("cp1252"))
+    with pytest.raises(UsageError, match=r"keys.txt:1: 'Café.jpg' is in a code page .* save it as"):
+        Shards(name="x", shards=str(pets), keys=str(listed)).indexed().__next__()
+
+
+def test_names_of_classes():
+    def names(text):
+        return listed_names(decoded(text.encode(), "x"), "x", is_json=False)
+
+    plain = ["Café", "tench, Tinca", "7 up"]
+    for text in (
+        "Café\ntench, Tinca\n7 up",
+        "\ufeffCafé\r\ntench, Tinca\r\n7 up\r\n\r\n",
+        'Café\n"tench, Tinca"\n7 up\n',
+        '["Cafe\N{COMBINING ACUTE ACCENT}", "tench,\\u00a0Tinca", " 7 up"]',
+        'index,name\n2,7 up\n0,Café\n1,"tench, Tinca"\n',
+        "1;Café;\n2;tench, Tinca;\n3;7 up;\n;;\n",
+    ):
+        assert names(text) == plain
+    assert names("") is None and names("0\n1\n") == ["0", "1"]
+    for text, said in (
+        ("cat\n\ndog\n", "x:2: an empty line"),
+        ("\ncat\n", "x:1: an empty line"),
+        ("class_name\ncat\ndog\n", "x:1: 'class_name' reads as the name of a column"),
+        ("0,cat\n2,dog\n", "numbered, but not from 0 or 1"),
+        ('{"0": "cat"}', "no list"),
+    ):
+        with pytest.raises(UsageError, match=said):
+            listed_names(text, "x", is_json=text.startswith("{"))

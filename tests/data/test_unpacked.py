@@ -1,0 +1,422 @@
+"""Images without packing: folders, patterns, lists and tables give what packed tars give."""
+
+import json
+import shutil
+from pathlib import Path
+
+import fsspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from PIL import Image
+
+from jobs.evaluate import main as evaluate
+from pipeline.data.packers.image_folder import ImageFolder
+from pipeline.data.packing import pack, planned
+from pipeline.data.shards import Shards
+from pipeline.data.unpacked import Images
+from pipeline.errors import UsageError
+from pipeline.evaluation.rows import CURVES
+from pipeline.storage import RunDir
+from pipeline.storage.directory import Storage
+from tests.support.files import encode, write_tar
+from tests.support.processes import job
+
+FEATURES = {"image": {"_type": "Image"}, "label": {"_type": "ClassLabel", "names": ["cat", "dog"]}}
+
+
+def picture(i: int) -> bytes:
+    pixels = np.random.default_rng(i).integers(0, 255, (24, 32, 3), dtype=np.uint8)
+    return encode(Image.fromarray(pixels), "PNG")
+
+
+@pytest.fixture
+def folder(tmp_path) -> Path:
+    """<split>-less folders of two classes, and what systems leave beside images."""
+    root = tmp_path / "pets"
+    for i in range(6):
+        place = root / ("dog" if i % 2 else "cat") / f"{i}.png"
+        place.parent.mkdir(parents=True, exist_ok=True)
+        place.write_bytes(picture(i))
+    (root / ".DS_Store").write_bytes(b"x")
+    (root / "cat" / "notes.txt").write_text("no image")
+    return root
+
+
+def held(data: Shards) -> dict:
+    """All that rows stand on, by key."""
+    samples = (data.read(ref) for ref in data.index())
+    return {one.key: (one.label, one.content, one.encoded) for one in samples}
+
+
+def test_a_folder_is_read_as_its_packed_tars_are(folder, tmp_path):
+    tars = str(tmp_path / "tars")
+    pack(planned(ImageFolder(root=str(folder)), name="pets"), Storage(tars), source={})
+    packed = Shards(name="pets", shards=tars, class_names=f"{tars}/classnames.txt")
+    plain = Images(name="pets", path=str(folder))
+    assert held(plain) == held(packed) and len(held(plain)) == 6
+    assert plain.names() == packed.names() == ["cat", "dog"]
+    few = {"per_class": 2, "seed": 1}
+    chosen = Images(name="pets", path=str(folder), **few)
+    assert set(held(chosen)) == set(held(Shards(name="pets", shards=tars, **few)))
+
+
+def test_patterns_lists_and_several_folders(folder):
+    whole = held(Images(name="pets", path=str(folder)))
+    around = f"{folder}/cat/../*/*.png"
+    for path in (around, f"{folder}/**/*.png", [f"{folder}/cat", f"{folder}/dog"]):
+        assert held(Images(name="x", path=path)) == whole
+    (folder / "train").mkdir()
+    shutil.move(folder / "cat", folder / "train")
+    shutil.move(folder / "dog", folder / "train")
+    shutil.copytree(folder / "train", folder / "val")
+    of_val = Images(name="x", path=str(folder), split="val")
+    assert {key.removeprefix("val/"): one for key, one in held(of_val).items()} == whole
+
+
+def test_a_list_names_files_anywhere(folder, tmp_path):
+    elsewhere = tmp_path / "far" / "away.png"
+    elsewhere.parent.mkdir()
+    elsewhere.write_bytes(picture(9))
+    rows = ["pets/cat/0.png;7;blue", f"{elsewhere};3;", "far/../pets/dog/1.png;;red", "lost.png;1;"]
+    (tmp_path / "all.csv").write_text("File Name;label;colour\n" + "\n".join(rows) + "\n")
+    data = Images(name="x", path=str(tmp_path / "all.csv"))
+    refs = list(data.index())
+    samples = [data.read(ref, ["json"]) for ref in refs[:3]]
+    assert [one.label for one in samples] == [7, 3, None]
+    assert [one.encoded for one in samples] == [picture(0), picture(9), picture(1)]
+    assert json.loads(samples[0].members["json"])["attributes"] == {"colour": "blue"}
+    with pytest.raises(ValueError, match=r"lost\.png does not exist"):
+        data.read(refs[3])
+
+
+def table(count: int = 6) -> pa.Table:
+    images = [{"bytes": picture(i), "path": f"{i}.png"} for i in range(count)]
+    plain = pa.table({"image": images, "label": [i % 2 for i in range(count)], "age": range(count)})
+    described = {"huggingface": json.dumps({"info": {"features": FEATURES}})}
+    return plain.replace_schema_metadata(described)
+
+
+def test_tables_of_the_hub_and_those_that_datasets_saves(folder, tmp_path):
+    whole = sorted(one[1:] for one in held(Images(name="x", path=str(folder))).values())
+    place = tmp_path / "hub" / "data"
+    place.mkdir(parents=True)
+    pq.write_table(table(), place / "train-00000-of-00001.parquet", row_group_size=4)
+    with pa.ipc.new_stream(str(tmp_path / "saved.arrow"), table().schema) as file:
+        file.write_table(table(), max_chunksize=4)
+    for path in (place.parent, place / "*.parquet", tmp_path / "saved.arrow"):
+        data = Images(name="x", path=str(path))
+        assert sorted(one[1:] for one in held(data).values()) == whole
+        assert data.names() == ["cat", "dog"] and list(held(data)) == [str(i) for i in range(6)]
+    ages = Images(name="x", path=str(place), label="json.age")
+    assert [one[0] for one in held(ages).values()] == list(range(6))
+
+
+def test_tables_in_a_store_with_names_for_labels_and_columns_to_choose():
+    fs = fsspec.filesystem("memory")
+    plain = table().drop_columns(["image", "label"]).replace_schema_metadata()
+    pixels = pa.array([picture(i) for i in range(6)])
+    plain = plain.append_column("mask", pixels).append_column("photo", pixels)
+    plain = plain.append_column("label", pa.array(["dog", "cat", None] * 2).dictionary_encode())
+    with fs.open("/set/a.parquet", "wb") as file:
+        pq.write_table(plain, file)
+    data = Images(name="x", path="memory://set")
+    assert [one[0] for one in held(data).values()] == [1, 0, None] * 2 and data.names() == [
+        "cat",
+        "dog",
+    ]
+    assert [one[2] for one in held(data).values()] == [picture(i) for i in range(6)]
+    assert next(iter(data.index())).members["jpg"].columns == ("photo",)
+    other = Images(name="x", path="memory://set", image="mask")
+    assert next(iter(other.index())).members["jpg"].columns == ("mask",)
+
+
+@pytest.mark.parametrize(
+    ("path", "said"),
+    [
+        ("nowhere", "nowhere does not exist"),
+        ("*.gif", "no image file matches"),
+        ("tars", "holds tars: dataset=webdataset dataset.shards="),
+        ("texts", "holds no image file"),
+        ("plain.parquet", "no column with images"),
+        ("empty.csv", "path"),
+    ],
+)
+def test_what_holds_no_images_is_refused(tmp_path, path, said):
+    (tmp_path / "tars").mkdir()
+    (tmp_path / "tars" / "a.tar").write_bytes(b"")
+    (tmp_path / "texts").mkdir()
+    (tmp_path / "texts" / "a.txt").write_bytes(b"")
+    pq.write_table(pa.table({"a": [1]}), tmp_path / "plain.parquet")
+    (tmp_path / "empty.csv").write_text("name,label\nx,1\n")
+    with pytest.raises(UsageError, match=said):
+        list(Images(name="x", path=str(tmp_path / path)).index())
+
+
+def test_a_data_set_is_named_after_its_path():
+    for path, name in {
+        "/data/pets/": "pets",
+        "'/data/my pets/*/*.jpg'": "my-pets",
+        "lists/all.csv": "all",
+        "hf://datasets/a/b": "b",
+        "[/x/one,/x/two]": "one",
+    }.items():
+        found = evaluate.settings(["dataset=images", f"dataset.path={path}"])
+        assert (found["dataset"]["name"], found["out"]) == (name, f"runs/{name}")
+
+
+@pytest.mark.thorough
+def test_a_run_goes_on_when_the_folder_has_grown(folder, tmp_path, shared_ray):
+    asked = ["dataset=images", f"dataset.path={folder}", "methods=[random_0]", "players=patch2"]
+    asked += ["tracking=disabled", "cluster.actors=1", f"out={tmp_path}/run", shared_ray]
+    asked += ["model.name=test_resnet", "model.weights=random"]
+    job("evaluate", *asked)
+    (folder / "cat" / "new.png").write_bytes(picture(7))
+    (folder / "dog" / "1.png").write_bytes(picture(8))
+    said = job("evaluate", *asked)
+    rows = RunDir(f"{tmp_path}/run", CURVES).read()
+    assert sorted(set(rows["key"].to_pylist())) == ["cat/0", "cat/2", "cat/4", "cat/new"] + [
+        f"dog/{i}" for i in (1, 3, 5)
+    ]
+    assert "1 of its 7 images" in said.stderr + said.stdout or "bytes of 1 of" in (
+        said.stderr + said.stdout
+    )
+
+
+def _as_table(images, rows):
+    held = [{"bytes": images[name], "path": name} for name, *_ in rows]
+    labels = [label for _, label, _ in rows]
+    return pa.table({"image": held, "label": labels, "split": [split for *_, split in rows]})
+
+
+def test_twelve_pictures_have_the_same_classes_and_splits_whatever_lists_them(tmp_path):
+    """Folder, lists, tables, what `datasets` saves, packed tars."""
+    rows = [
+        (f"{i}.png", ("cat", "dog", "owl")[i % 3], "test" if i % 4 == 3 else "train")
+        for i in range(12)
+    ]
+    images = {name: picture(i) for i, (name, *_) in enumerate(rows)}
+    folder, hub, saved = (tmp_path / name for name in ("folder", "hub", "saved"))
+    for name, label, split in rows:
+        place = folder / split / label / name
+        place.parent.mkdir(parents=True, exist_ok=True)
+        place.write_bytes(images[name])
+    records = [
+        {"file_name": f"folder/{split}/{label}/{name}", "label": label, "split": split}
+        for name, label, split in rows
+    ]
+    lines = [",".join(record.values()) for record in records]
+    (tmp_path / "a.csv").write_text("\n".join(["file_name,label,split", *lines]))
+    (tmp_path / "a.txt").write_text("\n".join(f"{r['file_name']} {r['label']}" for r in records))
+    (tmp_path / "a.json").write_text(json.dumps(records))
+    (tmp_path / "a.jsonl").write_text("\n".join(map(json.dumps, records)))
+    pq.write_table(pa.Table.from_pylist(records), tmp_path / "a.parquet")
+    pq.write_table(_as_table(images, rows), tmp_path / "b.parquet")
+    for split in ("train", "test"):
+        mine = _as_table(images, [row for row in rows if row[2] == split]).drop_columns("split")
+        for place in (hub, saved / split):
+            place.mkdir(parents=True, exist_ok=True)
+        pq.write_table(mine, hub / f"{split}-00000-of-00001.parquet")
+        with pa.ipc.new_stream(str(saved / split / "data-00000-of-00001.arrow"), mine.schema) as to:
+            to.write_table(mine)
+    reader = ImageFolder(root=str(folder), splits=["train", "test"])
+    pack(planned(reader, name="pets"), Storage(str(tmp_path / "tars")), source={})
+
+    def seen(split: str | None, **given) -> dict[bytes, str]:
+        given = {"name": "x", "split": split} | given
+        data = Shards(**given) if "shards" in given else Images(**given)
+        names = data.names()
+        return {one.encoded: names[one.label] for one in map(data.read, data.index())}
+
+    for split in (None, "train", "test"):
+        wanted = {images[name]: label for name, label, of in rows if split in (None, of)}
+        for path in ("folder", "a.csv", "a.txt", "a.json", "a.jsonl", "a.parquet", "b.parquet"):
+            assert seen(split, path=str(tmp_path / path)) == wanted, path
+        assert seen(split, path=str(hub)) == seen(split, path=str(saved)) == wanted
+        assert seen(split, shards=str(tmp_path / "tars")) == wanted
+
+
+def test_labels_that_are_numbers_are_the_same_classes_everywhere(tmp_path):
+    for values, classes in {
+        ("0", "2", "10"): [0, 2, 10],
+        (0.0, 3.0, None): [0, 3, None],
+        (True, False, True): [1, 0, 1],
+    }.items():
+        tmp_path = tmp_path / "x"
+        tmp_path.mkdir()
+        names = [f"{i}.png" for i in range(3)]
+        rows = [(name, value, "x") for name, value in zip(names, values, strict=True)]
+        images = {name: picture(i) for i, name in enumerate(names)}
+        for name, image in images.items():
+            (tmp_path / name).write_bytes(image)
+        pq.write_table(_as_table(images, rows), tmp_path / "x.parquet")
+        records = [{"path": name, "label": value} for name, value, _ in rows]
+        (tmp_path / "x.jsonl").write_text("\n".join(map(json.dumps, records)))
+        said = ["" if value is None else value for value in values]
+        lines = [f"{name},{value}" for name, value in zip(names, said, strict=True)]
+        (tmp_path / "x.csv").write_text("\n".join(["path,label", *lines]))
+        members = images | {f"{r['path'][0]}.json": json.dumps(r).encode() for r in records}
+        write_tar(tmp_path / "tar.tar", dict(sorted(members.items())))
+        tar = Shards(name="x", shards=str(tmp_path / "tar.tar"), label="json.label")
+        lists = [
+            Images(name="x", path=str(tmp_path / f"x.{k}")) for k in ("parquet", "jsonl", "csv")
+        ]
+        for data in (*lists, tar):
+            assert [data.read(ref).label for ref in data.index()] == classes
+
+
+@pytest.mark.parametrize(
+    ("paths", "names", "labels"),
+    [
+        (["train/n1/images/0", "train/n2/images/0", "val/images/0"], ["n1", "n2"], [0, 1, None]),
+        (["bus/0", "train/0"], ["bus", "train"], [0, 1]),
+        (["seg_train/sea/0", "seg_test/sky/0", "seg_pred/0"], ["sea", "sky"], [None, 1, 0]),
+        (["x/train2017/a/0", "x/val2017/b/0"], ["a", "b"], [0, 1]),
+        (["label=cat/0", "label=dog/0"], ["cat", "dog"], [0, 1]),
+        (["split=train/label=3/0", "split=test/label=7/0"], None, [7, 3]),
+        (["train/cat/0", "test/cat/0"], ["cat"], [0, 0]),
+        (["PetImages/Cat/0", "PetImages/Dog/0"], ["Cat", "Dog"], [0, 1]),
+        (["cat/0", "cat/@eaDir/0.png/S", "dog/0", "#recycle/0", "dog/._0"], ["cat", "dog"], [0, 1]),
+        (["cat/0", "dog/0", "0"], None, [None, None, None]),
+        (["0/0", "1/0"], None, [0, 1]),
+        (["seg_train/seg_train/a/0", "seg_test/seg_test/b/0"], ["a", "b"], [1, 0]),
+        (["x/test/a/0", "x/train/b/0", "test/a/0", "train/b/0"], ["a", "b"], [0, 1, 0, 1]),
+        (["Test Set/a/0", "Training Set/b/0"], ["a", "b"], [0, 1]),
+        (["a/0", "b/0", "x/a/0", "x/b/0"], ["a", "b"], [0, 1, 0, 1]),
+    ],
+)
+def test_folders_are_classes_where_they_are_no_splits(tmp_path, paths, names, labels):
+    for path in paths:
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / f"{path}.png").write_bytes(picture(0))
+    data = Images(name="x", path=str(tmp_path))
+    assert data.names() == names and [data.read(ref).label for ref in data.index()] == labels
+
+
+@pytest.mark.parametrize(
+    ("split", "paths", "taken"),
+    [
+        ("test", ["cat/test/0", "cat/train/0", "dog/test/0"], ["cat/test/0", "dog/test/0"]),
+        ("test", ["a/seg_test/seg_test/x/0", "a/seg_train/x/0"], ["a/seg_test/seg_test/x/0"]),
+        ("val", ["val_256/0"], ["val_256/0"]),
+        ("val", ["cat/0", "dog/0", "val/cat/0", "val/dog/0"], ["val/cat/0", "val/dog/0"]),
+    ],
+)
+def test_a_split_may_lie_below_the_class_or_in_itself(tmp_path, split, paths, taken):
+    for path in paths:
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / f"{path}.png").write_bytes(picture(0))
+    data = Images(name="x", path=str(tmp_path), split=split)
+    assert [ref.key for ref in data.index()] == taken
+
+
+@pytest.mark.parametrize("name", ["photos [old]", "a{1,2}", "what?", "50% off, #1", "x.parquet"])
+def test_a_path_that_is_there_is_no_pattern(tmp_path, name):
+    """Folders of images, of tables and of tars, and patterns below them."""
+    place = tmp_path / name
+    for part in ("images/cat", "images/dog", "tables", "tars"):
+        (place / part).mkdir(parents=True)
+    for label in ("cat", "dog"):
+        (place / "images" / label / "1.png").write_bytes(picture(0))
+    pq.write_table(table(2), place / "tables" / "t.parquet")
+    write_tar(place / "tars" / "t.tar", {"1.png": picture(0)})
+    for path in ("images", "images/*/*.png"):
+        data = Images(name="x", path=f"{place}/{path}")
+        assert data.names() == ["cat", "dog"]
+        assert [ref.key for ref in data.index()] == ["cat/1", "dog/1"]
+    for path in ("tables", "tables/t.parquet", "tables/*.parquet"):
+        assert len(list(Images(name="x", path=f"{place}/{path}").index())) == 2
+    for path in ("tars", "tars/t.tar", "tars/*.tar"):
+        assert len(list(Shards(name="x", shards=f"{place}/{path}").index())) == 1
+
+
+def test_images_whose_names_differ_in_their_endings_are_all_read(tmp_path):
+    for i, name in enumerate(("1.jpg", "1.png", "2.png")):
+        (tmp_path / name).write_bytes(picture(i))
+    data = Images(name="x", path=str(tmp_path))
+    assert {ref.key: data.read(ref).encoded for ref in data.index()} == {
+        "1": picture(0),
+        "1_png": picture(1),
+        "2": picture(2),
+    }
+    (tmp_path / "a.csv").write_text("path,label\n1.png,cat\n1.png,cat\n")
+    with pytest.raises(UsageError, match=r"a.csv:3: .*1.png is that of .*a.csv:2 too; leave one"):
+        list(Images(name="x", path=str(tmp_path / "a.csv")).index())
+
+
+@pytest.mark.parametrize(
+    ("columns", "names", "labels"),
+    [
+        ({"Class": ["cat", "dog"]}, ["cat", "dog"], [0, 1]),
+        ({"class_id": [2, 0], "class_name": ["cat", "dog"]}, ["dog", "1", "cat"], [2, 0]),
+        ({"label": [1, 0], "label_name": ["cat", "dog"]}, ["dog", "cat"], [1, 0]),
+        ({"x": [3, 4], "y": [1, 0]}, None, [None, None]),
+    ],
+)
+def test_a_column_of_classes_has_the_same_names_in_lists_and_tables(
+    tmp_path, columns, names, labels
+):
+    files = ["0.png", "1.png"]
+    for i, name in enumerate(files):
+        (tmp_path / name).write_bytes(picture(i))
+    rows = [",".join(map(str, row)) for row in zip(files, *columns.values(), strict=True)]
+    (tmp_path / "a.csv").write_text("\n".join([",".join(["path", *columns]), *rows]))
+    held = [{"bytes": picture(i), "path": name} for i, name in enumerate(files)]
+    pq.write_table(pa.table({"image": held, **columns}), tmp_path / "b.parquet")
+    for file in ("a.csv", "b.parquet"):
+        data = Images(name="x", path=str(tmp_path / file))
+        assert (data.names(), [data.read(ref).label for ref in data.index()]) == (names, labels)
+
+
+def test_tables_that_number_their_classes_otherwise_are_matched_by_name(tmp_path):
+    """`datasets` notes the names of classes in each file."""
+    files = {"a": ["cat", "dog"], "b": ["dog", "cat"], "c": ["owl", "cat"]}
+    for place, (name, known) in enumerate(files.items()):
+        held = [{"bytes": picture(2 * place + i), "path": f"{name}{i}.png"} for i in range(2)]
+        features = {"label": {"names": known, "_type": "ClassLabel"}}
+        noted = {"huggingface": json.dumps({"info": {"features": features}})}
+        made = pa.table({"image": held, "label": [0, 1]}).replace_schema_metadata(noted)
+        pq.write_table(made, tmp_path / f"{name}.parquet")
+    data = Images(name="x", path=f"{tmp_path}/[ab].parquet")
+    assert {ref.key: data.read(ref).label for ref in data.index()} == {
+        **{"a0": 0, "a1": 1},
+        **{"b0": 1, "b1": 0},
+    }
+    with pytest.raises(
+        UsageError, match=r"c.parquet: 'owl': expected a class that .*a.parquet has"
+    ):
+        list(Images(name="x", path=str(tmp_path)).index())
+
+
+def test_folders_that_are_numbers_are_asked_about_where_they_sort_otherwise(tmp_path):
+    for name in ("2", "10"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "0.png").write_bytes(picture(0))
+    with pytest.raises(UsageError, match=r"dataset.labels=numbers .* dataset.labels=names"):
+        list(Images(name="x", path=str(tmp_path)).index())
+    for labels, classes in {"numbers": [10, 2], "names": [0, 1]}.items():
+        data = Images(name="x", path=str(tmp_path), labels=labels)
+        assert [data.read(ref).label for ref in data.index()] == classes
+
+
+@pytest.mark.parametrize(
+    ("split", "names", "taken"),
+    [
+        ("val", ["a-val-0", "a-trainval-0"], ["a-val-0"]),
+        ("validation", ["val2017-0", "train2017-0"], ["val2017-0"]),
+        ("test", ["latest-test-0", "latest-train-0"], ["latest-test-0"]),
+        ("dev", ["valid/0", "train/0"], ["valid/0"]),
+        ("fold1", ["fold1", "fold2"], ["fold1"]),
+        ("test", ["a", "b"], None),
+    ],
+)
+def test_a_split_is_a_word_of_a_path_or_refused(tmp_path, split, names, taken):
+    for name in names:
+        write_tar(tmp_path / "set" / f"{name}.tar", {f"{name}.png": picture(0)})
+    data = Shards(name="x", shards=str(tmp_path / "set"), split=split)
+    if taken is None:
+        with pytest.raises(UsageError, match=r"dataset.split=test: .*split=null takes all"):
+            list(data.index())
+    else:
+        assert [ref.key for ref in data.index()] == taken

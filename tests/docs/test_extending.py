@@ -1,0 +1,107 @@
+"""The classes of docs/extending.md work as they are printed there."""
+
+import importlib
+import re
+import sys
+from dataclasses import fields
+
+import numpy as np
+import pytest
+import torch
+import yaml
+from PIL import Image
+
+from jobs.evaluate import main as evaluate
+from pipeline.api import explain
+from pipeline.components import component
+from pipeline.errors import UsageError
+from pipeline.methods import play
+from pipeline.methods.subset import Subset
+from pipeline.models.functions import FunctionModel
+from pipeline.scores.target import Target
+from tests.support.processes import ROOT
+
+PAGE = (ROOT / "docs" / "extending.md").read_text()
+BLOCKS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+
+@pytest.fixture(scope="module")
+def mypkg(tmp_path_factory):
+    """The page's classes by name, from a package as a reader would write it."""
+    folder = tmp_path_factory.mktemp("own")
+    package = folder / "mypkg"
+    (package / "conf" / "methods").mkdir(parents=True)
+    (settings,) = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
+    (package / "conf" / "methods" / "leave_one_out.yaml").write_text(settings)
+    for place in (package, package / "conf"):
+        (place / "__init__.py").touch()
+    found = {}
+    sys.path.insert(0, str(folder))
+    try:
+        for code in BLOCKS:
+            if "import shapiq" not in code:
+                (name,) = re.findall(r"^(?:class|def) (\w+)", code, re.MULTILINE)
+                module = re.sub(r"(?<!^)(?=[A-Z])", "_", name).lower()
+                (package / f"{module}.py").write_text(code)
+                importlib.invalidate_caches()
+                found[name] = getattr(importlib.import_module(f"mypkg.{module}"), name)
+        yield found
+    finally:
+        sys.path.remove(str(folder))
+        for module in [one for one in sys.modules if one.partition(".")[0] == "mypkg"]:
+            del sys.modules[module]
+
+
+def test_a_method_is_found_by_its_settings_and_ranks(mypkg):
+    given = ["hydra.searchpath=[pkg://mypkg.conf]", "plugins=[mypkg]", "dataset=demo"]
+    settings = evaluate.settings([*given, "methods=[leave_one_out]"])
+    node = settings["methods"]["leave_one_out"]
+    assert set(node) == {"_target_", *(one.name for one in fields(mypkg["LeaveOneOut"]))}
+    method = component(node, "methods.leave_one_out", ["mypkg"])
+    worth_N = torch.tensor([1.0, 3.0, 2.0])
+    found = play(method, lambda coalitions_CN: coalitions_CN.float() @ worth_N, 3)
+    assert found["insertion"].order == found["deletion"].order == [1, 2, 0]
+
+
+def test_a_heat_map_ranks_players_and_refuses_what_it_cannot_compute(mypkg, tiny_model):
+    image_CHW = torch.zeros(3, *tiny_model.input_hw)
+    image_CHW[:, :80, 80:] = 1  # the second of four patches
+    found = explain(tiny_model, image_CHW, method=mypkg["Contrast"](power=2.0), grid=2)
+    assert found.order[0][0] == 1
+    with pytest.raises(UsageError, match="power=0: give more than 0"):
+        mypkg["Contrast"](power=0)
+
+
+def test_components_work_together(mypkg):
+    module = torch.nn.Sequential(
+        torch.nn.Conv2d(3, 8, 16, 16),
+        torch.nn.ReLU(),
+        torch.nn.Flatten(),
+        torch.nn.Linear(8 * 14 * 14, 1000),
+    )
+    found = explain(
+        module,
+        torch.randn(3, 224, 224, generator=torch.Generator().manual_seed(0)),
+        method=Subset(score=Target(), search=mypkg["Alone"]()),
+        players=mypkg["Columns"](count=4),
+        masking=mypkg["Grey"](),
+        by=mypkg["FirstHalf"](),
+    )
+    assert sorted(found.order[0]) == [0, 1, 2, 3]
+
+
+def test_a_function_is_explained(mypkg):
+    image_HWC = np.full((56, 56, 3), 255, np.uint8)
+    image_HWC[28:, :28, 1:] = 0  # the third of four patches is red
+    assert explain(mypkg["redness"], image_HWC, method="moxi_insertion", grid=2).order[0][0] == 2
+    model = FunctionModel(function="mypkg.redness.redness").load(plugins=["mypkg"])
+    found = explain(model, Image.fromarray(image_HWC), method="moxi_insertion", grid=2)
+    assert found.order[0][0] == 2 and found.said == [{"answer": "score"}]
+    with pytest.raises(UsageError, match=r"not imported: allow it with plugins=\[mypkg\]"):
+        FunctionModel(function="mypkg.redness.redness").load()
+
+
+def test_settings_of_the_page_are_shown_as_yaml():
+    (settings,) = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
+    assert "_target_" in yaml.safe_load(settings)["leave_one_out"]

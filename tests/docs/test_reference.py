@@ -1,0 +1,38 @@
+"""The committed reference is what docs/reference.py writes, and a person can read its lines."""
+
+from docs import labels, reference
+from tests.support.processes import ROOT
+
+
+def test_the_reference_is_up_to_date():
+    made = reference.pages()
+    assert set(reference.PAGES.glob("*.md")) == set(made) - {reference.INDEX} | reference.ELSEWHERE
+    for path, text in made.items():
+        assert path.read_text() == text, f"{path.relative_to(ROOT)}: run make reference"
+    assert labels.PAGE.read_text() == labels.page(), "run make reference"
+
+
+def test_one_setting_takes_one_line_and_every_line_can_be_read():
+    for path in [reference.INDEX, *reference.PAGES.glob("*.md")]:
+        for line in path.read_text().splitlines():
+            assert len(line) <= 500, f"{path.name}: {line[:80]}"
+
+
+def test_settings_are_read_with_their_comments(tmp_path):
+    path = tmp_path / "mine.yaml"
+    path.write_text(
+        "# What it is\n"
+        "mine:\n"
+        "  _target_: pkg.Mine\n"
+        "  part:  # what hides\n"
+        "    _target_: pkg.Part\n"
+        "    size: 3  # pixels\n"
+        "  last: null\n"
+    )
+    choice = reference.read(path, "mine")
+    assert choice.about == "What it is"
+    assert choice.settings == [
+        ("part", "Part", "what hides"),
+        ("part.size", "3", "pixels"),
+        ("last", "null", ""),
+    ]

@@ -1,0 +1,125 @@
+"""The path to a GPU, on a card that is not there: no tensor of the host in an operation of the
+device, and no hidden wait, whatever the masking, method, judge and kind of model.
+
+On a card these would be slow or fail; a CPU shows neither. `test_gpu` is for machines with one.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+
+import pytest
+import torch
+
+from pipeline.api.presets import preset
+from pipeline.components import content
+from pipeline.engine import Engine, ObjectRows, PerRow, Request
+from pipeline.errors import UsageError
+from pipeline.evaluation.dry_run import rehearse
+from pipeline.masking import multigrid
+from pipeline.models.timm import TimmModel
+from pipeline.players.patch_grid import PatchGrid
+from tests.support.fake_gpu import HiddenWaitError, on_gpu
+from tests.support.processes import ROOT
+
+NETWORKS = {"test_efficientnet": "zero", "test_vit": "token_drop"}
+OTHERS = ("is no plain", "need masking=", "needs masking=", "Segment Anything", "computes tokens")
+"""What a method says that does not fit a network."""
+
+
+@cache  # not where tests are collected, which each tester does
+def presets(kind: str) -> list[str]:
+    """Names of a folder of conf, one of those that ask a device the same."""
+    names = sorted(path.stem for path in Path(ROOT, "conf", kind).glob("*.yaml"))
+    return list({frozenset(asking(content(preset(kind, name)))): name for name in names}.values())
+
+
+def asking(part) -> Iterator[str]:
+    """Classes and words of a component, but for schedules of the host."""
+    if isinstance(part, str) and (".searches." not in part or ".probes." in part):
+        yield part
+    if isinstance(part, Mapping | list):
+        for value in part.values() if isinstance(part, Mapping) else part:
+            yield from asking(value)
+
+
+@pytest.fixture(scope="module", params=NETWORKS)
+def card(request):
+    """A small network on it."""
+    model = TimmModel(name=request.param, weights="random", kwargs={"num_classes": 10}).load()
+    with on_gpu(model):
+        yield model
+
+
+def few_steps(method):
+    """Every step of an optimisation asks the same of the device."""
+    return replace(method, steps=2) if hasattr(method, "steps") else method
+
+
+def tried(model, *, masking: str, method: str, judge: str = "regions") -> None:
+    """One image's first questions. Skips what does not fit the network."""
+    try:
+        rehearse(
+            model,
+            PatchGrid(grid=2 if method == "shapley_exact" else 5).cut(*model.input_hw),
+            maskings={"masking": preset("masking", masking)},
+            methods={method: few_steps(preset("methods", method))},
+            judge=preset("judge", judge),
+            target="prediction",
+        )
+    except UsageError as error:
+        if any(said in str(error) for said in OTHERS):
+            pytest.skip(str(error))
+        raise
+
+
+@pytest.mark.thorough
+def test_methods(card, subtests) -> None:
+    for method in presets("methods"):
+        with subtests.test(method):
+            tried(card, masking=NETWORKS[card.name.partition("@")[0]], method=method)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("card", ["test_vit"], indirect=True)
+def test_maskings(card, monkeypatch, subtests) -> None:
+    monkeypatch.setattr(multigrid, "MOST", 5)  # every step asks the same of the device
+    for masking in presets("masking"):
+        with subtests.test(masking):
+            tried(card, masking=masking, method="moxi_insertion")
+
+
+class Planted(PerRow):
+    """A program with a fault."""
+
+    def __init__(self, fault):
+        self.fault = fault
+
+    def lengths(self, model, rows) -> int:
+        return 1
+
+    def launch(self, model, pieces, spent):
+        x_BCHW = torch.zeros(2, 3, *model.input_hw, device=model.device)
+        return [self.fault(model.module(x_BCHW))]
+
+
+@pytest.mark.parametrize(
+    ("fault", "error"),
+    [
+        (lambda logits_BK: logits_BK.max().item(), HiddenWaitError),
+        (lambda logits_BK: logits_BK.cpu(), HiddenWaitError),
+        (lambda logits_BK: logits_BK[:, [0, 3]], HiddenWaitError),
+        (lambda logits_BK: bool(logits_BK.max() > 0), HiddenWaitError),
+        (lambda logits_BK: logits_BK + torch.ones(10), RuntimeError),
+    ],
+    ids=["item", "cpu", "index", "bool", "host tensor"],
+)
+def test_planted_faults(card, fault, error) -> None:
+    """Each is found."""
+
+    def task():
+        return (yield Request(Planted(fault), ObjectRows([0])))
+
+    with pytest.raises(error):
+        list(Engine(card).run([task()], in_flight=1))

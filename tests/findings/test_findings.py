@@ -1,0 +1,442 @@
+"""What decisions rest on: evidence, groups of it, and trials on a network whose rule is known."""
+
+import json
+import os
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import quote
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+import torch
+from markupsafe import Markup
+from PIL import Image
+
+from jobs.findings import _asked
+from pipeline.config import record
+from pipeline.data import Sample
+from pipeline.engine import Engine
+from pipeline.errors import UsageError
+from pipeline.export import findings as exported
+from pipeline.findings import steps
+from pipeline.findings.groups import groups
+from pipeline.findings.image import Cures, EvidenceWork, front_of
+from pipeline.findings.rows import CELLS, EVIDENCE, TRIALS, TRIED, Noted, cells_as_text
+from pipeline.findings.section import section
+from pipeline.findings.study import opened
+from pipeline.findings.trials import Album, Census, Trials
+from pipeline.findings.verdicts import decidable, findings, outside, passed
+from pipeline.masking.zero import Zero
+from pipeline.metrics.boxes import Boxes
+from pipeline.models import Model, as_it_is
+from pipeline.players.patch_grid import PatchGrid
+from pipeline.report import Section, page
+from pipeline.report.gallery import Photographs
+from pipeline.storage import RunDir
+from tests.support.files import encode, write_tar
+from tests.support.processes import job
+from tests.support.synthetic import PREPROCESSING, curve, made, seal
+from tests.tracking.test_tracking import illustrated, inspected
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+SIZE, CORNER = 28, 8
+"""Edges of a picture and of its corner, which is 4 x 4 of 14 x 14 cells."""
+CELLS_OF_CORNER = np.pad(np.ones((4, 4), bool), (0, 10))
+KEYS = [f"{i:03}" for i in range(6)]
+IN_CORNER = cells_as_text(CELLS_OF_CORNER.flatten())
+GROUP = {
+    **{"name": "1/000", "predicted": 1, "of_images": 12, "of_mistakes": 9, "members": range(6)},
+    "tried": [Noted("s", key, "", 1, IN_CORNER) for key in KEYS],
+}
+PLAIN = {"judge": "regions", "masking": "zero", "curve_masking": "zero"}
+
+SEEN: Any = SimpleNamespace(
+    class_name="class {}".format, read=lambda *_: None, pixels_HWC=np.ones((SIZE, SIZE, 3))
+)
+"""Photographs that are found again."""
+NONE = EVIDENCE.schema.empty_table()
+
+
+class Corner(torch.nn.Module):
+    """Class 1 where the upper left corner is bright, unless the last pixel is black; else 0."""
+
+    def __init__(self):
+        super().__init__()
+        self.scale = torch.nn.Parameter(torch.tensor(9.0))
+
+    def forward(self, x_BCHW):
+        bright_B = x_BCHW[:, :, :CORNER, :CORNER].mean((1, 2, 3)) - 0.6
+        bright_B = bright_B - 0.5 * (x_BCHW[:, :, -1, -1].amax(1) < 0.05)
+        texture_B = x_BCHW[:, :, 14:].std((1, 2, 3))  # what it sees beside the corner
+        return torch.stack([-bright_B, bright_B, 4 * texture_B - 3], 1) * self.scale
+
+
+MODEL = Model(module=Corner().requires_grad_(False), preprocessing=as_it_is((3, SIZE, SIZE)))
+DATA: Any = SimpleNamespace(name="toy", read=lambda sample, *_: sample)
+
+
+def picture(number: int, bright: bool, *, immune: bool = False, bare: bool = False) -> Any:
+    """Noise, unless it is `bare`, whose corner may be white, and its last pixel black."""
+    pixels_HWC = np.random.default_rng(number).integers(20, 140, (SIZE, SIZE, 3), np.uint8)
+    if bare:
+        pixels_HWC[:] = 80
+    if bright:
+        pixels_HWC[:CORNER, :CORNER] = 255
+    if immune:
+        pixels_HWC[-1, -1] = 0
+    content = encode(Image.fromarray(pixels_HWC), "PNG")
+    return Sample(shard="s", key=f"{number:03}", encoded=content, label=int(bright))
+
+
+def album(**looks: bool) -> Album:
+    """Six pictures, and 32 others: 6 for controls, 24 to be tried on, of which each eighth is
+    immune, and two that are of class 1 anyway."""
+    others = [picture(100 + i, bright=i >= 30, immune=i % 8 == 0) for i in range(32)]
+    every = [*(picture(int(key), **looks) for key in KEYS), *others]
+    noted = [Noted("s", one.key, "", one.label, IN_CORNER) for one in others]
+    return Album(work_of(EvidenceWork), {("s", one.key): one for one in every}, noted)
+
+
+def trials(**looks: bool) -> pa.Table:
+    work = Trials(
+        data=DATA,
+        model=MODEL,
+        groups={("s", "000"): GROUP},
+        album=album(**looks),
+        names={"model": "corner", "weights": "w"},
+        fingerprints={"moxi_fast": "f"},
+    )
+    task = work.explain(work.read(work.album.refs["s", "000"], work.wanted, {}), work.wanted, {})
+    (rows,) = Engine(MODEL).run([task], in_flight=1)
+    assert [row.get("error") for row in rows] == [None] * len(work.wanted)
+    return table(rows)
+
+
+@pytest.fixture(scope="module")
+def mark() -> dict:
+    """The row of a white corner's trial."""
+    (one,) = passed([GROUP], trials(bright=True), 4, 0.95)
+    return dict(one.row)
+
+
+@pytest.fixture(scope="module")
+def census() -> pa.Table:
+    """Of nine images called 1, the first seven have the corner; five are labelled 0."""
+    work = work_of(Census, groups=[GROUP | {"cue": "mark"}], album=album(bright=True))
+    held, tasks = {"order": [0], "flip": 1, "log_odds": None, "prediction": 1, "target": 1}, []
+    for number in range(9):
+        known = {work.wanted[0]: PLAIN | held | {"label": int(number >= 5)}}
+        ready = work.read(picture(number, bright=number < 7), work.wanted, known)
+        tasks.append(work.explain(ready, work.wanted, known))
+    return table([row for (row,) in Engine(MODEL).run(tasks, in_flight=1)])
+
+
+def passing(*rows: dict, classes: int = 4) -> list:
+    return passed([GROUP], table(list(rows)), classes, 0.95)
+
+
+def test_trials_are_what_the_rule_says(mark, census):
+    """A white corner makes class 1 of all but the three immune; anywhere else it does nothing."""
+    assert {name: (sum(mark[name]), len(mark[name])) for name in TRIED} == {
+        "put": (21, 24),
+        "put_control": (0, 24),
+        "moved": (0, 24),
+        "covered": (0, 6),
+        "covered_control": (6, 6),
+    }
+    assert np.array_equal(np.reshape(mark["cells"], (CELLS, CELLS)), CELLS_OF_CORNER)
+    (finding,) = findings(passing(mark), census, NONE)
+    by_hand = {"put": 21 / 24, "put_low": 0.690, "put_high": 0.957, "put_control_high": 0.138}
+    by_hand |= {"share": 64 / 784, "images": 7, "mistakes": 5, "right_without": 5, "n": 24}
+    assert {name: finding.summary[name] for name in by_hand} == pytest.approx(by_hand, abs=1e-3)
+    assert finding.p == pytest.approx(2**-24) and finding.what == "a mark in the upper left"
+
+
+def test_what_brings_nothing_along_is_no_finding():
+    assert passed([GROUP], trials(bright=False), 4, 0.95) == []
+
+
+def test_a_mark_beside_which_there_is_nothing_is_the_object():
+    rows = trials(bright=True, bare=True).to_pylist()
+    (row,) = (row for row in rows if row["objective"] == "mark")
+    assert sum(row["put"]) == 21 and passing(row) == []
+
+
+def test_a_mark_that_may_be_the_object_has_to_do_more(mark):
+    row = mark | {"way": 0.55, "way_control": 0}
+    assert passing(row) and passing(row | {"beside": 0.4, "way": 0.9})
+    assert not passing(row | {"beside": 0.4})
+
+
+def test_a_cue_whose_images_have_a_stronger_one_is_not_told_again(mark, census):
+    both = [GROUP, GROUP | {"name": "other", "members": [7]}]
+    tested = passed(both, table([mark, mark | {"finding": "other"}]), 4, 0.95)
+    assert len(tested) == 2 and len(findings(tested, census, NONE)) == 1
+
+
+def work_of(kind: type[EvidenceWork], judge: Any = None, **more: Any) -> EvidenceWork:
+    return kind(
+        **more,
+        data=DATA,
+        model=MODEL,
+        players=PatchGrid(grid=7),
+        **dict.fromkeys(("masking", "curve_masking"), Zero()),
+        judge=judge,
+        methods={"moxi_fast": None},  # type: ignore[dict-item]
+        names={},
+        fingerprints={"moxi_fast": "f"},
+        order_fingerprints={"moxi_fast": "o"},
+    )
+
+
+def test_the_cure_of_a_mistake_is_what_has_to_be_hidden():
+    """The patch with the last pixel, which is black when it is hidden."""
+    work = work_of(Cures)
+    held = {"order": [0, 1, 7, 8], "flip": 3, "log_odds": None, "prediction": 1, "target": 1}
+    rows = dict[int, dict]()
+    for label in (0, 3):
+        known = {work.wanted[0]: PLAIN | held | {"label": label}}
+        ready = work.read(picture(0, bright=True), work.wanted, known)  # type: ignore[arg-type]
+        task = work.explain(ready, work.wanted, known)
+        ((rows[label],),) = Engine(work.model).run([task], in_flight=1)
+    cure_cc = np.reshape(rows[0]["cure"], (CELLS, CELLS))
+    assert cure_cc.sum() == cure_cc[-2:, -2:].sum() == 4
+    assert rows[3]["cure"] == [] and rows[3]["status"] == "ok"  # the model has no such class
+
+
+def test_what_others_have_in_common_as_well_is_no_finding(mark):
+    """Be it the control, or a pattern of most other classes."""
+    assert passing(mark | {"put_control": mark["put"]}) == []
+    assert passing(mark | {"way_control": mark["way"]}) == []
+    row = mark | {"objective": "pattern"}
+    alike = [row | {"prediction": i, "put_control": None} for i in (0, 2, 3)]
+    assert passing(row, *alike) == []
+    assert len(passing(row, alike[0])) == 1  # two have no group
+
+
+def test_the_best_of_many_trials_has_to_be_surer(mark):
+    row, idle = mark | {"raised": 19}, mark | {"put_control": None}  # p = .0033
+    assert passing(row, *[idle] * 14) and not passing(row, *[idle] * 15)
+
+
+def test_a_quarter_of_photographs_is_much_among_many_classes_only(mark):
+    row = mark | {"put": [True] * 6 + [False] * 18, "way": 0.4, "way_control": 0}
+    assert passing(row, classes=400) and not passing(row, classes=10)
+
+
+def table(rows: list[dict]) -> pa.Table:
+    return pa.Table.from_pylist(rows, schema=EVIDENCE.schema)
+
+
+def test_the_report_opens_with_findings_that_lead_to_their_images(mark, census, tmp_path):
+    run = RunDir(str(tmp_path), EVIDENCE)
+    mine = section(run, "", findings(passing(mark), census, NONE), None, SEEN, 24)
+    assert mine.opens and "takes a mark in the upper left for “class 1”" in mine.html
+    ((title, images),) = mine.groups.items()
+    assert sorted(images) == [f"toy/s/{i:03}" for i in range(7)] and quote(title) in mine.html
+    assert mine.html.count("<img") == 1 + 7 + 2 * 4 and 'href="#/image/toy/s/003"' in mine.html
+    other = Section(html=Markup("<p>other"), models=["m"], datasets=["toy"])
+    with open(page.write(run, [other, replace(mine, run=None)], confidence=0.95)) as file:
+        html = file.read()
+    assert html.index("7 of 12 images") < html.index("<p>other")
+
+
+def test_mistakes_come_with_what_makes_them_right(mark, census):
+    place = {"dataset": "toy", "shard": "s", "status": "ok", "label": 0}
+    cures = [CELLS_OF_CORNER.flatten().tolist()] * 4 + [[]]
+    cured = table(
+        [place | {"key": key, "cure": cure} for key, cure in zip(KEYS[:5], cures, strict=True)]
+    )
+    found = findings(passing(mark), census, cured)
+    html = section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
+    assert "5 of the 9 that it wrongly calls so" in html
+    assert "right about 4 of 5 mistakes" in html and html.count("now rightly “class 0”") == 4
+
+
+def test_evidence_outside_of_boxes_is_told_by_class():
+    """Of the 8 x 8 pixels that are enough, a box holds 4 rows."""
+    work = work_of(EvidenceWork, Boxes(form="xywh"))
+    held = {"order": [0, 1, 7, 8], "flip": 4, "log_odds": None}
+    known = {work.wanted[0]: PLAIN | held | dict.fromkeys(("label", "prediction", "target"), 1)}
+    rows = []
+    for boxes in ([[0, 0, SIZE, 4]], []):
+        member = {"json": json.dumps({"boxes": boxes}).encode()}
+        ready = work.read(replace(picture(0, bright=True), members=member), work.wanted, known)  # type: ignore[arg-type]
+        ((row,),) = Engine(work.model).run([work.explain(ready, work.wanted, known)], in_flight=1)
+        rows.append(row)
+    assert [row["outside"] for row in rows] == [0.5, None]
+    many = [rows[0] | {"outside": share} for share in (0.5, 0.5, 0.2, 0.2, 0.1)]
+    other = [row | {"prediction": 2, "outside": 0.9} for row in many]
+    few = [row | {"prediction": 3} for row in many[:2]]
+    found = outside(table([*many, *other, *few, rows[1]]), 0.95)
+    assert [(one["predicted"], one["images"]) for one in found] == [(2, 5), (1, 5)]
+    assert found[1]["outside"] == pytest.approx(0.3)
+
+
+@pytest.mark.parametrize("other", [{"judge": "sparseness"}, {"curve_masking": "blur"}])
+def test_evidence_is_not_read_from_a_curve_of_another_kind(other):
+    """It takes the last pixel and three of the corner's four patches."""
+    work, order = work_of(EvidenceWork), [48, 0, 1, 7, 8, 20]
+    held = {"order": order, "flip": None, "log_odds": None, "label": 1, "prediction": 1}
+    known = {work.wanted[0]: PLAIN | held | other | {"target": 1}}
+    ready = work.read(picture(0, bright=True), work.wanted, known)
+    ((row,),) = Engine(MODEL).run([work.explain(ready, work.wanted, known)], in_flight=1)
+    assert row.get("error") is None and list(row["evidence"]) == order[:4]
+
+
+def test_seven_photographs_cannot_decide_twelve_trials(mark):
+    assert decidable(table([mark] * 12))
+    assert not decidable(table([mark | {"put_control": [False] * 7}] * 12))
+
+
+def test_evidence_ends_where_the_answer_is_given_and_half_of_the_way_is_gone():
+    held = {"order": [3, 1, 0, 2], "flip": 2, "log_odds": [-4, -3, 1, 2, 4]}
+    assert front_of(held) == [3, 1]
+    blank = {"order": [3, 1, 0, 2], "flip": 0, "log_odds": [1, 1.2, 2, 4, 5]}
+    assert front_of(blank) == [3, 1, 0]  # 4 is the first above the middle of 1 and 5
+    assert front_of({"order": [1, 0], "flip": 1, "log_odds": None}) == [1]
+
+
+def test_alike_evidence_is_a_group():
+    """Also in the class that a blank image is enough for."""
+    rng, rows = np.random.default_rng(0), []
+    for i in range(40):
+        mine = i < 15
+        features = np.eye(128)[0] if mine else rng.normal(size=128)
+        features = features + 0.02 * rng.normal(size=128)
+        cells = CELLS_OF_CORNER if mine else rng.random((CELLS, CELLS)) > 0.9
+        rows.append(
+            {
+                "key": f"{i}",
+                "prediction": 1,
+                "evidence": [],
+                "cells": cells.flatten().astype(np.float16),
+                "features": (features / np.linalg.norm(features)).astype(np.float16),
+            }
+        )
+    found = list(groups(table(rows)))
+    assert found[0] == [*range(40)] and [*range(15)] in found  # all may share something, too
+
+
+@pytest.mark.parametrize("packed", [True, False])
+def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypatch, packed):
+    """Photographs twice as wide as high, of which the model sees the middle."""
+    wide = encode(Image.new("RGB", (2 * SIZE, SIZE)), "PNG")
+    (tmp_path / "photos").mkdir()
+    (tmp_path / "photos" / "a.b.png").write_bytes(wide)
+    write_tar(tmp_path / "photos.tar", {"a.png": wide})
+    data: dict = {"_target_": "pipeline.data.unpacked.Images", "path": f"{tmp_path}/photos"}
+    if packed:
+        data = {"_target_": "pipeline.data.shards.Shards", "shards": f"{tmp_path}/photos.tar"}
+    entry = made("f", dataset=data | {"name": "toy"})
+    entry["preprocessing"] = PREPROCESSING | {"input_size": [3, SIZE, SIZE]}
+    photographs = Photographs("f", {"f": entry}, ())
+    ((index, _),) = photographs.data.indexed()
+    member = {"shard": index.shard, "key": index.keys[0].as_py()}
+    (one,) = findings(passing(mark), census, NONE)
+    found = [replace(one, images=[{**one.images[0], **member}])]
+    corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
+    evidence = table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
+    monkeypatch.setattr(exported, "opened", lambda *_: ("", found, evidence, [], photographs))
+    to = tmp_path / "to"
+    said = exported.export(RunDir("", EVIDENCE), {"to": str(to)})
+    assert said == f"1 images of 1 findings: {to}"
+    (row,) = pq.read_table(to / "findings.parquet").to_pylist()
+    frame = [row[side] for side in ("x", "y", "width", "height")]
+    assert frame == pytest.approx([1 / 4, 0, 1 / 7, 2 / 7])  # 8 of 56 and of 28 pixels
+    assert (row["finding"], row["put"], row["without"]) == ("1/000", 21 / 24, 0)
+    (sample,) = json.loads((to / "samples.json").read_text())["samples"]
+    upper, lower = (one["bounding_box"] for one in sample["evidence"]["detections"])
+    assert upper == frame and lower == pytest.approx([1 / 4, 5 / 7, 1 / 7, 2 / 7])
+    heat = Image.open(to / sample["heat"]["map_path"])
+    assert heat.getbbox() == (14, 0, 22, 28) and sample["tags"] == ["finding 1/000"]
+    ((name, (detection,)),) = json.loads((to / "labels.json").read_text())["labels"].items()
+    assert detection["bounding_box"] == frame
+    assert detection["attributes"]["tags"] == ["finding 1/000"]
+    ((file, place),) = json.loads((to / "data.json").read_text()).items()
+    assert os.path.splitext(file)[0] == name  # how FiftyOne finds a label's image
+    assert (to / place).read_bytes() == wide and place.startswith("images/") == packed
+
+
+def test_findings_are_about_predictions(tmp_path):
+    """Whatever a run has explained."""
+    rows = [curve("a", "f", "moxi_fast")]
+    run = seal(tmp_path / "labels", (rows, made("f", "moxi_fast", target="label")))
+    assert _asked(run, None, [])["target"] == "prediction"
+    run = seal(tmp_path / "boxes", (rows, made("f", "moxi_fast", answer={"_target_": "b.Box"})))
+    with pytest.raises(UsageError, match="no classes"):
+        _asked(run, None, [])
+
+
+def test_findings_are_about_the_images_asked_for_last(tmp_path):
+    """Files of several commands come in no order of time."""
+    made_of = [made("f", "moxi_fast", dataset={"name": "toy", "keys": key}) for key in "ab"]
+    rows = [curve("a", "f", "moxi_fast")]
+    run = seal(tmp_path, *((rows, one) for one in made_of))
+    for one in made_of:
+        record([one["config"] | {"out": str(tmp_path)}], again=True)
+        assert _asked(run, None, [])["dataset"]["keys"] == one["config"]["dataset"]["keys"]
+
+
+def test_trials_of_an_earlier_kind_are_not_told(tmp_path):
+    run = RunDir(str(tmp_path), EVIDENCE)
+    run.write(run.path(TRIALS), json.dumps({"groups": [{}], "fingerprint": "f"}).encode())
+    assert "run pixel-quorum findings again" in opened(run, {"confidence": 0.95}).verdict
+
+
+def test_photographs_to_try_on_are_of_each_class_in_turn():
+    images = [Noted("s", str(i), "", min(i, 9), "") for i in range(500)]
+    others = steps._others(images)
+    assert len(others) == steps.PHOTOGRAPHS and len({one.prediction for one in others[:10]}) == 10
+
+
+@pytest.mark.thorough
+def test_a_run_has_its_finding_once(tmp_path, shared_ray):
+    """Ten of 40 pictures have the corner, and a label that says otherwise."""
+    members = {}
+    for i in range(40):
+        members |= {f"{i}.png": picture(i, bright=i < 10).encoded, f"{i}.cls": b"0"}
+    write_tar(tmp_path / "toy.tar", members)
+    corner_CHW = torch.zeros(3, SIZE, SIZE)
+    corner_CHW[:, :CORNER, :CORNER] = 9 / (3 * CORNER**2)
+    rest_P = torch.randn(3 * SIZE**2, generator=torch.Generator().manual_seed(0)) / 9
+    weights = {"weight": torch.stack([0 * rest_P, corner_CHW.flatten(), rest_P])}
+    weights["bias"] = torch.tensor([0.0, -6, -99])
+    torch.save({f"1.{name}": one for name, one in weights.items()}, tmp_path / "net.pth")
+    (tmp_path / "linear.py").write_text(
+        "from torch import nn\n"
+        f"def net(): return nn.Sequential(nn.Flatten(), nn.Linear({len(rest_P)}, 3))"
+    )
+
+    def run(name: str, *words: str) -> str:
+        return job(name, "out=run", "plugins=[linear]", *words, cwd=tmp_path).stdout
+
+    run(
+        *("evaluate", "dataset.name=toy", "dataset.shards=toy.tar", "methods=[moxi_fast]"),
+        *("model=module", "model.name=linear.net", "model.weights=net.pth", "players=patch2"),
+        f"model.preprocessing={{input_size:[3,{SIZE},{SIZE}],crop_pct:1.0}}",
+        *(shared_ray, "cluster.actors=1", "tracking=disabled"),
+    )
+    said = run("findings")
+    assert "a mark in the upper left  10 of 10  1.00 [0.86, 1.00]  0.00" in said
+    assert "a pattern" not in said
+    again = run("findings", "to=curated")
+    assert "10 images of 1 findings" in again and "computing" not in again
+    run("aggregate", "tracking=offline")
+    (tracked,) = map(inspected, tmp_path.glob("run/wandb/offline-run-*"))
+    (finding,), pictures = illustrated(tracked, "findings")
+    assert "findings" in tracked["state"]["summary"]
+    assert (finding["predicted"], finding["put"]) == (1, 1)
+    assert (finding["cut-outs"]["width"], finding["cut-outs"]["height"]) == (8 * SIZE, SIZE)
+    assert finding["cut-outs"]["path"] in pictures
+    assert "right about 8 of 8 mistakes" in (tmp_path / "run/report/index.html").read_text()
+    (tmp_path / "run").rename(tmp_path / "moved")
+    run("verify", "out=moved")
+    del members["0.png"], members["0.cls"]
+    write_tar(tmp_path / "toy.tar", members | {"1.png": picture(1, bright=False).encoded})
+    assert "a mark in the upper left  8 of 8" in run("findings", "out=moved")
+    rows = RunDir(str(tmp_path / "moved"), EVIDENCE).read().to_pylist()
+    assert len({row["fingerprint"] for row in rows if row["objective"] == "mark"}) == 1

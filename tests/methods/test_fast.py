@@ -1,0 +1,108 @@
+"""moxi_fast: for each model, masking and number of players the search that suits it."""
+
+from dataclasses import replace
+from typing import get_args
+
+import pytest
+import torch
+
+from pipeline.api import explain
+from pipeline.api.presets import preset
+from pipeline.components import content, fingerprint
+from pipeline.errors import UsageError
+from pipeline.game import Game, Outputs
+from pipeline.masking.blur import Blur
+from pipeline.masking.zero import Zero
+from pipeline.methods import play
+from pipeline.methods.fast import FEW, Fast, Quality, search_for
+from pipeline.searches.greedy import Greedy
+from pipeline.searches.probes.stale import Stale
+from tests.searches.test_backward import SCORES, agrees_with_greedy, is_of_its_order
+from tests.searches.test_screened import small_vit
+from tests.searches.test_searches import Curved
+from tests.support.games import moxi
+
+ENDS = Outputs.of((0,), torch.zeros(2, 1), torch.zeros(2, 1), torch.zeros(2), 2)
+
+
+def game(n_players, **settings) -> Game:
+    return Game(n_players=n_players, key="", ends=ENDS, **settings)
+
+
+@pytest.mark.parametrize(
+    ("settings", "n_players", "objective", "name", "changes"),
+    [
+        ({"tokens": True}, 49, "insertion", "moxi_both_ends", {}),
+        ({"tokens": True}, 196, "insertion", "moxi_both_ends_many", {}),
+        ({"tokens": True}, 49, "deletion", "moxi_screened_deletion_vit", {}),
+        ({"tokens": True}, 196, "deletion", "moxi_screened_deletion_vit", {}),
+        ({"masking": Zero()}, 49, "insertion", "moxi_backward", {"risk": 0.002}),
+        ({"masking": Zero()}, 196, "insertion", "moxi_rivals", {}),
+        (
+            *({"masking": Blur()}, 49, "insertion", "moxi_screened"),
+            {"risk": 0.01, "probe": Stale(first=3, refresh=6)},
+        ),
+        ({"masking": Zero()}, 49, "deletion", "moxi_screened_deletion", {}),
+        (
+            *({"masking": Zero()}, 196, "deletion", "moxi_screened_deletion"),
+            {"probe": Stale(first=3, refresh=12)},
+        ),
+    ],
+)
+def test_it_is_the_preset_that_benchmarks_recommend(settings, n_players, objective, name, changes):
+    expected = replace(preset("methods", name).search, **changes)
+    assert search_for(game(n_players, **settings), objective, "good") == expected
+
+
+@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("quality", get_args(Quality))
+def test_orders_are_whole_and_agree_with_greedy_search_where_that_is_right(quality, objective):
+    method = Fast(quality=quality)
+    agrees_with_greedy(method, objective)
+    for n_players in (FEW + 1, 23):
+        played = Curved(n_players, 3, once=False)
+        found = play(method, played, n_players)
+        is_of_its_order(found[objective], played, objective)
+        assert sum(one.evaluations for one in found.values()) <= method.most_forwards(n_players)
+
+
+def test_few_players_are_searched_exactly():
+    played = Curved(9, 0, once=False)
+    found = play(Fast(), played, 9)["insertion"]
+    assert found.order == play(moxi("insertion"), played, 9)["insertion"].order
+    assert isinstance(search_for(game(FEW), "insertion", "good"), Greedy)
+
+
+@pytest.mark.thorough
+def test_a_vision_transformer_is_probed_where_its_tokens_are_dropped():
+    vit = small_vit()
+    image_CHW = torch.randn(3, *vit.input_hw, generator=torch.Generator().manual_seed(0))
+    backward = preset("methods", "moxi_backward")
+    backward = replace(backward, search=replace(backward.search, risk=0.002))
+    for masking, same in (("token_drop", "moxi_both_ends"), ("zero", backward)):
+        orders = [
+            explain(vit, image_CHW, method=method, masking=masking, grid=5).attributions[0]
+            for method in ("moxi_fast", same)
+        ]
+        assert orders[0]["insertion"].order == orders[1]["insertion"].order
+        assert set(orders[0]) == {"insertion", "deletion"}
+
+
+def test_rows_are_known_by_the_searches_that_made_them(monkeypatch):
+    address = fingerprint(content(Fast()))
+    assert address != fingerprint(content(Fast(quality="exact")))
+    monkeypatch.setattr(Greedy, "version", 9)
+    assert address != fingerprint(content(Fast()))  # few players are searched by it
+
+
+def test_an_unknown_quality_is_refused():
+    with pytest.raises(UsageError, match="quality='best': give one of draft, good, exact"):
+        Fast(quality="best")
+
+
+def test_smdl_is_searched_by_what_is_cheap_and_as_good():
+    method, exact, cheap = (preset("methods", name) for name in ("smdl_fast", "smdl", "smdl_core"))
+    assert method.method(23) == cheap and method.method(FEW) == exact
+    assert replace(method, quality="exact").method(23) == exact
+    assert method.objectives == ("insertion", "deletion")
+    assert fingerprint(content(method)) != fingerprint(content(replace(method, quality="exact")))

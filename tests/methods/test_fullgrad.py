@@ -1,0 +1,78 @@
+"""FullGrad: image and biases add up to the logit; the map is the authors'."""
+
+import pytest
+import torch
+from torch import nn
+from torch.nn.functional import interpolate
+
+from pipeline.api import explain
+from pipeline.errors import UsageError
+from pipeline.methods.fullgrad import FullGrad
+from pipeline.models.loading import ready
+from pipeline.models.relevance import bias_gradients
+from tests.support.small_cnns import NAMES, SIDE, logits, network
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", NAMES)
+def test_image_and_biases_add_up_to_the_logit(name):
+    module, x_BCHW = network(name), torch.randn(2, 3, SIDE, SIDE).double().requires_grad_(True)
+    parts = []
+    with bias_gradients(lambda part: parts.append(part.flatten(1).sum(1))):
+        logit_B = logits(module, x_BCHW)[:, 1]
+    logit_B.sum().backward()
+    assert x_BCHW.grad is not None
+    of_image_B = (x_BCHW * x_BCHW.grad).detach().sum((1, 2, 3))
+    torch.testing.assert_close(of_image_B + sum(parts), logit_B.detach(), rtol=1e-6, atol=1e-9)
+    assert (of_image_B - logit_B).abs().min() > 1e-3 * logit_B.abs().max()  # biases matter
+
+
+def test_the_map_adds_up_what_hooks_see_at_each_layer():
+    """As the authors define it, by module: magnitudes scaled to 0..1, enlarged, channels summed."""
+    torch.manual_seed(0)
+    norm = nn.BatchNorm2d(6)
+    nn.init.normal_(norm.running_mean)  # type: ignore[arg-type]
+    layers = [nn.Conv2d(3, 4, 3), nn.ReLU(), nn.Conv2d(4, 6, 3, 2, bias=False), norm, nn.ReLU()]
+    layers += [nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(6, 3)]
+    module, x_BCHW = nn.Sequential(*layers).eval(), torch.randn(2, 3, 24, 24)
+    scale = norm.weight / (norm.running_var + norm.eps).sqrt()  # type: ignore[operator]
+    biases = {0: layers[0].bias, 3: norm.bias - norm.running_mean * scale}
+
+    seen, given = {}, x_BCHW.clone().requires_grad_(True)
+    now = given
+    for i, one in enumerate(layers):
+        now = one(now)
+        if i in biases:
+            seen[i] = now
+            now.retain_grad()
+    now[range(2), [2, 0]].sum().backward()
+    expected_BHW = torch.zeros(2, 24, 24)
+    for part in [x_BCHW * given.grad, *(biases[i][:, None, None] * seen[i].grad for i in seen)]:
+        for b, one in enumerate(part.detach().abs()):
+            one = (one - one.min()) / (one.max() - one.min())
+            large = interpolate(one[None], (24, 24), mode="bilinear")
+            expected_BHW[b] += large[0].sum(0)
+
+    model = ready(
+        module,
+        name="small",
+        weights_hash="",
+        preprocessing={"input_size": (3, 24, 24), "mean": (0,) * 3, "std": (1,) * 3},
+        device="cpu",
+        precision="fp32",
+    )
+    torch.testing.assert_close(FullGrad().heatmaps(model, x_BCHW, [2, 0]), expected_BHW)
+
+
+def test_a_network_of_tokens_is_told_what_to_use(tiny_model):
+    vit = {"img_size": 32, "patch_size": 8, "embed_dim": 32, "depth": 1, "num_heads": 2}
+    from timm.models.vision_transformer import VisionTransformer
+
+    with pytest.raises(UsageError, match="choose libragrad or chefer"):
+        explain(
+            VisionTransformer(num_classes=3, **vit), torch.randn(1, 3, 32, 32), method="fullgrad"
+        )
+    found = explain(tiny_model, torch.randn(1, 3, *tiny_model.input_hw), method="fullgrad", grid=4)
+    assert len(found.order[0]) == 16

@@ -1,0 +1,209 @@
+"""Checkpoints as trainers leave them: the trained weights, or a line on what does not fit."""
+
+import argparse
+import collections
+import pathlib
+import types
+
+import numpy as np
+import pytest
+import timm
+import torch
+import torchvision
+from torch import nn
+
+from pipeline.errors import UsageError
+from pipeline.models.dual_encoder import DualEncoder
+from pipeline.models.timm import TimmModel
+from pipeline.models.torchvision import TorchvisionModel
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+CLASSES = {"num_classes": 5}
+
+
+@pytest.fixture(scope="module")
+def net() -> nn.Module:
+    torch.manual_seed(0)
+    return timm.create_model("test_resnet", **CLASSES).eval()
+
+
+def under(prefix: str, module: nn.Module) -> dict:
+    return {f"{prefix}{name}": tensor for name, tensor in module.state_dict().items()}
+
+
+class Settings(dict):
+    """As configuration packages pickle theirs: a mapping with attributes."""
+
+    def __init__(self, **given):
+        super().__init__(given)
+        self.frozen = True
+
+
+def beside(net: nn.Module) -> dict:
+    """What trainers keep with the weights."""
+    return {
+        "args": argparse.Namespace(lr=0.1, data=pathlib.Path("/data")),
+        "best": np.float64(0.9),
+        "history": collections.defaultdict(list, {"loss": [1.0]}),
+        "optimizer": torch.optim.SGD(net.parameters(), momentum=0.9).state_dict()
+        | {"state": {0: {"momentum_buffer": torch.ones(3)}}},
+        "step": torch.tensor(3),
+    }
+
+
+FILES = {
+    "plain": lambda net: net.state_dict(),
+    "DataParallel": lambda net: {"state_dict": under("module.", net), "epoch": 3},
+    "compiled": lambda net: {"model": under("_orig_mod.", net)},
+    "both": lambda net: {"model_state_dict": under("module._orig_mod.", net)},
+    "the other way": lambda net: under("_orig_mod.module.", net),
+    "an attribute": lambda net: {"state_dict": under("classifier.backbone.", net)},
+    "a part compiled": lambda net: {
+        name.replace("layer1.", "layer1._orig_mod."): t for name, t in net.state_dict().items()
+    },
+    "a loss beside it": lambda net: {
+        "state_dict": under("model.", net) | {"criterion.weight": torch.ones(5)},
+        "hyper_parameters": Settings(lr=1e-3),
+    },
+    "what trainers keep": lambda net: {"net": net.state_dict()} | beside(net),
+    "a loss as a setting": lambda net: {
+        "state_dict": under("net.", net),
+        "hyper_parameters": {"criterion": nn.CrossEntropyLoss(weight=torch.ones(5))},
+    },
+    "moving average": lambda net: {"epoch": 1, "state_dict_ema": net.state_dict()},
+    "averaged": lambda net: {"n_averaged": torch.tensor(2)} | under("module.", net),
+    "half precision": lambda net: {n: t.double() for n, t in net.state_dict().items()},
+}
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("content", [pytest.param(f, id=k) for k, f in FILES.items()])
+@pytest.mark.parametrize("new", [True, False], ids=["zip", "before 1.6"])
+def test_the_trained_weights_are_found(content, new, net, tmp_path):
+    if content is FILES["a loss as a setting"] and not new:
+        pytest.skip("the old format kept the source of modules with them, which is refused")
+    file = tmp_path / "epoch=9-step=100.ckpt"
+    torch.save(content(net), file, _use_new_zipfile_serialization=new)
+    model = TimmModel(name="test_resnet", weights=str(file), kwargs=CLASSES).load()
+    x_BCHW = torch.randn(2, 3, 160, 160)
+    with torch.inference_mode():
+        torch.testing.assert_close(model.logits(x_BCHW), net(x_BCHW), rtol=1e-4, atol=1e-4)
+
+
+@pytest.mark.thorough
+def test_of_several_networks_the_one_meant_is_named(net, tmp_path, caplog):
+    other = timm.create_model("test_resnet", **CLASSES).state_dict()
+    torch.save({"model": net.state_dict(), "model_ema": other}, tmp_path / "run.pt")
+    torch.save({"a": net.state_dict(), "b": other}, tmp_path / "pair.pt")
+    both = under("student.", net) | {f"teacher.{name}": t for name, t in other.items()}
+    torch.save(both, tmp_path / "distilled.pt")
+
+    def bias(file):
+        spec = TimmModel(name="test_resnet", weights=f"{tmp_path}/{file}", kwargs=CLASSES)
+        return spec.load().module.state_dict()["fc.bias"]
+
+    own, averaged = net.state_dict()["fc.bias"], other["fc.bias"]
+    assert torch.equal(bias("run.pt"), own) and "run.pt:model_ema" in caplog.text
+    for file in ("run.pt:model_ema", "pair.pt:b", "distilled.pt:teacher"):
+        assert torch.equal(bias(file), averaged)
+    for file, said in (
+        ("pair.pt", "holds a, b: say which, as in .*pair.pt:a"),
+        ("distilled.pt", "2 such networks: say which, as in .*distilled.pt:student"),
+        ("pair.pt:c", "there is no 'c' in it, but a, b"),
+    ):
+        with pytest.raises(UsageError, match=said):
+            bias(file)
+
+
+def test_what_does_not_fit_is_named_with_the_setting(net, tmp_path):
+    file, vit = str(tmp_path / "w.pth"), {"depth": 1, "num_classes": 5}
+    torch.save({"state_dict": under("module.", net)}, file)
+    with pytest.raises(UsageError, match=r"has 5 classes, the model 1,000: \+model\.kwargs\.num_c"):
+        TimmModel(name="test_resnet", weights=file).load()
+    torch.save(torchvision.models.resnet18(num_classes=2).state_dict(), file)
+    with pytest.raises(
+        UsageError, match=r"2 classes, the model 1,000: \+model.kwargs.num_classes=2"
+    ):
+        TorchvisionModel(name="resnet18", weights=file).load()
+    wide = timm.create_model("vit_tiny_patch16_224", img_size=96, in_chans=1, **vit)
+    torch.save(wide.state_dict(), file)
+    with pytest.raises(UsageError, match=r"96 pixels wide.*img_size=96.*1 channels.*in_chans=1"):
+        TimmModel(name="vit_tiny_patch16_224", weights=file, kwargs=vit).load()
+    partly = net.state_dict() | {"extra.weight": torch.ones(3)}
+    del partly["conv1.0.weight"], partly["fc.bias"]
+    torch.save(partly, file)
+    with pytest.raises(UsageError, match=r"misses conv1.0.weight, fc.bias; .*unknown extra.weight"):
+        TimmModel(name="test_resnet", weights=file, kwargs=CLASSES).load()
+
+
+@pytest.mark.thorough
+def test_a_module_is_refused_with_what_saves_its_weights(net, tmp_path):
+    file, saved = str(tmp_path / "whole.pth"), tmp_path / "weights.pth"
+    spec = {"name": "test_resnet", "kwargs": CLASSES}
+    for content in (net, {"model": net, "epoch": 3}):
+        torch.save(content, file)
+        with pytest.raises(UsageError, match="a pickled module, which runs code") as caught:
+            TimmModel(weights=file, **spec).load()
+        lines = str(caught.value).partition("save its weights: ")[2]
+        exec(lines.replace("'weights.pth'", repr(str(saved))), {"torch": torch})
+        assert TimmModel(weights=str(saved), **spec).load()
+    torch.jit.trace(net, torch.zeros(1, 3, 160, 160)).save(file)
+    with pytest.raises(UsageError, match=r"TorchScript program.*torch\.jit\.load"):
+        TimmModel(weights=file, **spec).load()
+
+
+def test_an_encoder_s_checkpoint_is_read_alike(net, tmp_path):
+    torch.save({"p": torch.randn(3, 5)}, tmp_path / "p.pt")
+    torch.save({"state_dict": under("module.", net)}, tmp_path / "w.pth")
+    given = {"prototypes": f"{tmp_path}/p.pt", "weights": f"{tmp_path}/w.pth"}
+    model = DualEncoder(name="test_resnet", kwargs=CLASSES, **given).load()
+    x_BCHW = torch.randn(1, 3, 160, 160)
+    with torch.inference_mode():
+        embedding_BD = (
+            DualEncoder(name="test_resnet", kwargs=CLASSES, **given).embedder().logits(x_BCHW)
+        )
+        torch.testing.assert_close(embedding_BD, net(x_BCHW), rtol=1e-4, atol=1e-4)
+        assert model.logits(x_BCHW).shape == (1, 3)
+
+
+def test_no_class_of_a_file_is_ever_imported(tmp_path, monkeypatch):
+    made = types.ModuleType("made_up_package")
+    made.Thing = type("Thing", (), {"__module__": "made_up_package"})
+    monkeypatch.setitem(__import__("sys").modules, "made_up_package", made)
+    net = timm.create_model("test_resnet", **CLASSES)
+    torch.save({"state_dict": net.state_dict(), "thing": made.Thing()}, tmp_path / "w.pth")
+    monkeypatch.delitem(__import__("sys").modules, "made_up_package")
+    assert TimmModel(name="test_resnet", weights=f"{tmp_path}/w.pth", kwargs=CLASSES).load()
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", ["googlenet", "inception_v3"])
+def test_a_release_s_file_is_the_release(name, tmp_path, caplog):
+    """They normalise images anew, which no file of weights says."""
+    make = getattr(torchvision.models, name)
+    torch.manual_seed(0)
+    release = make(weights=None, init_weights=False, transform_input=True, aux_logits=False).eval()
+    torch.save(release.state_dict(), tmp_path / "w.pth")
+    model = TorchvisionModel(name=name, weights=f"{tmp_path}/w.pth").load()
+    assert "transform_input=false" in caplog.text
+    x_BCHW = torch.randn(1, *model.preprocessing["input_size"])
+    with torch.inference_mode():
+        expected = release(x_BCHW)
+        scale = float(expected.abs().max())
+        assert torch.allclose(model.logits(x_BCHW), expected, rtol=1e-3, atol=1e-3 * scale)
+    plain = {"transform_input": False}
+    other = TorchvisionModel(name=name, weights=f"{tmp_path}/w.pth", kwargs=plain).load()
+    assert not other.module.transform_input and not hasattr(other.module, "pretrained_cfg")
+
+
+@pytest.mark.thorough
+def test_a_downloaded_release_keeps_its_preprocessing(tmp_path, caplog):
+    module = timm.create_model("tf_efficientnet_b0", **CLASSES)
+    means = {}
+    for file in ("tf_efficientnet_b0.ap_in1k.pth", "tf_efficientnet_b0_ns-c0e6a31c.pth", "w.pth"):
+        torch.save(module.state_dict(), tmp_path / file)
+        spec = {"weights": f"{tmp_path}/{file}", "kwargs": CLASSES}
+        means[file] = TimmModel(name="tf_efficientnet_b0", **spec).load().preprocessing["mean"][0]
+    assert list(means.values()) == [0.5, 0.485, 0.485]
+    assert caplog.text.count("differ in mean and std; name yours") == 1

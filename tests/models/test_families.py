@@ -1,0 +1,153 @@
+"""One model of each family through Grad-CAM: the map lies as the image does, or is refused.
+
+Those of transformers are explained too: a mark that their class depends on is found where it is.
+docs/reference/families.md is made here: `python tests/models/test_families.py`.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+import torch
+
+from pipeline.api import explain
+from pipeline.errors import UsageError
+from pipeline.methods.gradcam import GradCam, feature_maps
+from pipeline.models import Model
+from pipeline.models.timm import TimmModel
+from pipeline.models.torchvision import TorchvisionModel
+from pipeline.models.transformers import TransformersModel
+from tests.support import small_transformers
+
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference" / "families.md"
+HEAD = """# Families of models
+
+Which layer Grad-CAM and its relatives read in one model of each family, with random weights. In
+each, a changed part of the image changes the map most where that part is.
+`tests/models/test_families.py` makes and checks these tables.
+"""
+TABLE = """
+## {}
+
+| model | layer | cells |
+|---|---|---|
+"""
+QUICK = (
+    "cpubone_nano cs3darknet_focus_s cspnext_tiny deit_tiny_patch16_224 dpn48b "
+    "edgenext_xx_small efficientformerv2_s0 efficientvim_m1 efficientvit_b0 efficientvit_m0 "
+    "ese_vovnet19b_slim_dw fasternet_t0 ghostnet_050 hardcorenas_b hgnetv2_b0 iformer_s "
+    "inception_next_atto lcnetv2_small lowformer_b0 mobilenetv3_small_050 regnetx_002 "
+    "repghostnet_050 repvit_m1 rexnet_100 shvit_s1 starnet_s1 swiftformer_xs test_byobnet "
+    "test_coatnet test_convnext test_efficientnet test_mambaout test_nfnet test_resnet "
+    "test_vit test_vit_relpos vit_tiny_r_s16_p8_224"
+).split()
+SLOW = (
+    "caformer_s18 cait_xxs24_224 coat_tiny convit_tiny crossvit_tiny_240 davit_tiny "
+    "densenet121 dla34 efficientformer_l1 fastvit_s12 focalnet_tiny_srf gcvit_xxtiny "
+    "halonet_h1 hiera_tiny_224 hrnet_w18_small inception_v3 legacy_seresnet18 legacy_xception "
+    "mixer_s16_224 mobilevit_xxs mvitv2_tiny nest_tiny_jx pit_xs_224 pvt_v2_b0 rdnet_tiny "
+    "res2next50 resnest14d resnetv2_18d selecsls42 sequencer2d_s skresnet18 "
+    "swin_tiny_patch4_window7_224 swinv2_cr_tiny_ns_224 swinv2_tiny_window16_256 "
+    "tiny_vit_5m_224 tnt_s_legacy_patch16_224 twins_pcpvt_small vit_tiny_patch16_dinov3_qkvb "
+    "vitamin_small_224 volo_d1_224 xception41p xcit_nano_12_p8_224"
+).split()
+QUICK_TORCHVISION = "mnasnet0_5 mobilenet_v3_small shufflenet_v2_x0_5 squeezenet1_1".split()
+SLOW_TORCHVISION = (
+    "convnext_tiny densenet121 efficientnet_b0 googlenet regnet_y_400mf resnet18 swin_t vit_b_16"
+).split()
+CORNERS = ((0.25, 0.25), (0.25, 0.75), (0.75, 0.25), (0.75, 0.75))
+
+
+def of_timm(name: str) -> Model:
+    return TimmModel(name=name, weights="random", kwargs={"num_classes": 5}).load()
+
+
+def of_torchvision(name: str) -> Model:
+    return TorchvisionModel(name=name, weights="random", kwargs={"num_classes": 5}).load()
+
+
+def of_transformers(family: str) -> Model:
+    """Through a folder, as users save it. Raises AssertionError where the model is not the module
+    that was saved, or MoXI does not find the mark in any quarter of an image."""
+    network, side = small_transformers.network(family), small_transformers.side(family)
+    with TemporaryDirectory() as folder:
+        network.save_pretrained(folder)
+        size = {"input_size": (3, side, side), "mean": (0.5,) * 3, "std": (0.5,) * 3}
+        model = TransformersModel(name=folder, preprocessing=size).load()
+    quarters_B4 = small_transformers.NOISE + torch.eye(4, dtype=torch.long)
+    x_BCHW = small_transformers.pictures(quarters_B4, side)
+    with torch.no_grad():
+        torch.testing.assert_close(model.logits(x_BCHW), network(x_BCHW).logits, rtol=0, atol=1e-4)
+    assert [order[0] for order in explain(model, x_BCHW, 1, grid=2).order] == [0, 1, 2, 3], family
+    return model
+
+
+def tried(load: Callable[[str], Model], name: str) -> tuple[str, str]:
+    """The layer and the cells of its map, or what is said instead. Raises AssertionError for a map
+    that does not lie as the image does."""
+    torch.manual_seed(0)
+    try:
+        model = load(name)
+        channels, height, width = model.preprocessing["input_size"]
+        x_BCHW = torch.randn(1, channels, height, width).repeat(1 + len(CORNERS), 1, 1, 1)
+        side = height // 6
+        for changed_CHW, (y, x) in zip(x_BCHW[1:], CORNERS, strict=True):
+            top, left = int(y * height) - side // 2, int(x * width) - side // 2
+            changed_CHW[:, top : top + side, left : left + side] = 3.0
+        maps_BDhw = feature_maps(model, x_BCHW).float()
+    except UsageError as error:
+        return str(error), "-"
+    rows, columns = maps_BDhw.shape[2:]
+    moved_BDhw = maps_BDhw[1:] - maps_BDhw[:1]
+    moved_BDhw = moved_BDhw - moved_BDhw.mean((2, 3), keepdim=True)  # attention reaches all cells
+    moved_Bhw = moved_BDhw.norm(dim=1)
+    moved_Bhw = moved_Bhw / moved_Bhw.mean((1, 2), keepdim=True)
+    moved_Bhw = moved_Bhw - moved_Bhw.mean(0)
+    quarters_BQ = torch.stack(
+        [
+            moved_Bhw[:, tall, wide].mean((1, 2))
+            for tall in (slice(0, rows // 2), slice(-(rows // 2), None))
+            for wide in (slice(0, columns // 2), slice(-(columns // 2), None))
+        ],
+        1,
+    )
+    found = quarters_BQ.argmax(1) == torch.arange(len(CORNERS))
+    assert found.sum() >= 3, name  # by chance in one of twenty
+    heat_BHW = GradCam().heatmaps(model, x_BCHW[:1], [1])
+    assert heat_BHW.shape == (1, height, width) and heat_BHW.isfinite().all()
+    return f"`{model.feature_layer.removeprefix('network.')}`", f"{rows} x {columns}"
+
+
+def row(load: Callable[[str], Model], name: str) -> str:
+    """Of the table."""
+    layer, cells = tried(load, name)
+    shown = f"{name}ForImageClassification" if load is of_transformers else name
+    return f"| `{shown}` | {layer} | {cells} |"
+
+
+FAMILIES = {
+    of_timm: (QUICK, SLOW),
+    of_transformers: (small_transformers.QUICK, small_transformers.SLOW),
+    of_torchvision: (QUICK_TORCHVISION, SLOW_TORCHVISION),
+}
+CASES = [
+    pytest.param(load, name, id=name, marks=marks)
+    for load, parts in FAMILIES.items()
+    for names, marks in zip(parts, ((), pytest.mark.slow), strict=True)
+    for name in names
+]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("load", "name"), CASES)
+def test_a_family_is_read_as_the_page_says(load, name):
+    assert row(load, name) in PAGE.read_text().splitlines()
+
+
+if __name__ == "__main__":
+    page = HEAD
+    for load, (quick, slow) in FAMILIES.items():
+        page += TABLE.format(load.__name__.removeprefix("of_"))
+        page += "".join(f"{row(load, name)}\n" for name in sorted([*quick, *slow]))
+    PAGE.write_text(page)

@@ -1,0 +1,279 @@
+"""Image classifiers of transformers, from folders as users save them and as modules."""
+
+import io
+import json
+import sys
+import warnings
+from pathlib import Path
+
+import huggingface_hub
+import numpy as np
+import pytest
+import torch
+import transformers
+from PIL import Image
+from safetensors.torch import load_file
+from torch.nn.functional import normalize
+
+from pipeline.api import explain
+from pipeline.errors import UsageError
+from pipeline.models import transform
+from pipeline.models import transformers as transformers_models
+from pipeline.models.dual_encoder import DualEncoder
+from pipeline.models.image_processors import preprocessing, squashed
+from pipeline.models.transformers import TransformersModel
+from pipeline.studies.work import _architecture, target
+from tests.support import small_transformers
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+SMALL = {"size": {"height": 64, "width": 64}}
+
+
+@pytest.fixture(autouse=True)
+def _offline(monkeypatch):
+    monkeypatch.setattr(huggingface_hub.constants, "HF_HUB_OFFLINE", True)
+
+
+@pytest.fixture(scope="module")
+def vit():
+    return small_transformers.network("ViT")
+
+
+@pytest.fixture
+def folder(vit, tmp_path) -> str:
+    vit.save_pretrained(tmp_path)
+    transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
+    return str(tmp_path)
+
+
+def changed(folder: str, **settings) -> str:
+    """The folder, with other settings in its config.json."""
+    file = Path(folder) / "config.json"
+    file.write_text(json.dumps(json.loads(file.read_text()) | settings))
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("kind", "settings"),
+    [
+        ("ViT", {}),
+        ("ViT", {"do_normalize": False}),
+        ("ViT", {"do_rescale": False, "do_normalize": False}),
+        ("DeiT", {"image_mean": [0.485, 0.456, 0.406], "image_std": [0.229, 0.224, 0.225]}),
+        ("Bit", {"size": {"shortest_edge": 256}}),
+        ("ConvNext", {"size": {"shortest_edge": 224}}),
+        ("ConvNext", {"size": {"shortest_edge": 384}}),
+        ("DINOv3ViT", {"size": {"height": 256, "width": 192}}),
+        ("EfficientNet", {}),
+    ],
+)
+def test_images_are_prepared_as_by_the_processor(kind, settings, photographs):
+    processor = getattr(transformers, f"{kind}ImageProcessor")(**settings)
+    words = preprocessing(processor)
+    std_C11 = torch.tensor(words["std"])[:, None, None]
+    for name in ("chelsea.png", "coffee.png"):
+        image = Image.open(io.BytesIO(photographs[name])).convert("RGB")
+        expected_CHW = processor(image, return_tensors="pt")["pixel_values"][0]
+        apart_CHW = (transform(words)(image) - expected_CHW) * std_C11
+        assert apart_CHW.abs().mean() < 1 / 255
+
+
+@pytest.mark.parametrize(
+    ("kind", "settings", "said"),
+    [
+        ("ViT", {"size": {"shortest_edge": 224}}, r"images of one size.*\(3, 224, 298\)"),
+        ("MobileViT", {}, "another order of channels"),
+        ("Siglip2", {}, r"images of one size, but \[\(256, 768\)\]"),
+    ],
+)
+def test_what_timm_s_transforms_cannot_do_is_refused(kind, settings, said):
+    with pytest.raises(UsageError, match=said) as caught:
+        preprocessing(getattr(transformers, f"{kind}ImageProcessor")(**settings))
+    assert "\n" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "settings", "size"),
+    [
+        ("Detr", {}, (800, 800)),
+        ("RTDetr", {}, (640, 640)),
+        ("Detr", {"size": {"shortest_edge": 96, "longest_edge": 64}}, (64, 64)),
+        ("Yolos", {"size": {"max_height": 96, "max_width": 128}}, (96, 96)),
+        ("Yolos", {"size": {"height": 64, "width": 96}}, (64, 96)),
+        ("Segformer", {"size": {"shortest_edge": 96}}, (96, 96)),
+    ],
+)
+def test_images_of_any_proportions_are_read_as_the_processor_reads_a_square(kind, settings, size):
+    processor = getattr(transformers, f"{kind}ImageProcessor")(**settings)
+    words = squashed(processor)
+    assert words["input_size"] == (3, *size) and words["crop_mode"] == "squash"
+    image = Image.fromarray(np.random.default_rng(0).integers(0, 256, (5, 5, 3), np.uint8))
+    image = image.resize((300, 300), Image.Resampling.BICUBIC)
+    expected_CHW = processor(image, return_tensors="pt", do_pad=False)["pixel_values"][0]
+    assert (transform(words)(image) - expected_CHW).abs().mean() < 0.02
+
+
+@pytest.mark.parametrize("family", ["ViT", "DeiT", "Swin"])
+def test_positions_are_interpolated_for_images_of_another_size(family, tmp_path):
+    network = small_transformers.network(family)
+    network.save_pretrained(tmp_path)
+    transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
+    model = TransformersModel(name=str(tmp_path), preprocessing={"input_size": [3, 32, 32]}).load()
+    x_BCHW = small_transformers.pictures(torch.ones(2, 4), 32)
+    expected_BK = network(x_BCHW, interpolate_pos_encoding=True).logits
+    torch.testing.assert_close(model.logits(x_BCHW), expected_BK)
+
+
+@pytest.mark.parametrize("family", ["ViT", "Dinov2", "ResNet"])
+def test_an_encoder_classifies_by_prototypes(family, tmp_path):
+    """By what its own classifier would read first: the class token, or the mean of the last map."""
+    network = small_transformers.network(family).base_model
+    network.save_pretrained(tmp_path)
+    transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
+    x_BCHW = small_transformers.pictures(torch.tensor([[2, 1, 1, 0], [0, 0, 1, 2], [1] * 4]), 64)
+    last = network(x_BCHW).last_hidden_state.detach()
+    seen_BD = normalize(last.mean((2, 3)) if family == "ResNet" else last[:, 0])
+    np.save(tmp_path / "two.npy", seen_BD[:2].numpy())
+    model = DualEncoder(name=str(tmp_path), prototypes=f"{tmp_path}/two.npy", scale=1).load()
+    torch.testing.assert_close(model.logits(x_BCHW), seen_BD @ seen_BD[:2].T)
+    assert model.name.startswith(f"{tmp_path.name}@") and model.input_hw == (64, 64)
+    assert _architecture(model, {}).startswith(f"{family}Model ")
+
+
+def test_a_folder_is_a_model(folder, vit):
+    model = TransformersModel(name=folder, cam_layer="vit.layers.0.layernorm_after").load()
+    assert model.has_features and model.module.network.config.model_type == "vit"
+    assert model.name == f"vit@{model.weights_hash[:8]}" and model.output == "softmax"
+    assert model.preprocessing["input_size"] == (3, 64, 64)
+    assert model.feature_layer == "network.vit.layers.0.layernorm_after"
+    x_BCHW = torch.randn(2, 3, 64, 64)
+    with torch.no_grad():
+        torch.testing.assert_close(model.logits(x_BCHW), vit(x_BCHW).logits, rtol=0, atol=1e-4)
+    halves = vit.to(torch.bfloat16)
+    halves.save_pretrained(folder)
+    vit.float()
+    assert TransformersModel(name=folder).load().dtype == torch.float32
+
+
+@pytest.mark.parametrize("family", ["ViT", "Beit", "Dinov2"])
+def test_files_keep_the_names_of_early_releases(family, tmp_path, caplog):
+    """As `save_pretrained` writes them, whole or in parts, and a trainer around such a model."""
+    network, x_BCHW = small_transformers.network(family), torch.randn(1, 3, 64, 64)
+    network.save_pretrained(tmp_path)
+    network.save_pretrained(tmp_path / "parts", max_shard_size="50KB")
+    early = load_file(tmp_path / "model.safetensors")
+    assert early.keys() != network.state_dict().keys()
+    trained = {f"model.{name}": one for name, one in early.items()} | {"loss.weight": torch.ones(3)}
+    torch.save({"state_dict": trained}, tmp_path / "last.ckpt")
+    given = {"name": str(tmp_path), "preprocessing": transformers_models.assumed(network.config)}
+    for file in ("model.safetensors", "parts/model.safetensors.index.json", "last.ckpt"):
+        model = TransformersModel(**given, weights=f"{tmp_path}/{file}").load()
+        with torch.no_grad():
+            torch.testing.assert_close(
+                model.logits(x_BCHW), network(x_BCHW).logits, atol=1e-4, rtol=0
+            )
+    assert "left out: loss.weight" in caplog.text
+    for changes, said in (
+        ({"num_labels": 7}, r"the file has 3 classes, the model 7: \+model\.kwargs\.num_labels=3 "),
+        ({"num_hidden_layers": 3}, r"it misses \S*layers?\.2\..*model\.kwargs$"),
+    ):
+        with pytest.raises(UsageError, match=said):
+            TransformersModel(**given, kwargs=changes, weights=f"{tmp_path}/last.ckpt").load()
+
+
+def test_a_target_may_be_one_of_the_model_s_classes(folder):
+    assert TransformersModel(name=folder).load().class_names == []
+    named = changed(folder, id2label={0: "cat", 1: "dog", 2: "eel"})
+    names = TransformersModel(name=named).load().class_names
+    assert target({"target": "eel"}, names) == 2
+    with pytest.raises(UsageError, match="close: dog"):
+        target({"target": "dig"}, names)
+
+
+def test_an_address_knows_what_a_configuration_changes(folder):
+    def architecture(**settings) -> str:
+        return _architecture(TransformersModel(name=changed(folder, **settings)).load(), {})
+
+    first = architecture()
+    assert architecture(id2label={0: "cat", 1: "dog", 2: "eel"}, _name_or_path="me/mine") == first
+    assert architecture(num_attention_heads=4) != first
+
+
+@pytest.mark.parametrize(
+    ("problem", "labels", "output"),
+    [
+        ("single_label_classification", 3, "softmax"),
+        ("multi_label_classification", 3, "sigmoid"),
+        ("regression", 1, "scalar"),
+    ],
+)
+def test_the_configuration_says_what_logits_mean(problem, labels, output, folder):
+    settings = {"name": changed(folder, problem_type=problem), "weights": "random"}
+    model = TransformersModel(**settings, kwargs={"num_labels": labels}).load()
+    assert model.output == output
+    again = TransformersModel(**settings, kwargs={"num_labels": labels}).load()
+    assert again.weights_hash == model.weights_hash
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        found = explain(model.module, Image.new("RGB", (80, 60)), grid=2, method="random_0")
+    logits_K = model.logits(torch.full((1, 3, 64, 64), -1.0))[0]
+    expected = logits_K if output == "scalar" else model.probabilities(logits_K[None])[0]
+    assert found.curve[0].output[-1] == pytest.approx(float(expected.max()), abs=1e-5)
+
+
+def test_a_module_and_a_picture_are_enough(folder, vit):
+    pixels = np.random.default_rng(0).integers(0, 256, (90, 70, 3), np.uint8)
+    image = Image.fromarray(pixels).resize((300, 200))
+    module = transformers.ViTForImageClassification.from_pretrained(folder)
+    processor = transformers.ViTImageProcessor(**SMALL, image_mean=[0.2] * 3, image_std=[0.3] * 3)
+    processor.save_pretrained(folder)
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        found = explain(module, image, target=1, grid=2)
+    with torch.no_grad():
+        p_BK = module(**processor(image, return_tensors="pt")).logits.softmax(1)
+    for whole in (found, explain(folder, image, target=1, grid=2)):
+        assert whole.curve[0].probability[-1] == pytest.approx(float(p_BK[0, 1]), abs=1e-3)
+    with pytest.warns(UserWarning, match="no image processor was saved with it.* 64 x 64"):
+        found = explain(vit, image, target=1, grid=2)
+    assert found.pixels[0].shape == (64, 64, 3)
+
+
+def test_what_no_model_can_be_made_of_is_said_in_a_line(folder, vit, tmp_path_factory, monkeypatch):
+    encoder, bare, other, pickled, foreign, wrapped = (
+        str(tmp_path_factory.mktemp(name)) for name in "abcdef"
+    )
+    vit.vit.save_pretrained(encoder)
+    vit.save_pretrained(bare)
+    transformers.DINOv3ViTConfig().save_pretrained(other)
+    vit.config.save_pretrained(pickled)
+    torch.save(vit.state_dict(), Path(pickled) / "pytorch_model.bin")
+    own = {"AutoConfig": "mine.Mine", "AutoModelForImageClassification": "mine.Mine"}
+    for place in (folder, foreign):
+        (Path(place) / "mine.py").write_text("raise SystemExit('code of a repository was run')")
+    (Path(foreign) / "config.json").write_text(json.dumps({"model_type": "mine", "auto_map": own}))
+    transformers.TimmWrapperConfig(architecture="test_vit").save_pretrained(wrapped)
+    size = {"preprocessing": {"mean": [0.5] * 3, "std": [0.5] * 3}}
+    assert TransformersModel(name=bare, **size).load().input_hw == (64, 64)
+    assert TransformersModel(name=pickled, weights="pickled", **size).load().has_features
+    file = f"{pickled}/pytorch_model.bin"
+    assert TransformersModel(name=folder, weights=file).load().has_features
+    assert TransformersModel(name=changed(folder, auto_map=own)).load().has_features
+    for settings, said in (
+        ({"name": encoder}, r"no trained classifier, its file has no classifier\.bias"),
+        ({"name": bare}, r"no image processor says.*model\.preprocessing\.mean and \.std"),
+        ({"name": wrapped}, rf"give model=timm model\.name=local-dir:{wrapped}$"),
+        ({"name": other}, "no image classifier of the kind dinov3_vit"),
+        ({"name": pickled}, "safetensors.*model.weights=pickled"),
+        ({"name": folder, "kwargs": {"depth": 3}}, "ViTConfig has no depth"),
+        ({"name": folder, "kwargs": {"num_labels": 5}}, r"model\.name=.*"),
+        ({"name": foreign}, "needs code from its repository, which is never run"),
+        ({"name": "me/nothing"}, r"^model\.name='me/nothing'"),
+    ):
+        with pytest.raises(UsageError, match=said) as caught:
+            TransformersModel(**settings).load()
+        assert "\n" not in str(caught.value)
+    monkeypatch.setitem(sys.modules, "transformers", None)
+    with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[transformers\]'"):
+        TransformersModel(name=folder).load()

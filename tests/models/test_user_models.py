@@ -1,0 +1,112 @@
+"""Models and images as people have them, by the documented settings; files are small stand-ins."""
+
+import re
+from pathlib import Path
+
+import numpy as np
+import pytest
+import timm
+import torch
+import transformers
+from PIL import Image
+
+from pipeline.evaluation.rows import CURVES
+from pipeline.storage import RunDir
+from tests.support.files import encode
+from tests.support.processes import ROOT, job
+from tests.support.small_clip import saved
+from tests.support.small_transformers import network
+
+FEW = {"dataset.limit": "2", "tracking": "disabled", "cluster.actors": "1"}
+
+
+def documented(page: str, begin: str) -> dict[str, str]:
+    """Settings in a page's code that begins so."""
+    text = (ROOT / "docs" / page).read_text().replace("\\\n", " ")
+    code = re.search(rf"{re.escape(begin)}[^`\n]*", text)
+    assert code, f"{page} has no {begin}"
+    words = re.findall(r"'([^']+)'|(\S+)", code[0].partition("#")[0])
+    pairs = ("".join(word).partition("=") for word in words)
+    return {key: value for key, found, value in pairs if found}
+
+
+def evaluated(out: Path, ray: str, *given: dict[str, str]) -> list[dict]:
+    """Rows of a run; later settings count."""
+    asked: dict[str, str] = {}
+    for one in (*given, FEW, {"out": str(out)}):
+        asked |= one
+    job("evaluate", *(f"{key}={value}" for key, value in asked.items()), ray)
+    rows = RunDir(str(out), CURVES).read().to_pylist()
+    assert rows and all(row["status"] == "ok" for row in rows), rows
+    return rows
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory) -> Path:
+    """Two photographs of two classes, and scans of 16 bits."""
+    root = tmp_path_factory.mktemp("mine")
+    rng = np.random.default_rng(0)
+    for i, name in enumerate(("cat", "dog")):
+        (root / "pets" / name).mkdir(parents=True)
+        pixels = rng.integers(0, 255, (70, 80, 3), dtype=np.uint8)
+        (root / "pets" / name / f"{i}.jpg").write_bytes(encode(Image.fromarray(pixels)))
+        (root / "ct").mkdir(exist_ok=True)
+        levels = rng.integers(0, 2000, (70, 70), dtype=np.uint16)
+        (root / "ct" / f"{i}.png").write_bytes(encode(Image.fromarray(levels), "PNG"))
+    return root
+
+
+@pytest.mark.thorough
+def test_a_classifier_of_transformers_on_a_folder_of_images(folder, shared_ray):
+    place = folder / "vit"
+    network("ViT").save_pretrained(place)
+    transformers.ViTImageProcessor(size={"height": 64, "width": 64}).save_pretrained(place)
+    rows = evaluated(
+        folder / "run",
+        shared_ray,
+        documented("datasets.md", "dataset=/data/pets"),
+        {"dataset": str(folder / "pets"), "masking": "token_drop", "players.grid": "2"},
+        {"model": "transformers", "model.name": str(place), "methods": "[moxi_insertion,rollout]"},
+    )
+    assert {(row["key"], row["label"]) for row in rows} == {("cat/0", 0), ("dog/1", 1)}
+    maps = documented("results.md", "pixel-quorum export out=runs/mine") | {
+        "out": str(folder / "run")
+    }
+    job("export", *(f"{key}={value}" for key, value in (maps | {"only": "[rollout]"}).items()))
+    found = sorted((folder / "run" / "maps").rglob("*.npy"))
+    assert len(found) == 2 and np.load(found[0]).shape == (64, 64)
+
+
+@pytest.mark.thorough
+def test_clip_and_words(folder, shared_ray):
+    saved(folder)
+    words = {"model.name": str(folder / "clip"), "model.classes": "[cat,dog]"}
+    rows = evaluated(
+        folder / "words",
+        shared_ray,
+        documented("models.md", "pixel-quorum evaluate dataset=imagenet model=clip"),
+        {"dataset": "images", "dataset.path": str(folder / "pets"), "target": "dog"},
+        {"players.grid": "2", "methods": "[moxi_insertion]"} | words,
+    )
+    assert {row["target"] for row in rows} == {1}
+
+
+@pytest.mark.thorough
+def test_a_trainers_checkpoint_for_scans_with_a_window(folder, shared_ray):
+    model = timm.create_model("test_efficientnet", in_chans=1, num_classes=2)
+    state = {f"module.{name}": weight for name, weight in model.state_dict().items()}
+    torch.save({"epoch": 3, "state_dict": state}, folder / "mine.pth")
+    rows = evaluated(
+        folder / "scans",
+        shared_ray,
+        documented("datasets.md", "pixel-quorum evaluate dataset=folder dataset.name=ct"),
+        {
+            "model": "timm",
+            "dataset": "images",
+            "dataset.path": str(folder / "ct"),
+            "dataset.window": "[1000,500]",
+        },
+        {"model.name": "test_efficientnet", "model.weights": str(folder / "mine.pth")},
+        {"model.kwargs.num_classes": "2", "players.grid": "2", "methods": "[moxi_insertion]"},
+    )
+    assert len(rows) == 2 and {row["target"] for row in rows} <= {0, 1}

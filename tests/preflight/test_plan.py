@@ -1,0 +1,232 @@
+"""A plan says what a run will spend: forwards to the last one, methods asked and not guessed."""
+
+import time
+from dataclasses import dataclass, replace
+
+import pytest
+import torch
+from PIL import Image
+
+from pipeline.answers.box import Box
+from pipeline.data.shards import Shards
+from pipeline.engine import Engine
+from pipeline.errors import UsageError
+from pipeline.evaluation.work import CurvesWork
+from pipeline.masking.blur import Blur
+from pipeline.masking.zero import Zero
+from pipeline.methods.gradcam import GradCam
+from pipeline.methods.moxi_minus import MoxiMinus
+from pipeline.methods.random import Random
+from pipeline.methods.saliency import Saliency
+from pipeline.metrics.regions import Regions
+from pipeline.models import Model
+from pipeline.models.torchvision import of_detector
+from pipeline.models.torchvision_detectors import TorchvisionDetector
+from pipeline.players.patch_grid import PatchGrid
+from pipeline.preflight.plan import plan
+from tests.support.files import encode, write_tar
+from tests.support.games import moxi
+from tests.support.small_detectors import of_torchvision
+
+METHODS = {
+    "search": moxi("insertion"),
+    "prefix": moxi("deletion", stop="budget", budget=2),
+    "single": MoxiMinus(),
+    "heat": GradCam(aug_smooth=True),
+    "chance": Random(),
+}
+
+
+@pytest.fixture(scope="module")
+def shard(tmp_path_factory) -> str:
+    torch.manual_seed(1)
+    pixels = torch.randint(0, 256, (2, 40, 60, 3), dtype=torch.uint8).numpy()
+    members = {f"{k}.png": encode(Image.fromarray(pixels[k]), "PNG") for k in range(2)}
+    broken = {"2.png": b"no image"}
+    return str(write_tar(tmp_path_factory.mktemp("plan") / "x.tar", broken | members))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("curve_masking", [Zero(), Blur()], ids=["own", "other"])
+def test_planned_forwards_are_those_spent(curve_masking, small_model, shard):
+    work = CurvesWork(
+        data=Shards(name="x", shards=shard),
+        model=small_model,
+        players=PatchGrid(grid=4),
+        masking=Zero(),
+        curve_masking=curve_masking,
+        judge=Regions(),
+        methods=METHODS,
+        names={},
+        fingerprints=dict.fromkeys(METHODS, "x"),
+        order_fingerprints=dict.fromkeys(METHODS, "y"),
+    )
+    refs = list(work.data.index())[1:]  # the readable ones
+    plans = {line.method: line for line in plan(work, refs, timed_images=2)}
+    assert set(plans) == {*METHODS, "(end points)"}
+    assert plans["search"].forwards - plans["chance"].forwards < 2 * 136
+    assert all(line.images == 2 and line.device_hours >= 0 for line in plans.values())
+    engine = Engine(small_model)
+    tasks = [work.explain(work.read(ref, work.wanted, {}), work.wanted, {}) for ref in refs]
+    rows = [row for found in engine.run(tasks, in_flight=2) for row in found]
+    assert {row["status"] for row in rows} == {"ok"}, rows[0]["error"]
+    assert sum(line.forwards for line in plans.values()) == engine.counters.forwards
+    everything = list(work.data.index())
+    whole = {line.method: line for line in plan(work, everything, timed_images=1)}
+    assert whole["search"].forwards == plans["search"].forwards * 3 // 2  # of three images
+
+
+@pytest.mark.thorough
+def test_a_plan_is_about_what_is_explained(shard):
+    """Of a detector a box: its rows are asked about it, and finding it takes a forward."""
+    network, methods = of_torchvision("ssd"), {"heat": GradCam(), "chance": Random()}
+    work = CurvesWork(
+        data=Shards(name="x", shards=shard),
+        model=Model(module=TorchvisionDetector(network), preprocessing=of_detector(network)),
+        players=PatchGrid(grid=4),
+        masking=Zero(),
+        curve_masking=Zero(),
+        judge=Regions(),
+        methods=methods,
+        names={},
+        fingerprints=dict.fromkeys(methods, "x"),
+        order_fingerprints=dict.fromkeys(methods, "y"),
+        answer=Box(),
+    )
+    refs = list(work.data.index())[1:]
+    engine = Engine(work.model)
+    tasks = [work.explain(work.read(ref, work.wanted, {}), work.wanted, {}) for ref in refs]
+    rows = [row for found in engine.run(tasks, in_flight=2) for row in found]
+    assert {row["status"] for row in rows} == {"ok"}, rows[0]["error"]
+    assert sum(one.forwards for one in plan(work, refs, timed_images=2)) == engine.counters.forwards
+    nothing = replace(work, answer=Box(least=1.0))
+    with pytest.raises(UsageError, match=r"none of 2 images has one: the model finds 0 boxes"):
+        plan(nothing, refs, timed_images=2)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Blind(Saliency):
+    """Its maps rank nothing."""
+
+    def heatmaps(self, model, images_BCHW, targets):
+        return super().heatmaps(model, images_BCHW, targets) * 0
+
+
+@pytest.mark.thorough
+def test_a_method_that_fails_on_an_image_has_a_plan(tiny_model, shard):
+    methods = {"blind": Blind(), "chance": Random()}
+    work = CurvesWork(
+        data=Shards(name="x", shards=shard),
+        model=tiny_model,
+        players=Halves(),
+        masking=Zero(),
+        curve_masking=Zero(),
+        judge=Regions(),
+        methods=methods,
+        names={},
+        fingerprints=dict.fromkeys(methods, "x"),
+        order_fingerprints=dict.fromkeys(methods, "y"),
+    )
+    _, blind, chance = plan(work, list(work.data.index()), timed_images=2)
+    assert blind.failures == {"the heatmap is constant (0): it ranks nothing": 2}
+    assert blind.forwards > 0 and not chance.failures
+
+
+class Halves:
+    """Players of a package of one's own, which need no heat."""
+
+    def __call__(self, view):
+        height, width = view.image_CHW.shape[1:]
+        return (torch.arange(width) * 2 // width).expand(height, width)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Hungry(Saliency):
+    """Its batches take so many numbers more."""
+
+    numbers: int = 1
+
+    def heatmaps(self, model, images_BCHW, targets):
+        more = torch.ones(self.numbers)
+        return super().heatmaps(model, images_BCHW, targets) + more[0] * 0
+
+
+@pytest.mark.thorough
+def test_the_peak_is_what_a_method_s_batches_take(tiny_model, shard):
+    methods = {"little": Hungry(), "much": Hungry(numbers=100_000_000), "after": Hungry()}
+    work = CurvesWork(
+        data=Shards(name="x", shards=shard),
+        model=tiny_model,
+        players=PatchGrid(grid=4),
+        masking=Zero(),
+        curve_masking=Zero(),
+        judge=Regions(),
+        methods=methods,
+        names={},
+        fingerprints=dict.fromkeys(methods, "x"),
+        order_fingerprints=dict.fromkeys(methods, "y"),
+    )
+    plans = {line.method: line for line in plan(work, list(work.data.index()), timed_images=2)}
+    least = plans["(end points)"].peak_bytes
+    assert 0 < least < 350e6
+    assert 400e6 < plans["much"].peak_bytes < 700e6
+    assert all(least <= plans[name].peak_bytes < 350e6 for name in ("little", "after"))
+
+
+def test_a_plan_without_an_image_is_refused(tiny_model, tmp_path):
+    shard = str(write_tar(tmp_path / "x.tar", {"a.png": b"no image"}))
+    work = CurvesWork(
+        data=Shards(name="x", shards=shard),
+        model=tiny_model,
+        players=PatchGrid(grid=4),
+        masking=Zero(),
+        curve_masking=Zero(),
+        judge=Regions(),
+        methods={"chance": Random()},
+        names={},
+        fingerprints={"chance": "x"},
+        order_fingerprints={"chance": "y"},
+    )
+    with pytest.raises(UsageError, match="none of 1 images can be read"):
+        plan(work, list(work.data.index()), timed_images=1)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Slow(Saliency):
+    """A tenth of a second a batch, for more forwards than there is time for."""
+
+    def most_forwards(self, n_players):
+        return 500 if n_players > 1 else 1  # of one map
+
+    def heat(self, image_CHW, target):
+        for _ in range(500):
+            found = yield from super().heat(image_CHW, target)
+        return found
+
+    def heatmaps(self, model, images_BCHW, targets):
+        time.sleep(0.1)
+        return super().heatmaps(model, images_BCHW, targets)
+
+
+@pytest.mark.thorough
+def test_a_plan_ends_in_time_and_says_what_it_does(tiny_model, shard):
+    methods, said = {"slow": Slow(), "chance": Random()}, []
+    work = CurvesWork(
+        data=Shards(name="x", shards=shard),
+        model=tiny_model,
+        players=PatchGrid(grid=4),
+        masking=Zero(),
+        curve_masking=Zero(),
+        judge=Regions(),
+        methods=methods,
+        names={},
+        fingerprints=dict.fromkeys(methods, "x"),
+        order_fingerprints=dict.fromkeys(methods, "y"),
+    )
+    refs, started = list(work.data.index()), time.monotonic()
+    found = {p.method: p for p in plan(work, refs, timed_images=2, seconds=4, say=said.append)}
+    assert time.monotonic() - started < 25  # 100 s otherwise
+    assert found["slow"].counted and found["slow"].forwards == len(refs) * (500 + 2 * 15)
+    assert found["slow"].device_hours * 3600 > len(refs) * 500 * 0.02
+    assert not found["chance"].counted
+    assert "timing slow (1 of 2)" in said and "timing forwards under zero" in said

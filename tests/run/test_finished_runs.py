@@ -1,0 +1,138 @@
+"""A run that has nothing to do says so without its model, unless anything is not as it was."""
+
+import pytest
+from PIL import Image
+
+from jobs import evaluate
+from pipeline.data.shards import Shards
+from pipeline.run import outcome
+from pipeline.run.lock import StopSignal
+from pipeline.run.outcome import Addresses
+from pipeline.run.session import RunSession
+from pipeline.run.worklist import Stamps
+from pipeline.storage import Storage
+from tests.support.files import encode, write_tar
+from tests.support.synthetic import curve, made, seal
+
+ASKED = Addresses([("moxi", "insertion"), ("moxi", "deletion")], {"moxi": "ab"})
+
+
+class LoadedError(Exception):
+    """The model is wanted."""
+
+
+def shard(path, *colours):
+    photos = {f"{colour}.jpg": encode(Image.new("RGB", (8, 8), colour)) for colour in colours}
+    return write_tar(path, photos)
+
+
+def rows(*keys, **more) -> list[dict]:
+    here = {"shard": "x.tar"} | more
+    return [curve(key, "ab", objective=o, **here) for key in keys for _, o in ASKED.wanted]
+
+
+@pytest.fixture
+def asked(tmp_path, monkeypatch):
+    """Settings of a run whose rows are there, by what is asked for beside it."""
+    monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
+    tar = shard(tmp_path / "x.tar", "red", "blue")
+    run = seal(tmp_path / "run", (rows("red", "blue"), made("ab")))
+    stamps = Stamps(run)
+    for index, _ in Shards(name="x", shards=str(tar)).indexed():
+        stamps.now[index.shard] = index.stamp
+    stamps.keep()
+
+    def settings(*more):
+        given = ["dataset.name=x", f"dataset.shards={tar}", f"out={run.out}", "players=patch2"]
+        return evaluate.main.settings([*given, *more])
+
+    found = settings()
+    outcome.keep(run, outcome.origin_of("curves", found), ASKED)
+    return settings
+
+
+@pytest.fixture
+def again(monkeypatch):
+    """The rows of a run that is whole, None where that takes its model."""
+
+    def loaded(*_):
+        raise LoadedError
+
+    monkeypatch.setattr("pipeline.studies.work.load", loaded)
+    monkeypatch.setattr(RunSession, "_start_workers", loaded)
+
+    def complete(settings):
+        with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
+            try:
+                return session.complete(settings).counted.there
+            except LoadedError:
+                return None
+
+    return complete
+
+
+@pytest.mark.thorough
+def test_the_same_rows_are_there(asked, again, tmp_path, capsys):
+    assert again(asked()) == 4
+    assert "4 of 4 rows are there; nothing to compute" in capsys.readouterr().out
+    assert again(asked("cluster.actors=3", "tracking=disabled")) == 4
+    for other in ("players.grid=3", "dataset.limit=1", "engine.precision=bf16", "masking=blur"):
+        assert again(asked(other)) is None, other
+    seal(tmp_path / "run", ([curve("red", "of others")], made("of others")))
+    assert again(asked()) == 4
+
+
+@pytest.mark.parametrize("change", ["sample", "shard", "lost", "twice"])
+def test_what_changed_is_looked_at(asked, again, tmp_path, change):
+    (part,) = (tmp_path / "run" / "results").iterdir()
+    if change == "sample":
+        shard(tmp_path / "x.tar", "red", "green")
+    elif change == "shard":
+        shard(tmp_path / "x.tar", "red", "blue", "green")
+    elif change == "lost":
+        part.unlink()
+    else:
+        seal(tmp_path / "run", (rows("red"), made("ab")))
+    assert again(asked()) is None
+
+
+def test_rows_that_failed_are_there_unless_they_are_to_be_tried_again(asked, again, tmp_path):
+    (part,) = (tmp_path / "run" / "results").iterdir()
+    part.unlink()
+    bad = rows("red", status="failed", error="no image")
+    seal(tmp_path / "run", ([*bad, *rows("blue")], made("ab")))
+    assert again(asked()) == 4 and again(asked("retry=failed")) is None
+
+
+def test_weights_are_known_by_their_bytes(asked, tmp_path):
+    weights = tmp_path / "mine.pth"
+    mine = asked("model=timm", "model.name=resnet18", f"model.weights={weights}")
+    weights.write_bytes(b"one")
+    first = outcome.origin_of("curves", mine)
+    weights.write_bytes(b"two")
+    assert first != outcome.origin_of("curves", mine)
+    weights.write_bytes(b"one")
+    assert first == outcome.origin_of("curves", mine)
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        ["model=timm", "model.name=hf-hub:me/mine"],
+        ["model=timm", "model.name=local-dir:/models/mine"],
+        ["model=timm", "model.name=resnet18", "model.weights=run.pth:model_ema"],
+        ["model=transformers", "model.name=me/mine"],
+        ["plugins=[pytest]"],
+        ["dataset.keys=s3://lists/some.txt"],
+    ],
+)
+def test_what_may_move_unseen_is_asked_of_the_model(asked, more):
+    assert outcome.origin_of("curves", asked(*more)) is None
+
+
+def test_a_damaged_file_is_none(tmp_path):
+    (tmp_path / outcome.FILE).write_text("[")
+    place = Storage(str(tmp_path))
+    assert outcome.remembered(place, "x") is None
+    outcome.keep(place, "x", ASKED)
+    assert outcome.remembered(place, "x") == ASKED

@@ -1,0 +1,157 @@
+"""What a run tells: soon, never silent, no line twice, and how sure it is."""
+
+import io
+import json
+
+import pytest
+
+from pipeline.engine import Counters
+from pipeline.run.progress import ActorStatus, Pace, Progress, Status, spoken
+from pipeline.system.failures import grouped, reasons, told
+
+
+class Run:
+    """A run on a clock of its own: a status every half second."""
+
+    def __init__(self, out=None):
+        self.now, self.stream = 0.0, io.StringIO()
+        self.progress = Progress(out, started=0.0, clock=lambda: self.now, stream=self.stream)
+
+    def tell(self, seconds: float = 0.5, **status) -> None:
+        self.now += seconds
+        self.progress(Status(**status))
+
+    @property
+    def lines(self) -> list[str]:
+        return self.stream.getvalue().splitlines()
+
+
+def status(done=0, forwards=0, **more):
+    spent = Counters(forwards=forwards)
+    return {"images": 8, "done": done, "in_flight": 2, "forwards": 800, "counters": spent} | more
+
+
+def test_something_new_is_told_at_once_and_the_rest_every_ten_seconds():
+    run = Run()
+    run.now = 60.0  # in the first minute there is more to tell
+    run.tell(images=5, known=False)
+    run.tell(**status())
+    run.tell(**status(forwards=4))
+    for step in range(60):  # half a minute
+        run.tell(**status(forwards=8 + 4 * step))
+    run.tell(**status(done=1, forwards=250))
+    run.tell(**status(done=1, forwards=250, failures={"no image": 1}))
+    assert run.lines[0] == "indexing shards: 5 images found, 60 s so far"
+    assert run.lines[1] == "0/8 images, starting, 61 s so far"
+    assert len(run.lines) == 3 + 3 + 2
+    assert "1/8 images, 31 %, " in run.lines[6]
+    assert run.lines[7].endswith("to go, 1 rows failed: no image (1)")
+
+
+def test_nobody_waits_five_seconds_for_a_word_at_first():
+    run = Run()
+    starting = (ActorStatus(name="a", state="starting"),)
+    for _ in range(40):
+        run.tell(**status(in_flight=0), actors=starting)
+    assert len(run.lines) == 5
+    assert run.lines[1] == "0/8 images, starting, 4 s so far"
+
+
+def test_the_last_line_is_told_once():
+    run = Run()
+    with run.progress:
+        run.tell(**status(forwards=700))
+        run.tell(**status(done=8, in_flight=0, forwards=790))
+        run.tell(**status(done=8, in_flight=0, forwards=800))
+    assert len(run.lines) == len(set(run.lines)) == 2
+    assert "8/8 images" in run.lines[-1] and "100 %" in run.lines[-1]
+    assert "to go" not in run.lines[-1]
+
+
+def test_forwards_of_images_under_way_count_and_a_hundred_is_kept_for_the_end():
+    run = Run()
+    run.tell(**status(forwards=1))
+    run.tell(seconds=20, **status(forwards=400))
+    assert "0/8 images, 50 %" in run.lines[-1]
+    run.tell(seconds=20, **status(forwards=900))
+    assert "99 %" in run.lines[-1]
+
+
+def test_the_time_to_go_is_as_wide_as_rates_differ():
+    steady, shaky = Pace(), Pace()
+    for step in range(13):
+        for pace, done in ((steady, 100 * step), (shaky, 100 * step + 80 * (step % 2))):
+            pace.add(5.0 * step, Status(images=8, forwards=2400, counters=Counters(forwards=done)))
+        assert (steady.to_go is None) == (step < 3)
+    assert steady.rate == 20 and steady.to_go == pytest.approx((60 / 1.05, 60 / 0.95))
+    assert shaky.to_go[0] < steady.to_go[0] and shaky.to_go[1] > steady.to_go[1]
+    assert spoken(180, 240) == "3 to 4 min" and spoken(58, 62) == "58 to 62 s"
+    assert spoken(3600 * 5, 3600 * 5.2) == "5 h" and spoken(0.1, 0.2) == "0 to 1 s"
+
+
+def test_some_images_speak_for_all():
+    some = Status(**status(done=2, forwards=300))
+    assert (some.of(80).images, some.of(80).forwards, some.of(80).done) == (80, 8000, 2)
+    assert some.of(0) == some.of(8) == some
+
+
+def test_what_is_slow_or_silent_is_named():
+    run = Run()
+    workers = [ActorStatus(name="a"), ActorStatus(name="b", state="silent")]
+    run.tell(**status(forwards=1, actors=workers, slowest=("s.tar/17", 12.0)))
+    assert run.lines[-1].endswith("1 of 2 workers silent")
+    run.tell(seconds=50, **status(forwards=101, actors=workers, slowest=("s.tar/17", 95.0)))
+    assert run.lines[-1].endswith("silent")  # two images take 100 s
+    run.tell(seconds=50, **status(forwards=701, actors=workers, slowest=("s.tar/17", 95.0)))
+    assert run.lines[-1].endswith("s.tar/17 takes 95 s so far")
+
+
+def test_a_file_holds_the_same_for_dashboards(tmp_path):
+    run = Run(str(tmp_path))
+    with run.progress:
+        run.tell(**status(forwards=40, failures={"no image 1": 2, "no image 2": 1}))
+        held = json.loads((tmp_path / "progress.json").read_text())
+        assert held["state"] == "running" and held["failures"] == {"no image #": 3}
+        assert held["images"] == 8 and held["failed_rows"] == 3 and held["share"] == 0.05
+        run.tell(**status(done=8, forwards=800))
+    held = json.loads((tmp_path / "progress.json").read_text())
+    assert held["state"] == "finished" and held["done"] == 8 and held["to_go_s"] is None
+
+
+@pytest.mark.parametrize(
+    ("error", "state"), [(RuntimeError, "failed"), (KeyboardInterrupt, "stopped")]
+)
+def test_the_file_says_how_a_run_ended(error, state, tmp_path):
+    run = Run(str(tmp_path))
+    with pytest.raises(error), run.progress:  # noqa: PT012
+        run.tell(**status(forwards=40))
+        raise error
+    assert json.loads((tmp_path / "progress.json").read_text())["state"] == state
+
+
+def test_a_file_that_cannot_be_written_fails_no_run(tmp_path):
+    (tmp_path / "file").write_text("")
+    run = Run(f"{tmp_path}/file/run")
+    with run.progress:
+        run.tell(**status(forwards=40))
+    assert len(run.lines) == 1
+
+
+def test_a_terminal_gets_a_bar():
+    run = Run()
+    run.stream.isatty = lambda: True
+    with run.progress:
+        run.tell(**status(done=3, forwards=400))
+    said = run.stream.getvalue()
+    assert "3/8 images" in said and "50 %" in said
+
+
+def test_reasons_that_differ_in_names_and_numbers_are_one():
+    failures = {f"class {i} is not one of the model's {j}": 1 for i in range(5) for j in (10, 20)}
+    failures |= {"cannot read /data/a.tar": 1, "cannot read /data/b.tar": 2, "x": 1, "y": 1, "z": 1}
+    classes = "class # is not one of the model's #"
+    most = [(common, alike.total()) for common, alike in reasons(failures)[:2]]
+    assert most == [(classes, 10), ("cannot read ...", 3)]
+    said = "class 0 is not one of the model's 10 (10 such); cannot read /data/b.tar (3 such)"
+    assert grouped(failures) == f"{said}; x (1); others (2)"
+    assert told({}, 5) == "" and told({"x": 2}, 5) == "2 of 5 rows failed: x (2)"

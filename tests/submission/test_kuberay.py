@@ -1,0 +1,276 @@
+"""KubeRay and Kueue as their sources have them: who suspends whom, and in which states a job is."""
+
+import json
+import shlex
+import subprocess
+import sys
+from subprocess import CompletedProcess, list2cmdline
+from types import SimpleNamespace
+
+import pytest
+import yaml
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from pipeline import submission
+from pipeline.errors import RunError, UsageError
+from pipeline.submission import State, lifecycle
+from pipeline.submission.kuberay import QUEUE, entrypoint, state
+from pipeline.system import failures
+from tests.submission.test_submit import JOB, backend
+
+REAL = subprocess.run
+
+
+class Cluster:
+    """kubectl, with an API server whose webhook, quota and operator do as Kueue's and KubeRay's."""
+
+    def __init__(self, monkeypatch):
+        self.jobs: dict[str, dict] = {}
+        self.created: list[str] = []
+        self.room, self.refusals = 0, []
+        monkeypatch.setattr(subprocess, "run", self.run)
+        monkeypatch.setattr(submission, "PAUSES_S", (0.0, 0.0))
+        monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+
+    def run(self, command, **more):
+        if command[0] != "kubectl":
+            return REAL(command, **more)
+        assert more["input"] is not None, "kubectl would ask the terminal for a password"
+        if self.refusals:
+            return CompletedProcess(command, 1, "", self.refusals.pop(0))
+        verb, *given = [word for word in command[1:] if not word.startswith("--")]
+        return CompletedProcess(command, 0, getattr(self, verb)(command, given, more["input"]), "")
+
+    def apply(self, command, given, manifest):
+        assert "--dry-run=server" in command
+        return ""
+
+    def create(self, command, given, manifest):
+        job = yaml.safe_load(manifest)
+        if QUEUE in job["metadata"]["labels"]:
+            job["spec"]["suspend"] = True
+        self.jobs[job["metadata"]["name"]] = job
+        self.created.append(job["metadata"]["name"])
+        return ""
+
+    def get(self, command, given, _):
+        if given[0] == "pods":
+            return ""
+        self.reconcile()
+        return json.dumps(self.jobs[given[1]]) if given[1] in self.jobs else ""
+
+    def delete(self, command, given, _):
+        assert "--cascade=foreground" in command
+        self.jobs[given[1]]["metadata"]["deletionTimestamp"] = "now"
+        return ""
+
+    def reconcile(self):
+        """One step of Kueue and of the operator."""
+        for name, job in list(self.jobs.items()):
+            spec, status = job["spec"], job.setdefault("status", {})
+            stage = status.get("jobDeploymentStatus", "")
+            if "deletionTimestamp" in job["metadata"]:
+                del self.jobs[name]
+            elif QUEUE in job["metadata"]["labels"]:
+                spec["suspend"] = self.room < 1
+            suspend = spec.get("suspend")
+            status["jobDeploymentStatus"] = {
+                "": "Initializing",
+                "Initializing": "Suspending" if suspend else "Running",
+                "Suspending": "Suspended",
+                "Suspended": "Suspended" if suspend else "",
+                "Running": "Suspending" if suspend else "Running",
+            }.get(stage, stage)
+            running = status["jobDeploymentStatus"] == "Running"
+            status["jobStatus"] = "RUNNING" if running else ""
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    return Cluster(monkeypatch)
+
+
+def until(place, id: str, phase: str) -> State:
+    """What is said of a job once it is in a phase; meanwhile it is never over."""
+    while (found := place.look(id)).phase != phase:
+        assert not found.over
+    return found
+
+
+def test_a_job_that_waits_for_quota_is_pending_and_sent_once(cluster):
+    place, said = backend("kuberay", "submit.queue=research"), []
+    id = lifecycle.submit(place, JOB, JOB.id, again=False, say=said.append)
+    for _ in range(6):
+        assert place.look(id).phase == "pending"
+    assert lifecycle.submit(place, JOB, JOB.id, again=False, say=said.append) == id
+    assert "waits for Kueue to admit it (queue research)" in said[-1]
+    cluster.room = 1
+    until(place, id, "running")
+    cluster.room = 0  # preempted by another
+    until(place, id, "pending")
+    cluster.room = 1
+    until(place, id, "running")
+    assert cluster.created == [id]
+
+
+def test_stopped_is_gone_however_much_room_there_is(cluster):
+    place, said = backend("kuberay", "submit.queue=research"), []
+    for room in (0, 1):
+        cluster.room = room
+        id = lifecycle.submit(place, JOB, JOB.id, again=False, say=said.append)
+        until(place, id, "running" if room else "pending")
+        assert lifecycle.stop(place, id, poll_s=0, say=said.append).phase == "stopped"
+        cluster.room = 1
+        assert place.look(id) is None and not cluster.jobs
+    assert said[-1] == f"{JOB.id}: stopped"
+    assert cluster.created == [JOB.id] * 2
+
+
+def of(stage: str = "", word: str = "", **more) -> State:
+    status = {"jobDeploymentStatus": stage, "jobStatus": word, **more}
+    return state({"spec": {}, "status": status})
+
+
+@pytest.mark.parametrize(
+    ("stage", "phases"),
+    {
+        "": "pending pending pending pending pending pending",
+        "Initializing": "pending pending pending pending pending pending",
+        "Waiting": "pending pending pending pending pending pending",
+        "Retrying": "pending pending pending pending pending pending",
+        "Suspending": "pending pending pending pending pending pending",
+        "Suspended": "pending pending pending pending pending pending",
+        "Running": "pending pending running stopped succeeded failed",
+        "Complete": "pending pending running stopped succeeded failed",
+        "Failed": "failed failed failed stopped succeeded failed",
+        "ValidationFailed": "failed failed failed failed failed failed",
+    }.items(),
+)
+def test_every_state_of_the_crd_is_known(stage, phases):
+    words = ("", "PENDING", "RUNNING", "STOPPED", "SUCCEEDED", "FAILED")
+    assert [of(stage, word).phase for word in words] == phases.split()
+    assert state({"metadata": {}, "spec": None, "status": None}).phase == "pending"
+
+
+def test_what_is_said_of_an_end_and_of_a_word_nobody_knows():
+    reason, message = "ValidationFailed", "The RayJob metadata is invalid:\n name"
+    said = of("ValidationFailed", reason=reason, message=message)
+    assert said.message == "ValidationFailed: The RayJob metadata is invalid: name"
+    lost = of("Failed", "SUCCEEDED", reason="SubmissionFailed", message="BackoffLimitExceeded")
+    assert lost == State(phase="succeeded", code=0)  # its log was lost, not its work
+    assert of("Hibernating", "RUNNING") == State(
+        phase="running", message="KubeRay says Hibernating, Ray RUNNING"
+    )
+    assert of("Running", "PAUSED") == State(
+        phase="running", message="KubeRay says Running, Ray PAUSED"
+    )
+
+
+@pytest.mark.parametrize(
+    ("said", "hint"),
+    [
+        ("error: You must be logged in to the server (Unauthorized)", "log in to the cluster"),
+        ("The connection to the server localhost:8080 was refused - did you", "log in to the"),
+        ("error: getting credentials: exec: gke-gcloud-auth-plugin not found", "log in to the"),
+        (
+            'Error from server (Forbidden): rayjobs.ray.io "x" is forbidden: User "ann" cannot get '
+            'resource "rayjobs" in API group "ray.io" in the namespace "default"',
+            "submit.namespace=default: give one where you may do that",
+        ),
+        ('error: the server doesn\'t have a resource type "rayjob"', "is KubeRay installed"),
+        ('Error from server (NotFound): namespaces "default" not found', "give one that is there"),
+    ],
+)
+def test_what_kubectl_refuses_comes_with_the_way_on(cluster, said, hint):
+    cluster.refusals = [said]
+    with pytest.raises(UsageError, match=hint) as caught:
+        lifecycle.submit(backend("kuberay"), JOB, "x", again=False, say=print)
+    assert said.split(" - ")[0] in str(caught.value) and not cluster.created
+
+
+def test_a_server_that_is_away_for_a_moment_has_ended_no_job(cluster, monkeypatch):
+    place, said = backend("kuberay"), []
+    id = lifecycle.submit(place, JOB, "x", again=False, say=said.append)
+    cluster.refusals = ["Unable to connect to the server: net/http: TLS handshake timeout"]
+    assert place.look(id).phase == "pending"
+    answers = [RunError("not now")] * 12 + [State(phase="succeeded", code=0)]
+
+    def look(id):
+        if isinstance(answer := answers.pop(0), Exception):
+            raise answer
+        return answer
+
+    away = SimpleNamespace(look=look)
+    assert lifecycle.wait(away, "x", follow=False, poll_s=0, say=said.append).code == 0
+    assert said[-2:] == [
+        "x: no answer at the moment (not now); the job may go on, asking again",
+        "x: succeeded, exit status 0",
+    ]
+    monkeypatch.setattr(lifecycle, "AWAY_S", -1.0)
+    answers = [RunError("not now")] * 12
+    with pytest.raises(RunError, match="run the same command again to wait for it"):
+        lifecycle.wait(away, "x", follow=False, poll_s=0, say=said.append)
+
+
+def test_an_order_whose_answer_is_lost_is_not_given_twice(cluster):
+    place, said = backend("kuberay"), []
+    create = cluster.create
+
+    def lost(*given):
+        create(*given)
+        cluster.refusals = []
+        raise RunError("kubectl create: unexpected EOF")
+
+    cluster.create = lost
+    assert lifecycle.submit(place, JOB, "x", again=False, say=said.append) == "x"
+    assert said == ["x: it is there already"] and cluster.created == ["x"]
+
+
+def test_pods_are_told_to_end_only_when_the_job_has(tmp_path):
+    place = backend("kuberay")
+    spec = yaml.safe_load(place.preview(JOB, "x"))["spec"]
+    assert "submitterConfig" not in spec  # KubeRay tries again, and asks for the job first
+    head, worker = (
+        group["template"]["spec"]
+        for group in (
+            spec["rayClusterSpec"]["headGroupSpec"],
+            *spec["rayClusterSpec"]["workerGroupSpecs"],
+        )
+    )
+    (told,) = head["containers"][0]["env"]
+    assert 30 < int(told["value"]) < head["terminationGracePeriodSeconds"]
+    assert told["name"] == "RAY_JOB_STOP_WAIT_TIME_S"
+    commands = [
+        pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"] for pod in (head, worker)
+    ]
+    assert commands[0][-1].endswith(f" {spec['jobId']}") and "ray job stop" in commands[0][-1]
+    waits = [word.replace("/proc", str(tmp_path)) for word in commands[1]]
+    (tmp_path / "7").mkdir()
+    (tmp_path / "7" / "cmdline").write_text("ray::IDLE")
+    assert subprocess.run(waits, timeout=20).returncode == 0
+    (tmp_path / "7" / "cmdline").write_text("ray::Worker.exchange")
+    with pytest.raises(subprocess.TimeoutExpired):
+        subprocess.run(waits, timeout=0.3)
+
+
+WORDS = st.text(st.sampled_from("ab \"'\\$`{},*&;()~#\n=é"), max_size=9)
+
+
+@settings(max_examples=15, deadline=None)
+@example(['dataset.shards="/data/x-{00..63}.tar"', "method='a  b'", "", " ", "Tom & Ann's", '\\"'])
+@given(st.lists(WORDS, min_size=1, max_size=20))
+def test_a_command_passes_three_shells_unchanged(words):
+    """The submitter's, `ray job submit`, which is `list2cmdline`, and the driver's."""
+    printf = "printf '%s\\0'"
+    first = REAL(["bash", "-c", f"{printf} {entrypoint(words)}"], capture_output=True, text=True)
+    joined = list2cmdline(first.stdout.split("\0")[:-1])
+    last = REAL(["sh", "-c", f"{printf} {joined}"], capture_output=True, text=True)
+    assert last.stdout.split("\0")[:-1] == words
+
+
+def test_a_plain_command_stays_readable():
+    plain = [sys.executable, "-m", "jobs.evaluate", "out=s3://bucket/run"]
+    assert entrypoint(plain) == shlex.join(plain)
+    with pytest.raises(UsageError, match="a tab cannot be sent"):
+        entrypoint(["a\tb"])

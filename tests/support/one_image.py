@@ -1,0 +1,54 @@
+"""Rows of one made-up image in process: no Ray, no files."""
+
+from types import SimpleNamespace
+
+import numpy as np
+from PIL import Image
+
+from pipeline.data import Sample
+from pipeline.engine import Engine
+from pipeline.evaluation.work import CurvesWork
+from pipeline.masking.zero import Zero
+from pipeline.methods.random import Random
+from pipeline.metrics.regions import Regions
+from pipeline.players.patch_grid import PatchGrid
+from tests.support.files import encode
+from tests.support.games import moxi
+
+SEARCHES = {"moxi_insertion": moxi("insertion"), "moxi_deletion": moxi("deletion")}
+CONTROL = {"random": Random()}
+
+
+def sample(label: int | None = 3, key: str = "k") -> Sample:
+    pixels_HWC = np.random.default_rng(0).integers(0, 256, (10, 10, 3), dtype=np.uint8)
+    image = Image.fromarray(pixels_HWC).resize((160, 160), Image.Resampling.BICUBIC)
+    return Sample(shard="s", key=key, encoded=encode(image, "PNG"), label=label)
+
+
+def work(model, **changes) -> CurvesWork:
+    """Rows of a toy data set, whose references are its samples."""
+    settings = {
+        "players": PatchGrid(grid=2),
+        "masking": Zero(),
+        "curve_masking": Zero(),
+        "judge": Regions(),
+        "methods": SEARCHES | CONTROL,
+    } | changes
+    prints = {name: name for name in settings["methods"]}
+    return CurvesWork(
+        data=SimpleNamespace(name="toy", exif=False, read=lambda sample, *_: sample),  # type: ignore
+        model=model,
+        names={},
+        fingerprints=prints,
+        order_fingerprints=prints,
+        **settings,
+    )
+
+
+def rows_of(work: CurvesWork, sample: Sample, known=None) -> tuple[dict, int]:
+    """One image's rows by method and objective, and the forwards that they took."""
+    known = known or {}
+    engine = Engine(work.model)
+    ready = work.read(sample, work.wanted, known)  # type: ignore[arg-type]
+    (rows,) = engine.run([work.explain(ready, work.wanted, known)], in_flight=1)
+    return {(row["method"], row["objective"]): row for row in rows}, engine.counters.forwards

@@ -1,0 +1,62 @@
+"""Content addresses of what every preset and experiment of conf/ makes, by which rows are found.
+
+`python tests/support/preset_fingerprints.py` writes data/preset_fingerprints.json anew, after a change that is meant to compute
+rows again.
+"""
+
+import json
+import sys
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+if __name__ == "__main__":
+    sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from pipeline.api.presets import settings
+from pipeline.components import component, content, fingerprint
+from pipeline.config import CONF
+from pipeline.config.mistakes import jobs_of
+from pipeline.data import addressed
+from pipeline.studies.work import computing
+
+KEPT = Path(__file__).parents[1] / "fixtures" / "preset_fingerprints.json"
+GROUPS = ("answer", "dataset", "judge", "masking", "methods", "model", "players")
+ROLES = (*GROUPS, "curve_masking")
+
+
+def address(role: str, node: Any) -> str:
+    """Of components by what they are; of data and models, which are not opened, by what their
+    settings add to an address."""
+    if role == "dataset":
+        return fingerprint(addressed(node))
+    return fingerprint(computing(node) if role == "model" else content(component(node)))
+
+
+def preset(place: str) -> str:
+    """Of a file of conf/."""
+    group, name = place.split("/")
+    found = settings(group, name)
+    return address(group, found[name] if group == "methods" else found)
+
+
+def experiment(found: dict[str, Any]) -> str:
+    """Of all that an experiment chooses and changes, given its settings."""
+    parts = {
+        role: address(role, found[role]) for role in ROLES if role != "methods" and found.get(role)
+    }
+    methods = {name: address("methods", node) for name, node in found["methods"].items()}
+    return fingerprint(parts | {"methods": methods})
+
+
+if __name__ == "__main__":
+    places = [
+        f"{path.parent.name}/{path.stem}"
+        for group in GROUPS
+        for path in (CONF / group).glob("*.yaml")
+    ]
+    made = {place: preset(place) for place in places}
+    for path in (CONF / "experiment").glob("*.yaml"):
+        main = import_module(f"jobs.{jobs_of(path)[0]}").main
+        made[f"experiment/{path.stem}"] = experiment(main.settings([f"experiment={path.stem}"]))
+    KEPT.write_text(json.dumps(made, indent=1, sort_keys=True) + "\n")

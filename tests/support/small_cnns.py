@@ -1,0 +1,45 @@
+"""Small convolutional networks of timm, torchvision and transformers, every bias and statistic at
+random."""
+
+import timm
+import torch
+import torchvision
+from torch import Tensor, nn
+
+from tests.support import small_transformers
+
+TIMM = "byobnet convnext convnext2 efficientnet efficientnet_evos efficientnet_gn nfnet resnet"
+NAMES = [f"test_{name}" for name in TIMM.split()] + ["MobileNetV2", "shufflenet", "ResNet"]
+NAMES += ["ConvNextV2"]
+"""Those in capitals are transformers'."""
+SIDE = 64
+
+
+def network(name: str) -> nn.Module:
+    """In double precision, for images of SIDE pixels."""
+    torch.manual_seed(0)
+    if name.startswith("test_"):
+        module = timm.create_model(name, num_classes=5)
+    elif name == "shufflenet":
+        module = torchvision.models.ShuffleNetV2([1, 1, 1], [8, 16, 32, 64, 64], num_classes=5)
+    else:
+        module = small_transformers.network(name)
+    for path, values in [*module.named_parameters(), *module.named_buffers()]:
+        if path.endswith("running_var"):
+            nn.init.uniform_(values, 0.5, 1.5)
+        elif is_bias(path):
+            nn.init.normal_(values, std=0.2)
+        elif values.ndim == 1 and values.abs().max() < 0.1:  # branches that begin switched off
+            nn.init.constant_(values, 0.5)
+    return module.eval().requires_grad_(False).double()
+
+
+def is_bias(path: str) -> bool:
+    """Of a parameter or a buffer, by its name."""
+    return path.endswith(("bias", "running_mean"))
+
+
+def logits(module: nn.Module, x_BCHW: Tensor) -> Tensor:
+    """Of transformers' models as well."""
+    given = module(x_BCHW)
+    return getattr(given, "logits", given)
