@@ -30,7 +30,6 @@ DOCS = ROOT / "docs"
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 WRITTEN = [page for page in PAGES if not page.relative_to(ROOT).as_posix().startswith("docs/ref")]
 """By hand; the reference is generated."""
-MOST_README, MOST_BYTES = 5 * 1024, 115 * 1024
 OPTIONAL = {"open_clip", "mypkg"}
 """Packages that a page may import without the project having them."""
 DIARY = re.compile(

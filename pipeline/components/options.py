@@ -1,0 +1,34 @@
+"""Turn validated settings into typed objects, so that code reads attributes instead of keys."""
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+Options = TypeVar("Options")
+
+
+def read_options(options_class: type[Options], settings: Mapping[str, Any]) -> Options:
+    """Build a dataclass from the settings that have the names of its fields.
+
+    Other settings are ignored, and a field without a setting keeps its default. A field whose type
+    is a dataclass is built in the same way from the nested settings.
+
+    Args:
+        options_class: A job's schema, or a dataclass with the few settings that one part needs.
+        settings: Resolved settings. A command has already validated their types and limits.
+
+    Returns:
+        An instance of `options_class`.
+
+    Raises:
+        TypeError: If a field has neither a setting nor a default.
+    """
+    values = {}
+    for field in dataclasses.fields(options_class):  # type: ignore[arg-type]
+        if not field.init or field.name not in settings:
+            continue
+        value = settings[field.name]
+        if isinstance(field.type, type) and dataclasses.is_dataclass(field.type):
+            value = read_options(field.type, value or {})
+        values[field.name] = value
+    return options_class(**values)
