@@ -18,7 +18,7 @@ import transformers
 from torch import Tensor, nn
 
 from benchmarks.turns import ratio
-from pipeline.answers import Whole
+from pipeline.answers import AnswerInput
 from pipeline.answers.similarity import Similarity
 from pipeline.answers.words import Words
 from pipeline.api import explain
@@ -27,12 +27,12 @@ from pipeline.models.detectors import BoxQuestion, TransformersDetector
 from pipeline.models.embedders import Embedder
 from pipeline.models.language import LanguageModel
 from pipeline.models.language_inputs import LanguageInputs
-from pipeline.models.loading import ready
-from pipeline.models.segmenters import MaskQuestion, Segmenter, cells
+from pipeline.models.loading import prepare_model
+from pipeline.models.segmenters import MaskQuestion, Segmenter, compute_cell_weights
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.reproductions.digits import reader
-from pipeline.reproductions.digits.pictures import PROMPT, SIZE
-from pipeline.reproductions.digits.training import STD
+from pipeline.reproductions.digits.images import IMAGE_PIXELS, PROMPT
+from pipeline.reproductions.digits.training import PIXEL_STD
 
 SIDE, SIZES = 256, (1, 2, 4, 8, 16)
 REPLY = "three seven"
@@ -90,7 +90,7 @@ def made(kind: str) -> tuple[Model, Callable[[Tensor], Any]]:
             kwargs=kwargs,
             preprocessing={"input_size": (3, SIDE, SIDE)},
         )
-        network = setting._create(None).eval()
+        network = setting._create_network(None).eval()
         listed = "min_size" in kwargs or "score_thresh" in kwargs
         return setting.load(), lambda x_BCHW: network(list(x_BCHW) if listed else x_BCHW)
     build, asked = TRANSFORMERS[kind]
@@ -98,7 +98,7 @@ def made(kind: str) -> tuple[Model, Callable[[Tensor], Any]]:
     network = build().eval()
     known = {"input_size": (3, SIDE, SIDE), "mean": (0.5,) * 3, "std": (0.5,) * 3}
     named: dict[str, Any] = {"name": kind, "weights_hash": "", "device": "cpu", "precision": "fp32"}
-    model = ready(asked(build().eval()), preprocessing=known, **named)
+    model = prepare_model(asked(build().eval()), preprocessing=known, **named)
     return model, lambda x_BCHW: network(pixel_values=x_BCHW)
 
 
@@ -110,7 +110,7 @@ class Anywhere:
     def __init__(self, kind: str):
         self.kind = kind
 
-    def question(self, model: Model, whole: Whole) -> BoxQuestion | MaskQuestion:
+    def question(self, model: Model, whole: AnswerInput) -> BoxQuestion | MaskQuestion:
         place_4 = torch.tensor([0.2, 0.2, 0.7, 0.7]) * SIDE
         if self.kind == "box":
             return BoxQuestion(box_4=place_4, label=1, columns={"answer": "box"})
@@ -119,8 +119,8 @@ class Anywhere:
         left, top, right, bottom = place_4.int().tolist()
         region_HW = torch.zeros(whole.image_CHW.shape[1:], dtype=torch.bool)
         region_HW[top:bottom, left:right] = True
-        corner, share_hw = cells(region_HW, logits_Khw.shape[1:])
-        return MaskQuestion(corner=corner, share_hw=share_hw, label=1, columns={"answer": "mask"})
+        corner, share_hw = compute_cell_weights(region_HW, logits_Khw.shape[1:])
+        return MaskQuestion(corner=corner, weights_hw=share_hw, label=1, columns={"answer": "mask"})
 
 
 class Timed:
@@ -141,13 +141,17 @@ class Timed:
 def reader_made() -> tuple[Model, Callable[[Tensor], Any]]:
     """LLaVA's architecture, as wide as ViT-B, asked for two words."""
     torch.manual_seed(0)
-    network, processor = reader.network(768).eval(), reader.processor()
-    prompt = LanguageInputs(processor).prompt(PROMPT, SIZE, SIZE)
+    network, processor = reader.build_reader(768).eval(), reader.build_processor()
+    prompt = LanguageInputs(processor).prompt(PROMPT, IMAGE_PIXELS, IMAGE_PIXELS)
     ids_L = torch.cat([prompt.ids_L, torch.tensor(processor.tokenizer(REPLY)["input_ids"])])
-    known = {"input_size": (3, SIZE, SIZE), "mean": (0.0,) * 3, "std": (STD,) * 3}
+    known = {
+        "input_size": (3, IMAGE_PIXELS, IMAGE_PIXELS),
+        "mean": (0.0,) * 3,
+        "std": (PIXEL_STD,) * 3,
+    }
     named: dict[str, Any] = {"name": "llava", "weights_hash": "", "device": "cpu"}
     asked = LanguageModel(copy.deepcopy(network), processor)
-    model = ready(asked, preprocessing=known, precision="fp32", **named)
+    model = prepare_model(asked, preprocessing=known, precision="fp32", **named)
     return model, lambda x_BCHW: network(
         input_ids=ids_L.expand(len(x_BCHW), -1), pixel_values=x_BCHW
     )

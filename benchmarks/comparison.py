@@ -24,9 +24,9 @@ from scipy.stats import kendalltau
 from benchmarks.papers import job
 from pipeline.evaluation.rows import CURVES
 from pipeline.game import OBJECTIVES
-from pipeline.recommendation import known
+from pipeline.recommendation import collect_measurements
 from pipeline.report.tables import Table
-from pipeline.statistics.certainty import estimate
+from pipeline.statistics.certainty import estimate_mean
 from pipeline.storage import RunDir
 
 METHODS = (
@@ -123,13 +123,19 @@ def model(one: Compared, out: Path) -> list[str]:
 def measured(rows: pa.Table) -> dict[str, Line]:
     """Of each method that suits the model, by the rows of one masking."""
     prints = dict(zip(rows["method"].to_pylist(), rows["fingerprint"].to_pylist(), strict=True))
-    there, lines = known(rows, dict(sorted(prints.items())), OBJECTIVES), dict[str, Line]()
-    worth = there.columns()
+    there, lines = (
+        collect_measurements(rows, dict(sorted(prints.items())), OBJECTIVES),
+        dict[str, Line](),
+    )
+    worth = there.get_quality_arrays()
     for method, worth_n in worth.items():
         line: Line = {"method": method, "images": int(np.isfinite(worth_n).sum())}
-        line |= {"forwards": there.price(method), "device_s": there.seconds(method)}
+        line |= {
+            "forwards": there.compute_mean_forwards(method),
+            "device_s": there.compute_mean_seconds(method),
+        }
         for name, values_n in (("worth", worth_n), ("less", worth[FIRST] - worth_n)):
-            mean = estimate(values_n[np.isfinite(values_n)], within=(-1, 1))
+            mean = estimate_mean(values_n[np.isfinite(values_n)], within=(-1, 1))
             line |= {name: mean.mean, f"{name}_low": mean.low, f"{name}_high": mean.high}
         lines[method] = line
     return lines
@@ -148,7 +154,7 @@ def told(one: Compared, by_masking: dict[str, dict[str, Line]]) -> str:
         ]
         for name in names
     ]
-    table = Table([*HEADS, *by_masking], rows).markdown()
+    table = Table([*HEADS, *by_masking], rows).to_markdown()
     worth = ([methods[name]["worth"] for name in names] for methods in (first, second))
     said = f"`{one.name}`, {one.side} x {one.side} pixels"
     return f"{said}. Kendall's tau between maskings: {kendalltau(*worth).statistic:.2f}.\n\n{table}"

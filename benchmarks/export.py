@@ -46,7 +46,7 @@ def rows(image: int) -> list[dict]:
         "n_players": PLAYERS,
         "status": "ok",
     }
-    heat = players.packed(torch.from_numpy(rng.random((56, 56), np.float32)))
+    heat = players.encode_heatmap(torch.from_numpy(rng.random((56, 56), np.float32)))
     return [
         row | {"method": method, "fingerprint": method, "order": rng.permutation(PLAYERS)} | more
         for method, more in (("gradcam", {"heat": heat}), ("moxi", {}))
@@ -65,7 +65,7 @@ def make(folder: Path, images: int) -> None:
     run = RunDir(f"{folder}/run", CURVES)
     for first in range(0, images, PART):
         some = [row for i in range(first, min(images, first + PART)) for row in rows(i)]
-        content = parts.to_bytes(parts.to_table(some, made, SCHEMA))
+        content = parts.serialize_table(parts.build_table(some, made, SCHEMA))
         run.write(run.path("results", f"made-{first:08}.parquet"), content)
 
 

@@ -32,7 +32,7 @@ from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
 from pipeline.methods.subset import Subset
 from pipeline.models import Model
-from pipeline.models.loading import ready
+from pipeline.models.loading import prepare_model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.scores.target import Target
@@ -72,7 +72,7 @@ def load(name: str, device: torch.device, precision: str) -> Model:
             torch.nn.init.trunc_normal_(parameter, std=0.05)  # so that players differ
     config = timm.data.resolve_model_data_config(module)
     told: dict[str, Any] = {k: config[k] for k in ("input_size", "mean", "std")}
-    return ready(
+    return prepare_model(
         module,
         name=name,
         weights_hash="",
@@ -86,8 +86,8 @@ def search(model: Model, x_CHW: Tensor, case: Case, schedule: str, budget: int |
     """A task: one image's whole search."""
     regions_HW = PatchGrid(grid=case.grid).cut(*model.input_hw)
     session = ImageSession(model, View(x_CHW, model.preprocessing), regions_HW, "")
-    yield from session.meet(case.masking, 0)
-    game = yield from session.open(case.masking)
+    yield from session.evaluate_full_image(case.masking, 0)
+    game = yield from session.open_game(case.masking)
     how = Screened() if schedule == "screened" else Greedy()
     stop: Any = {} if budget is None else {"stop": "budget", "budget": budget}
     method = Subset(score=Target(), search=how, **stop)

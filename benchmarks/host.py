@@ -22,11 +22,11 @@ from torch import Tensor
 from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine, Task
-from pipeline.evaluation.work import CurvesWork, Ready
+from pipeline.evaluation.work import CurvesWork, PreparedImage
 from pipeline.game import OBJECTIVES, Game, Objective
-from pipeline.masking import Shown
-from pipeline.masking.token_drop import row_lengths
-from pipeline.methods import Attribution, Coroutine
+from pipeline.masking import ImageCoalitions
+from pipeline.masking.token_drop import count_row_tokens
+from pipeline.methods import Attribution, MethodCoroutine
 from pipeline.methods.subset import Subset
 from pipeline.metrics.regions import Regions
 from pipeline.models import Model
@@ -55,9 +55,9 @@ class Null:
 
     def lengths(self, model: Model, prepared: Any, coalitions_CN: Tensor) -> int | np.ndarray:
         """Those of token drop with one prefix token."""
-        return row_lengths(prepared, coalitions_CN, prefix=1)
+        return count_row_tokens(prepared, coalitions_CN, prefix=1)
 
-    def encode(self, model: Model, parts: list[Shown]) -> Tensor:
+    def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Any features."""
         return ANSWERS_BK[: sum(map(len, parts))]
 
@@ -93,7 +93,7 @@ def timed(coroutine: Generator, stage: str) -> Generator:
 class Searching(Subset):
     """Its search is a stage."""
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Timed."""
         return timed(super().explain(game), "search")
 
@@ -142,8 +142,8 @@ def task(job: CurvesWork, number: int) -> Task:
     view = View(image_CHW, job.model.preprocessing, sample)
     regions_HW = job.players(view)
     begun = {job.masking: job.masking.begin(job.model, image_CHW, regions_HW)}
-    ready = Ready(sample, view, regions_HW, cast(dict, begun))
-    return timed(job.explain(ready, job.wanted, {}), "judge and row")
+    ready = PreparedImage(sample, view, regions_HW, cast(dict, begun))
+    return timed(job.compute_rows(ready, job.expected_rows, {}), "judge and row")
 
 
 def main() -> None:

@@ -29,7 +29,7 @@ def write(folder: Path, shards: int, samples: int, image_bytes: int = 1000) -> N
 def timed(data: Shards) -> tuple[float, float, int]:
     """Seconds to the first shard and to the last, and the number of samples."""
     begun, first, total = time.perf_counter(), 0.0, 0
-    for index, places in data.indexed():
+    for index, places in data.select_samples():
         first = first or time.perf_counter() - begun
         total += len(places)
         del index

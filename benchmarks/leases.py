@@ -19,16 +19,16 @@ import pyarrow as pa
 import ray
 
 from pipeline.counters import Counters
-from pipeline.data.index import ShardIndex
+from pipeline.data.tar_index import ShardIndex
 from pipeline.evaluation.rows import CURVES
 from pipeline.run import actors as ray_actors
 from pipeline.run import schedule
-from pipeline.run.cluster import plan, session
+from pipeline.run.cluster import connect_to_ray, plan_actor_layout
 from pipeline.run.driver import Driver
 from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import ActorReport
 from pipeline.run.worklist import Worklist
-from pipeline.storage import Committed
+from pipeline.storage import CommittedIndex
 
 SHARD = 1000
 
@@ -79,7 +79,7 @@ def measure(images: int, actors: int) -> str:
     wanted = [("moxi", o) for o in ("insertion", "deletion")] * 4
     work: Any = SimpleNamespace(kind=CURVES, wanted=wanted, forwards=lambda *_: 1)
     work.fingerprints, work.order_fingerprints = {"moxi": "f"}, {}
-    worklist = Worklist(work, Committed(len(wanted), {}), shards(images))
+    worklist = Worklist(work, CommittedIndex(len(wanted), {}), shards(images))
     worklist.scan()
     cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
     cluster |= {"actors": actors, "threads": 1, "gpus_per_actor": 1.0, "cpu_actors": 0}
@@ -91,7 +91,7 @@ def measure(images: int, actors: int) -> str:
             if status.done and not up:
                 up.append(time.perf_counter())
 
-        pool = ray_actors.ActorPool(settings, plan(settings["cluster"]))
+        pool = ray_actors.ActorPool(settings, plan_actor_layout(settings["cluster"]))
         driver = Driver(settings, worklist, pool, progress, lambda: None, StopSignal())
         before = time.process_time()
         driver.evaluate()
@@ -111,9 +111,9 @@ def main() -> None:
     parser.add_argument("--alone", action="store_true")
     options = parser.parse_args()
     if options.alone:
-        schedule.AHEAD_S = 0.0
+        schedule.PREFETCH_S = 0.0
     ray_actors.Worker = Null
-    with session({"address": None}):
+    with connect_to_ray({"address": None}):
         print(measure(options.images, options.actors))
 
 

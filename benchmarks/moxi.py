@@ -25,19 +25,19 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from benchmarks.turns import Ceiling, as_workers, in_turns, machine, ratio, seconds, switch
 from pipeline.engine import Engine
-from pipeline.engine.device import keep_freed_memory, quadratic
+from pipeline.engine.device import interpolate_flops, keep_freed_memory
 from pipeline.game import Coalitions, Objective
-from pipeline.game.session import ImageSession, read_out
+from pipeline.game.session import ImageSession, compute_readout
 from pipeline.masking.token_drop import TokenDrop
-from pipeline.models import PRECISIONS, Model
+from pipeline.models import PRECISION_DTYPES, Model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.scores.target import TIES
-from pipeline.searches import first_best, joined
+from pipeline.scores.target import TIE_TOLERANCES
+from pipeline.searches import argmax_with_ties, build_candidate_sets
 
 GRID = 14
 N = GRID * GRID
-TIE = TIES["log_odds"]
+TIE = TIE_TOLERANCES["log_odds"]
 
 
 def load(name: str, weights: str | None, device: torch.device, precision: str) -> Model:
@@ -48,7 +48,7 @@ def load(name: str, weights: str | None, device: torch.device, precision: str) -
             torch.nn.init.trunc_normal_(parameter, std=0.05)  # so that patches differ
     config = timm.data.resolve_model_data_config(module)
     model = Model(
-        module=module.requires_grad_(False).to(device, PRECISIONS[precision]),
+        module=module.requires_grad_(False).to(device, PRECISION_DTYPES[precision]),
         preprocessing={k: config[k] for k in ("input_size", "mean", "std")},
         device=device,
     )
@@ -100,11 +100,11 @@ class Ours:
     def _pick(self, step: int):
         picked_N = prefix_of(step)
         candidates = (~picked_N).nonzero().flatten()
-        sets_CN = joined(picked_N.numpy(), candidates.numpy())
+        sets_CN = build_candidate_sets(picked_N.numpy(), candidates.numpy())
         insertion = self._objective == "insertion"
         outputs = yield Coalitions(sets_CN if insertion else ~sets_CN)
         value_C = outputs.value_C if insertion else -outputs.value_C
-        return int(candidates[first_best(value_C, TIE)])
+        return int(candidates[argmax_with_ties(value_C, TIE)])
 
 
 class Naive:
@@ -137,9 +137,9 @@ class Naive:
             keep_CL = keep_CL[mask_CL].view(N, -1)
         value_C = self._values(keep_CL)
         value_C = value_C if self._objective == "insertion" else -value_C
-        pick = first_best(value_C.masked_fill(picked_N, -torch.inf), TIE)
+        pick = argmax_with_ties(value_C.masked_fill(picked_N, -torch.inf), TIE)
         length = keep_CL.shape[1]
-        flops = round(N * quadratic(self._flops, length))
+        flops = round(N * interpolate_flops(self._flops, length))
         return [pick], {"forwards": N, "tokens": N * (length + 1), "flops": flops}
 
     def _values(self, keep_CL: Tensor) -> Tensor:
@@ -152,7 +152,7 @@ class Naive:
             index = places_BL.to(x_BLD.device)[:, :, None].expand(-1, -1, x_BLD.shape[2])
             logits_BK = vit.forward_head(vit.norm(vit.blocks(x_BLD.gather(1, index)))).float()
         target_B1 = torch.zeros(len(keep_CL), 1, dtype=torch.long)
-        return read_out(logits_BK, target_B1)[:, 1].cpu()
+        return compute_readout(logits_BK, target_B1)[:, 1].cpu()
 
 
 def compared(

@@ -18,10 +18,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.evaluation.analysis.sums import HIGHEST, highest
+from pipeline.evaluation.analysis.curve_sums import HIGHEST_COLUMNS, compute_highest_confidence
 from pipeline.evaluation.rows import CURVES
 from pipeline.report.tables import Table
-from pipeline.statistics.certainty import estimate, share
+from pipeline.statistics.certainty import estimate_mean, estimate_proportion
 from pipeline.storage import RunDir
 
 SMALL = "model.preprocessing.input_size=[3,112,112]"
@@ -51,21 +51,25 @@ AREAS = [("insertion", "value"), ("deletion", "value")]
 PATCHES = [("insertion", "flip"), ("deletion", "flip")]
 PATCHES += [("insertion", "top1@2"), ("deletion", "top1@5")]
 BEHIND = ("moxi_minus", "gradcam", "rise", "rollout", "kernel_shap", "random_0")
-FAST, EXACT = (dict.fromkeys(BEHIND, first) for first in ("moxi_fast", "moxi_insertion"))
+AGAINST_MOXI_FAST, EXACT = (
+    dict.fromkeys(BEHIND, first) for first in ("moxi_fast", "moxi_insertion")
+)
 OURS = {"saliency_ours": "saliency", "lime_ours": "lime_slico", "rise_ours": "rise"}
 OURS |= {"kernel_shap_ours": "kernel_shap_slico", "scorecam_ours": "scorecam"}
 OURS |= {"hsic_ours": "hsic_grid8"}
 EXPERIMENTS = {
     "moxi_fig3_small": Experiment("correct-vit_base", [("insertion", "top1@8")], {}),
-    "moxi_fig4_resnet18": Experiment("correct-resnet18-112", PATCHES, FAST),
-    "moxi_fig4_vit_base": Experiment("correct-vit_base", PATCHES, FAST),
-    "moxi_fig6_resnet18": Experiment("correct-resnet18-112", AREAS[1:], FAST, "moxi_fig4_resnet18"),
+    "moxi_fig4_resnet18": Experiment("correct-resnet18-112", PATCHES, AGAINST_MOXI_FAST),
+    "moxi_fig4_vit_base": Experiment("correct-vit_base", PATCHES, AGAINST_MOXI_FAST),
+    "moxi_fig6_resnet18": Experiment(
+        "correct-resnet18-112", AREAS[1:], AGAINST_MOXI_FAST, "moxi_fig4_resnet18"
+    ),
     "smdl_table1_small": Experiment(
         "correct-resnet50-112", AREAS, OURS | dict.fromkeys(("smdl_iclr", "smdl"), "gradcam")
     ),
     "smdl_table2_small": Experiment(
         "mistakes-resnet18-112",
-        [("insertion", name) for name in HIGHEST],
+        [("insertion", name) for name in HIGHEST_COLUMNS],
         OURS | dict.fromkeys(("smdl_iclr", "smdl"), "gradcam_pp"),
     ),
     "smdl_division_small": Experiment(
@@ -97,7 +101,7 @@ def main() -> None:
     rows = rows.filter(pc.equal(foggy, bool(one.fog)))
     if one.cuts:
         rows = rows.drop_columns("method").rename_columns({"players": "method"})
-    print(table(rows, one).markdown())
+    print(build_table(rows, one).to_markdown())
 
 
 def job(*words: str) -> None:
@@ -115,7 +119,7 @@ def listed(name: str, given: Sequence[str]) -> None:
         job("select", out, f"keys={keys}", f"mistakes={which == 'mistakes'}")
 
 
-def table(rows: pa.Table, one: Experiment) -> Table:
+def build_table(rows: pa.Table, one: Experiment) -> Table:
     """A line a method."""
     lines = []
     for method in sorted(set(rows["method"].to_pylist())):
@@ -136,8 +140,8 @@ def values(rows: pa.Table, method: str, objective: str, read: str) -> dict[Any, 
         return {}
     if len(pc.unique(rows["fingerprint"])) > 1:
         sys.exit(f"{method} has rows of several settings: move the run's folder away")
-    if read in HIGHEST:
-        numbers = highest(rows)[0][:, HIGHEST.index(read)].tolist()
+    if read in HIGHEST_COLUMNS:
+        numbers = compute_highest_confidence(rows)[0][:, HIGHEST_COLUMNS.index(read)].tolist()
     else:
         column, _, step = read.partition("@")
         numbers = [one[int(step)] if step else one for one in rows[column].to_pylist()]
@@ -150,11 +154,13 @@ def cell(own: Mapping[Any, float], other: Mapping[Any, float], read: str) -> str
     if not own:
         return "-"
     if read.startswith("top1"):
-        return "{:.2f} [{:.2f}, {:.2f}]".format(*share(int(sum(own.values())), len(own)))
-    mean = estimate(np.array([*own.values()]), within=(0, np.inf if read == "flip" else 1))
+        return "{:.2f} [{:.2f}, {:.2f}]".format(
+            *estimate_proportion(int(sum(own.values())), len(own))
+        )
+    mean = estimate_mean(np.array([*own.values()]), within=(0, np.inf if read == "flip" else 1))
     text = f"{mean.mean:.3f} [{mean.low:.3f}, {mean.high:.3f}]"
     if both := own.keys() & other.keys():
-        more = estimate(np.array([own[at] - other[at] for at in sorted(both)]))
+        more = estimate_mean(np.array([own[at] - other[at] for at in sorted(both)]))
         text += f": {more.mean:+.3f} [{more.low:.3f}, {more.high:.3f}]"
     return text
 

@@ -30,18 +30,18 @@ from scipy.stats import spearmanr
 from torch import Tensor, nn
 
 from benchmarks.turns import as_workers
-from pipeline.api.presets import chosen, preset
-from pipeline.data.images import decode
+from pipeline.api.presets import build_preset, resolve_component
+from pipeline.data.images import decode_image
 from pipeline.data.packers.demo import Demo
 from pipeline.engine import Engine
-from pipeline.game.session import ImageSession, Turn
+from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
 from pipeline.methods import Method
 from pipeline.methods.kernel_shap import KernelShap
 from pipeline.methods.lime import Lime
 from pipeline.methods.rise_players import RisePlayers
 from pipeline.models import Model
-from pipeline.models.timm import TimmModel, network
+from pipeline.models.timm import TimmModel, create_network
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 
@@ -79,7 +79,7 @@ def method(name: str, samples: int, seed: int) -> Method:
 
 def source(name: str, size: int | None) -> TimmModel:
     """Where the model's weights come from; `size`: of the input, pixels, None for its own."""
-    found = preset("model", name) or TimmModel(name=name, weights="random")
+    found = build_preset("model", name) or TimmModel(name=name, weights="random")
     if size is None:
         return found
     if name.startswith("vit"):  # its positions are learnt for one size
@@ -90,11 +90,11 @@ def source(name: str, size: int | None) -> TimmModel:
 
 def explained(
     model: Model, image_CHW: Tensor, regions_HW: Tensor, key: str, asked: Method, masking: Masking
-) -> Turn[tuple[str, Any]]:
+) -> EngineCoroutine[tuple[str, Any]]:
     """An image's place, and its scores and class."""
     session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, key)
-    target, _ = yield from session.meet(masking, None)
-    game = yield from session.open(masking)
+    target, _ = yield from session.evaluate_full_image(masking, None)
+    game = yield from session.open_game(masking)
     found, _ = yield from session.play(asked.explain(game), masking)
     return key, (found["insertion"].scores_N.numpy(), target)
 
@@ -120,7 +120,9 @@ def start(model: TimmModel, threads: int) -> None:
     """Load the plain module into the process that captum has to itself."""
     global _plain
     torch.set_num_threads(threads)
-    _plain = network(model.name, model.weights, match=model.match, kwargs=model.kwargs).eval()
+    _plain = create_network(
+        model.name, model.weights, match=model.match, kwargs=model.kwargs
+    ).eval()
     size = dict(model.preprocessing).get("input_size") or _plain.pretrained_cfg["input_size"]  # type: ignore[index]
     with torch.no_grad():
         _plain(torch.zeros(1, *size))
@@ -180,7 +182,10 @@ def since(begun: Spent) -> Spent:
 def row(name: str, pool: ProcessPoolExecutor, model: Model, images: list[Tensor], options) -> str:
     """A method's line of the table."""
     regions_HW = PatchGrid(grid=isqrt(options.players)).cut(*model.input_hw)
-    masking, theirs_of = chosen("masking", options.masking), options.captum_images or len(images)
+    masking, theirs_of = (
+        resolve_component("masking", options.masking),
+        options.captum_images or len(images),
+    )
     turns = []
     turns.append(ours(model, images, regions_HW, method(name, options.samples, 0), masking))
     captum = []
@@ -227,7 +232,7 @@ def main() -> None:
     model = given.load()
     files = [Path(str(entry.image)) for entry in Demo().entries()]
     encoded = [file.read_bytes() for file in files[: options.images]]
-    images = [model.transform(decode(one)) for one in encoded]
+    images = [model.transform(decode_image(one)) for one in encoded]
     shared = options.captum_images or len(images)
     print(
         f"{options.model}, {model.input_hw[0]} px, {options.players} players, {options.masking}; "

@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from pipeline.evaluation.rows import CURVES, SCHEMA
-from pipeline.storage import METADATA_KEY, Committed, RunDir, parts
+from pipeline.storage import METADATA_KEY, CommittedIndex, RunDir, parts
 
 SHARD, PART = 1_000, 6_250
 """Images of each."""
@@ -24,19 +24,19 @@ METHODS = ("a", "b", "c", "d")
 def main(images: int, out: str) -> None:
     """Make parts of `images` x 8 rows of short curves where there are none, then resume."""
     run = RunDir(out, CURVES)
-    if not run.sealed():
+    if not run.list_parts():
         for first in range(0, images, PART):
             run.write(run.path("results", f"d-{first:08d}.parquet"), made(first, images))
     wanted = [(f"f-{m}", o) for m in METHODS for o in OBJECTIVES]
     before, started = peak_mb(), time.perf_counter()
-    committed = Committed.read(run, wanted, [f"o-{m}" for m in METHODS for _ in OBJECTIVES])
+    committed = CommittedIndex.read(run, wanted, [f"o-{m}" for m in METHODS for _ in OBJECTIVES])
     done = 0
     for first in range(0, images, SHARD):
         shard, keys = name(first), [key(i) for i in range(first, min(first + SHARD, images))]
-        done += int(committed.of(shard, keys).rows_nW.sum())
+        done += int(committed.get_shard_status(shard, keys).row_counts_nW.sum())
     seconds = time.perf_counter() - started
     print(
-        f"{images:,} images, {done:,} of {images * len(wanted):,} rows in {len(run.sealed())} "
+        f"{images:,} images, {done:,} of {images * len(wanted):,} rows in {len(run.list_parts())} "
         f"parts: {seconds:.2f} s, {peak_mb() - before:.0f} MB more at the peak"
     )
 
@@ -58,7 +58,7 @@ def made(first: int, images: int) -> bytes:
     }
     full = {n: columns.get(n, pa.nulls(len(each), SCHEMA.field(n).type)) for n in SCHEMA.names}
     schema = SCHEMA.with_metadata({METADATA_KEY: json.dumps({}).encode()})
-    return parts.to_bytes(pa.Table.from_pydict(full, schema=schema))
+    return parts.serialize_table(pa.Table.from_pydict(full, schema=schema))
 
 
 def name(i: int) -> str:

@@ -26,20 +26,20 @@ import torch
 import yaml
 from torch import Tensor
 
-from pipeline.api.presets import preset, settings
-from pipeline.components import component
-from pipeline.data.images import decode
+from pipeline.api.presets import build_preset, load_preset_settings
+from pipeline.components import build_component
+from pipeline.data.images import decode_image
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.game import Game, Objective
-from pipeline.game.session import ImageSession, Turn
+from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
-from pipeline.methods import Coroutine, Method
+from pipeline.methods import Method, MethodCoroutine
 from pipeline.methods.fast import Fast
 from pipeline.models import Model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.statistics import intervals
+from pipeline.statistics import compute_bootstrap_intervals
 
 METHODS = ("moxi_insertion", "moxi_screened", "moxi_stale_scope", "moxi_phase_window")
 COLUMNS = ("auc", "forwards", "tokens", "seconds")
@@ -56,7 +56,9 @@ def main() -> None:
     images = list(labelled(model, options.shards, options.images))
     methods = {name: named(name) for name in options.methods}
     out = Path(options.out)
-    rows = measured(model, images, methods, preset("masking", options.masking), options.grid, out)
+    rows = measured(
+        model, images, methods, build_preset("masking", options.masking), options.grid, out
+    )
     text = "\n".join([table(rows), "", promised(rows, options.share)])
     print(text)
     (out / "table.txt").write_text(text + "\n")
@@ -78,8 +80,8 @@ def asked(doc: str | None, **defaults: Any) -> argparse.ArgumentParser:
 def network(path: str | None) -> Any:
     """The component of a JSON file, the demo's without; its `load` makes the model."""
     if path is None:
-        return preset("model", "resnet18")
-    return component(json.loads(Path(path).read_text(encoding="utf-8")))
+        return build_preset("model", "resnet18")
+    return build_component(json.loads(Path(path).read_text(encoding="utf-8")))
 
 
 @dataclass(frozen=True)
@@ -89,16 +91,16 @@ class OneSide:
     method: Fast
     objective: Objective
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Only this one is searched."""
-        return self.method.method(self.objective, game).explain(game)
+        return self.method.build_method(self.objective, game).explain(game)
 
 
 def named(name: str) -> Method:
     """The method of a preset, its settings changed: "preset(search.risk=0.03)"."""
     name, _, objective = name.partition("@")
     base, changes = re.fullmatch(r"(\w+)(?:\((.*)\))?", name).groups()  # type: ignore[union-attr]
-    node = settings("methods", base)[base]
+    node = load_preset_settings("methods", base)[base]
     for change in filter(None, (changes or "").split(",")):
         path, given = change.strip().split("=")
         *parents, last = path.split(".")
@@ -106,7 +108,7 @@ def named(name: str) -> Method:
         for parent in parents:
             place = place[parent]
         place[last] = yaml.safe_load(given)
-    method = component(node)
+    method = build_component(node)
     return OneSide(method, objective) if objective else method  # type: ignore[arg-type,return-value]
 
 
@@ -120,7 +122,7 @@ def labelled(model: Model, shards: str, count: int) -> Iterator[tuple[str, Tenso
         if not count:
             return
         sample = data.read(every[place])
-        image_CHW = model.transform(decode(sample.encoded))
+        image_CHW = model.transform(decode_image(sample.encoded))
         with torch.inference_mode():
             found = int(model.logits(image_CHW[None]).argmax())
         if sample.label in (None, found):
@@ -161,12 +163,12 @@ def measured(
 
 def explained(
     session: ImageSession, target: int, method: Method, masking: Masking
-) -> Turn[dict[str, Any]]:
+) -> EngineCoroutine[dict[str, Any]]:
     """A row: the area is a mean over steps, both ends included; ends are not counted as cost. Where
     the search stopped, the rest of its curve is as good as can be: what others lose to it is more
     than they would to the whole."""
-    yield from session.meet(masking, target)
-    game = yield from session.open(masking)
+    yield from session.evaluate_full_image(masking, target)
+    game = yield from session.open_game(masking)
     found, bill = yield from session.play(method.explain(game), masking)
     ((objective, one),) = found.items()
     assert one.path is not None
@@ -203,7 +205,9 @@ def table(rows: dict) -> str:
     lines.append(f"{'':46}{'auc':>7}{'lost':>8}{'':18}{'forwards':>9}{'tokens':>11}{'seconds':>9}")
     for name, many in rows.items():
         lost_I = lost(rows, name)
-        (low,), (high,) = intervals(lost_I[:, None], resamples=2000, seed=0, confidence=0.95)
+        (low,), (high,) = compute_bootstrap_intervals(
+            lost_I[:, None], resamples=2000, seed=0, confidence=0.95
+        )
         area, *price = (np.mean([row[column] for row in many.values()]) for column in COLUMNS)
         said = f"{lost_I.mean():+.4f} [{low:+.4f}, {high:+.4f}]" if lost_I.any() else ""
         forwards, tokens, seconds = price

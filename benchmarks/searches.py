@@ -24,13 +24,13 @@ import numpy as np
 import torch
 
 from benchmarks.screened import asked, network
-from pipeline.api.presets import preset
-from pipeline.data.images import decode
+from pipeline.api.presets import build_preset
+from pipeline.data.images import decode_image
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
-from pipeline.game import OBJECTIVES, Game, Play
-from pipeline.game.cache import remembered
-from pipeline.game.session import ImageSession, Turn
+from pipeline.game import OBJECTIVES, Game, GameCoroutine
+from pipeline.game.cache import cache_coalitions
+from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
 from pipeline.methods import Method
 from pipeline.methods.subset import Subset
@@ -52,16 +52,16 @@ from pipeline.searches.probes.stale import Stale
 from pipeline.searches.screened import Screened
 from pipeline.searches.stale_scope import StaleScope
 from pipeline.searches.windowed import Windowed
-from pipeline.statistics import intervals
+from pipeline.statistics import compute_bootstrap_intervals
 
 SEARCHES = {
     "greedy": Greedy(),
     "core": Core(),
     "bidirectional": Bidirectional(),
     "stale_scope": StaleScope(),
-    "eagle": preset("methods", "smdl_eagle").search,
+    "eagle": build_preset("methods", "smdl_eagle").search,
     "phase_window": PhaseWindow(),
-    "phasewin": preset("methods", "smdl_phasewin").search,
+    "phasewin": build_preset("methods", "smdl_phasewin").search,
     "windowed 14": Windowed(window=14),
     "joint r=2, a quarter": Joint(share=0.25),
     "joint r=2": Joint(),
@@ -74,8 +74,8 @@ SEARCHES = {
 SCORES = {
     "moxi": Target(),
     "smdl": Submodular(),
-    "smdl_superpixels": preset("methods", "smdl").score,  # the weights of that preset
-    "sides": preset("methods", "smdl_vps").score,  # v(S) + 1 - v(N - S)
+    "smdl_superpixels": build_preset("methods", "smdl").score,  # the weights of that preset
+    "sides": build_preset("methods", "smdl_vps").score,  # v(S) + 1 - v(N - S)
 }
 COLUMNS = ("insertion", "deletion", "forwards")
 
@@ -94,15 +94,15 @@ def main() -> None:
     out = Path(options.out)
     out.mkdir(parents=True, exist_ok=True)
     model = loaded(options.model, options.size)
-    cut = PatchGrid(grid=options.grid) if options.grid else Slico(region_size=options.region)
-    parts = [options.score, model.input_hw[0], options.grid or options.region]
+    cut = PatchGrid(grid=options.grid) if options.grid else Slico(region_size=options.locate)
+    parts = [options.score, model.input_hw[0], options.grid or options.locate]
     title = "-".join(map(str, [*parts, *([Path(options.model).stem] if options.model else [])]))
     kept = out / f"{title}.json"
     rows = json.loads(kept.read_text()) if kept.exists() else {}
     data = Shards(name="images", shards=options.shards)
     every = list(data.index())
     drawn = np.random.default_rng(0).permutation(len(every))[options.skip :][: options.images]
-    masking = preset("masking", options.masking)
+    masking = build_preset("masking", options.masking)
     score = SCORES[options.score]
 
     def tasks():
@@ -112,7 +112,7 @@ def main() -> None:
             left = [name for name in options.methods if key not in rows.get(name, {})]
             if left:
                 methods = {name: Subset(score=score, search=SEARCHES[name]) for name in left}
-                image_CHW = model.transform(decode(data.read(ref).encoded))
+                image_CHW = model.transform(decode_image(data.read(ref).encoded))
                 yield explained(model, image_CHW, key, cut, masking, methods)
 
     engine = Engine(model)
@@ -142,18 +142,18 @@ def explained(
     cut: Any,
     masking: Masking,
     methods: Mapping[str, Method],
-) -> Turn[tuple[str, dict[str, Any]]]:
+) -> EngineCoroutine[tuple[str, dict[str, Any]]]:
     """An image's place, and the numbers of COLUMNS of each method."""
     view = View(image_CHW, model.preprocessing)
     session = ImageSession(model, view, cut(view), key)
-    yield from session.meet(masking, None)
-    game = yield from session.open(masking)
-    asking = remembered(rows_of(methods, game), game.n_players, game.ends)
+    yield from session.evaluate_full_image(masking, None)
+    game = yield from session.open_game(masking)
+    asking = cache_coalitions(rows_of(methods, game), game.n_players, game.ends)
     found, _ = yield from session.play(asking, masking)
     return key, found
 
 
-def rows_of(methods: Mapping[str, Method], game: Game) -> Play:
+def rows_of(methods: Mapping[str, Method], game: Game) -> GameCoroutine:
     """Coroutine: a row a method, judged on both sides even where its score sees one."""
     rows = {}
     for name, method in methods.items():
@@ -183,7 +183,9 @@ def table(rows: dict, out: Path, title: str) -> None:
         line = f"{name:24}"
         for column in (0, 1):
             difference_n1 = found_nC[:, column : column + 1] - values["greedy"][:, column, None]
-            (low,), (high,) = intervals(difference_n1, resamples=2000, seed=0, confidence=0.95)
+            (low,), (high,) = compute_bootstrap_intervals(
+                difference_n1, resamples=2000, seed=0, confidence=0.95
+            )
             said = f"{difference_n1.mean():+.4f} [{low:+.4f}, {high:+.4f}]"
             line += f"{mean_C[column]:>10.4f} {said if name != 'greedy' else '':23}"
         lines.append(f"{line}{mean_C[2]:>9,.0f}{_front(name, values)}")

@@ -18,7 +18,7 @@ from torch import nn
 from torchvision.transforms import v2
 from webdataset import TarWriter
 
-from pipeline.data.images import decode
+from pipeline.data.images import decode_image
 from pipeline.data.shards import Shards
 
 SHAPE = {"embed_dim": 64, "depth": 4, "num_heads": 2}
@@ -57,7 +57,7 @@ def packed(shards: str, path: Path) -> torch.Tensor:
     with TarWriter(str(path)) as tar:
         for i, place in enumerate(data.index()):
             encoded = data.read(place).encoded
-            images.append(small(decode(encoded)))
+            images.append(small(decode_image(encoded)))
             tar.write({"__key__": f"{i:06}", "jpg": encoded, "cls": i})
     return torch.stack(images)
 

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
-from pipeline.models import PRECISIONS
-from pipeline.run.settings import ENVIRONMENT
+from pipeline.models import PRECISION_DTYPES
+from pipeline.run.settings import WORKER_ENVIRONMENT
 
 
 class Spent(NamedTuple):
@@ -42,9 +42,9 @@ class Ratio(NamedTuple):
 def as_workers() -> None:
     """Start this program again in the environment that workers run in, where it lacks any of it:
     how OpenMP's threads wait is read once, when a process starts. What is set already stays."""
-    if ENVIRONMENT.keys() - os.environ.keys():
+    if WORKER_ENVIRONMENT.keys() - os.environ.keys():
         command = [sys.executable, *sys.orig_argv[1:]]
-        os.execve(sys.executable, command, ENVIRONMENT | os.environ)
+        os.execve(sys.executable, command, WORKER_ENVIRONMENT | os.environ)
 
 
 def timed(run: Callable[[], Any], device: torch.device) -> Spent:
@@ -94,7 +94,9 @@ class Ceiling:
         self.size = size or (2048 if device.type == "cpu" else 8192)
         self.flops = 2 * self.size**3
         self._precision = precision
-        self._a = torch.randn(self.size, self.size, device=device, dtype=PRECISIONS[precision])
+        self._a = torch.randn(
+            self.size, self.size, device=device, dtype=PRECISION_DTYPES[precision]
+        )
         self._b = torch.empty_like(self._a)
         self()
 

@@ -22,7 +22,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import pad
 
-from pipeline.data.images import decode
+from pipeline.data.images import decode_image
 from pipeline.data.shards import Shards
 from pipeline.methods.undesirable import Anchor, Undesirable
 from pipeline.models import Model
@@ -106,7 +106,8 @@ def main() -> None:
     model = TimmModel(name=given.model, weights=given.weights, match=given.match).load()
     dataset = Shards(name="images", shards=given.shards, keys=given.keys)
     images = [
-        model.transform(decode(dataset.read(ref).encoded, exif=False)) for ref in dataset.index()
+        model.transform(decode_image(dataset.read(ref).encoded, exif=False))
+        for ref in dataset.index()
     ]
     probability_B, changes = slopes(model, images, VARIANTS["base"])
     for name, how in VARIANTS.items():

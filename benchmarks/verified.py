@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from benchmarks.screened import asked, labelled, named, network
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.engine import Engine
 from pipeline.game.session import ImageSession
 from pipeline.masking import Masking
@@ -29,7 +29,7 @@ def main() -> None:
     options = parser.parse_args()
     made = network(options.model)
     models = [made.load(options.device, precision) for precision in ("fp32", "verified")]
-    masking, equal, again, values = preset("masking", options.masking), [], [], []
+    masking, equal, again, values = build_preset("masking", options.masking), [], [], []
     for key, image_CHW, target in labelled(models[0], options.shards, options.images):
         for name in options.methods:
             exact, found = (
@@ -59,8 +59,8 @@ def searched(
     def task():
         regions_HW = PatchGrid(grid=grid).cut(*model.input_hw)
         session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, "")
-        yield from session.meet(masking, target)
-        game = yield from session.open(masking)
+        yield from session.evaluate_full_image(masking, target)
+        game = yield from session.open_game(masking)
         return (yield from session.play(named(name).explain(game), masking))[0]
 
     (found,) = Engine(model).run([task()], in_flight=1)

@@ -7,9 +7,14 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path, PurePosixPath
 
 from pipeline import UsageError
-from pipeline.data.class_numbers import imagenet, places
-from pipeline.data.paths import path_says_split, split_and_class
-from pipeline.data.text import UnclearError, cell, classes, of_folders
+from pipeline.data.class_matching import load_imagenet_spellings, match_class_names
+from pipeline.data.labels import (
+    AmbiguousLabelError,
+    format_cell,
+    index_class_directories,
+    interpret_label_column,
+)
+from pipeline.data.path_conventions import infer_splits_and_classes, match_split_in_path
 
 PAGE = Path(__file__).resolve().parent / "reference" / "labels.md"
 FOLDERS = (
@@ -72,10 +77,12 @@ def _table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def _of_folders(images: str) -> tuple[str, str, str]:
-    said = split_and_class([PurePosixPath(image) for image in images.split()])
+    said = infer_splits_and_classes([PurePosixPath(image) for image in images.split()])
     shown = ", ".join(f"`{image}`" for image in images.split())
     try:
-        index = of_folders({name for _, name in said.values()} - {""}, "dataset.labels", None)
+        index = index_class_directories(
+            {name for _, name in said.values()} - {""}, "dataset.labels", None
+        )
     except UsageError:
         return shown, "refused: `dataset.labels` says which is meant", ""
     named = [f"{name} ({index[name]})" if name else "none" for _, name in said.values()]
@@ -83,24 +90,24 @@ def _of_folders(images: str) -> tuple[str, str, str]:
 
 
 def _of_column(values: Sequence[object]) -> tuple[str, str]:
-    cells = {cell(value): at for at, value in enumerate(values, 1)}
+    cells = {format_cell(value): at for at, value in enumerate(values, 1)}
     shown = ", ".join("empty" if value is None else repr(value) for value in values)
     try:
-        index = classes(cells).index
-    except UnclearError:
+        index = interpret_label_column(cells).index
+    except AmbiguousLabelError:
         return shown, "refused: `dataset.labels=names` makes all of them names"
     return shown, ", ".join("none" if index[one] is None else str(index[one]) for one in cells)
 
 
 def _taken(name: str) -> str:
-    said = path_says_split(name, "validation", 0)
+    said = match_split_in_path(name, "validation", 0)
     return (
         "not known: refused where no file is" if said is None else "taken" if said else "left out"
     )
 
 
 def _of_name(name: str) -> tuple[str, str]:
-    (found,) = places([name], imagenet())
+    (found,) = match_class_names([name], load_imagenet_spellings())
     return name, " or ".join(map(str, found)) or "none: counts as without a label"
 
 

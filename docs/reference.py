@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from pipeline.config.files import filled, read_text
+from pipeline.config.yaml_files import fill_in_defaults, read_text
 from pipeline.evaluation.rows import CURVES
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -131,7 +131,7 @@ def read_alone(path: Path, root: str = "") -> Choice:
     """A settings file without what its defaults list adds."""
     about, found = [], list[Setting]()
     above: list[tuple[int, str, str]] = []  # indent, key, comment
-    for line in filled(read_text(path)).splitlines():
+    for line in fill_in_defaults(read_text(path)).splitlines():
         if line.startswith("#") and not line.startswith("# jobs:"):
             about.append(line.lstrip("# "))
         match = LINE.match(line)

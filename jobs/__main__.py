@@ -1,75 +1,90 @@
-"""`pixel-quorum <job> key=value ...`, the same as `python -m jobs.<job> key=value ...`."""
+"""Run `pixel-quorum <job> key=value ...`, which is the same as `python -m jobs.<job> ...`."""
 
 import ast
 import importlib
 import os
 import sys
 import textwrap
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from difflib import get_close_matches
+from importlib.metadata import version
 from pathlib import Path
 
-from pipeline.system.failures import guard_output
+from pipeline.system.terminal import guard_output
 
 HELP = """\
-Which pixels carry an image model's decision, and which method finds them best?
+Find the pixels that carry an image model's decisions, and the method that finds them best.
 
   pixel-quorum run photos/ model=resnet50
 
-what you want
-  run           photographs and a model in, a report out; the same command again goes on
-  findings      what the model relies on that it should not, each tested on other photographs
-  recommend     which method to use for a model, from as few photographs as it takes
-  compare       two runs beside each other; reevaluate: a new checkpoint against a baseline
-  show          one photograph as a picture; export: all heat maps; figures: curves for a paper
-  quickstart    an example with eight photographs
-step by step    check, plan, evaluate, aggregate, decide
-runs            verify, compact, select, sync, submit
-data, models    pack, demo, prototypes, evidential
-papers          fig5, setsum, undesirable, answers
+Main commands
+  run           Evaluate a model on images and write a report. Run it again to resume.
+  findings      Look for shortcuts that the model relies on, and test each on other images.
+  recommend     Find the best attribution method for a model, using as few images as possible.
+  compare       Compare two runs. reevaluate checks a new checkpoint against a baseline.
+  show          Plot one image's results. export writes all heatmaps, and figures plots curves.
+  quickstart    Run an example on eight images.
+Single steps    check, plan, evaluate, aggregate, decide
+Managing runs   verify, compact, select, sync, submit
+Data, models    pack, demo, prototypes, evidential
+Papers          fig5, setsum, undesirable, answers
 
---help after a job explains it; --help-all says a line of each; --version"""
+`pixel-quorum <job> --help` explains a job, --help-all describes all, --version shows the version."""
 
 
 def main() -> None:
-    """Run the job that the first argument names, or say what there is."""
+    """Run the job that the first argument names, or list the available jobs."""
     guard_output()
-    jobs = {p.stem: p for p in sorted(Path(__file__).parent.glob("[!_]*.py"))}
+    jobs = {path.stem: path for path in sorted(Path(__file__).parent.glob("[!_]*.py"))}
     name = sys.argv[1] if len(sys.argv) > 1 else "--help"
     if name in ("--help", "-h"):
         print(HELP)
     elif name == "--help-all":
-        for job, path in jobs.items():
-            doc = ast.get_docstring(ast.parse(path.read_bytes())) or ""
-            said = " ".join(doc.partition("\n\n")[0].split())
-            print(textwrap.fill(f"{job:12}{said}", 100, subsequent_indent=" " * 12))
+        _print_job_summaries(jobs)
     elif name == "--version":
-        import pipeline
-
-        print(f"pixel-quorum {pipeline.__version__}")
+        print(f"pixel-quorum {version('pixel-quorum')}")
     elif name in ("-sc", "--shell-completion"):
         complete(jobs)
     elif name in jobs:
         del sys.argv[1]
-        importlib.import_module(f"{__package__}.{name}").main()
+        _run_job(name)
     else:
         choices = get_close_matches(name, jobs, 3, 0.5) or jobs
-        print(f"error: {name!r} is no job; use one of {', '.join(choices)}", file=sys.stderr)
+        print(f"error: {name!r} is not a job. Use one of {', '.join(choices)}.", file=sys.stderr)
         sys.exit(2)
 
 
 def complete(jobs: Collection[str]) -> None:
-    """Serve Hydra's completion, which knows of settings alone."""
-    name = "run"
-    if "query" in sys.argv[-1]:  # else the script is asked for
-        name, *settings = os.environ["COMP_LINE"].split(" ")[1:]
-        if not settings:
-            print(*jobs)
-        known = [word for word in settings[:-1] if "=" in word]
-        os.environ["COMP_LINE"] = " ".join(["pixel-quorum", *known, *settings[-1:]])
-        if not settings or name not in jobs:
-            return
+    """Answer a shell's request for tab completion.
+
+    Hydra completes only settings, so the names of jobs are completed here.
+
+    Args:
+        jobs: The names of all jobs.
+    """
+    if "query" not in sys.argv[-1]:  # The shell asks for the script that installs the completion.
+        _run_job("run")
+        return
+    name, *words = os.environ["COMP_LINE"].split(" ")[1:]
+    if not words:
+        print(*jobs)
+    elif name in jobs:
+        overrides = [word for word in words[:-1] if "=" in word]
+        os.environ["COMP_LINE"] = " ".join(["pixel-quorum", *overrides, words[-1]])
+        _run_job(name)
+
+
+def _run_job(name: str) -> None:
+    """Import a job's module and run its command with the arguments in `sys.argv`."""
     importlib.import_module(f"{__package__}.{name}").main()
+
+
+def _print_job_summaries(jobs: Mapping[str, Path]) -> None:
+    """Print the first paragraph of each job's docstring, without importing the jobs."""
+    for name, path in jobs.items():
+        docstring = ast.get_docstring(ast.parse(path.read_bytes())) or ""
+        summary = " ".join(docstring.partition("\n\n")[0].split())
+        print(textwrap.fill(f"{name:12}{summary}", 100, subsequent_indent=" " * 12))
 
 
 if __name__ == "__main__":

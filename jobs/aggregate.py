@@ -16,12 +16,12 @@ from omegaconf import MISSING
 
 from pipeline.components.limits import QUANTITIES, at_least, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY, TrackingConfig
+from pipeline.config.schema import WRITABLE_DIRECTORY, TrackingConfig
 
 if TYPE_CHECKING:
     from pipeline.report.tables import Table
     from pipeline.storage import Storage
-    from pipeline.studies import Findings
+    from pipeline.studies import StudySummary
     from pipeline.sweep.comparison import CellScores
 
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 class AggregateConfig:
     """Settings: see conf/aggregate.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     subset: str = "all"
     quantity: str = setting("value", one_of(*QUANTITIES))
     against: str | None = None
@@ -50,45 +50,47 @@ class AggregateConfig:
 @entry_point("aggregate", AggregateConfig)
 def main(settings: dict[str, Any]) -> None:
     """Whatever a run is about: files first, W&B last; prints the tables."""
-    told, place, _ = aggregated(settings)
+    told, place, _ = aggregate_and_report(settings)
     print(f"{told}\nreport: {place}")
 
 
-def aggregated(settings: dict[str, Any]) -> "tuple[str, str, Sequence[Findings]]":
+def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[StudySummary]]":
     """Tables as text, where the report is, and what was found."""
     from pipeline import statistics, studies, tracking
     from pipeline.report import page
     from pipeline.storage import Storage
-    from pipeline.sweep import comparison, remembered
+    from pipeline.sweep import comparison, load_cell_records
 
     statistics.check(settings)
     if tracked := settings["tracking"]["mode"] != "disabled":
-        tracking.check(settings)
+        tracking.check_tracker_available(settings)
     run = Storage(settings["out"])
-    found = studies.findings(settings)
-    swept = remembered(run)
-    scores = [score for one in found for score in one.scores]
-    lines = comparison.lines(swept, scores) if swept else []
+    found = studies.summarize_run(settings)
+    swept = load_cell_records(run)
+    scores = [score for one in found for score in one.cell_scores]
+    lines = comparison.match_scores_to_cells(swept, scores) if swept else []
     for one in found:
-        summary = comparison.labelled(one.summary, swept) if swept else one.summary
-        statistics.save(run, one.name, summary, one.others)
-        for name, rows in one.files.items():
-            statistics.keep(run, name, rows)
+        summary = comparison.add_sweep_columns(one.rows, swept) if swept else one.rows
+        statistics.save_summary(run, one.name, summary, one.optional_columns)
+        for name, rows in one.extra_files.items():
+            statistics.replace_table(run, name, rows)
         for name, table in one.tables.items():
-            for extension, content in table.files().items():
+            for extension, content in table.to_all_formats().items():
                 run.write(run.path(f"tables/{name}.{extension}"), content.encode())
-    told = [one.table for one in found]
+    told = [one.terminal_text for one in found]
     if lines:
-        told.append(_save(run, lines).text())
-    notes = [note for one in found if (note := statistics.failed(one.run))]
-    sections = [comparison.section(lines)] if lines else []
-    linked = [image for one in found for image in one.links if settings["gallery"]]
-    sections += [one.section(settings["gallery"], linked) for one in found]
-    place = page.write(run, sections, confidence=settings["confidence"], notes=notes)
+        told.append(_save(run, lines).to_text())
+    notes = [note for one in found if (note := statistics.summarize_failures(one.run))]
+    sections = [comparison.build_sweep_section(lines)] if lines else []
+    linked = [image for one in found for image in one.linked_images if settings["gallery"]]
+    sections += [one.build_section(settings["gallery"], linked) for one in found]
+    place = page.write_report(run, sections, confidence=settings["confidence"], notes=notes)
     if tracked:
         tracking.log_aggregation(settings, found)
         for line in lines:
-            tracking.log_cell(settings, line.options, {t: s.value for t, s in line.scores.items()})
+            tracking.log_sweep_cell(
+                settings, line.options, {t: s.value for t, s in line.scores.items()}
+            )
     return "\n".join(["\n\n".join(told), *notes]), place, found
 
 
@@ -97,9 +99,9 @@ def _save(run: "Storage", lines: "Sequence[CellScores]") -> "Table":
     from pipeline import statistics
     from pipeline.sweep import comparison
 
-    table = comparison.table(lines)
-    statistics.save(run, "sweep", table.records)
-    for extension, content in table.files().items():
+    table = comparison.build_sweep_table(lines)
+    statistics.save_summary(run, "sweep", table.records)
+    for extension, content in table.to_all_formats().items():
         run.write(run.path(f"tables/sweep.{extension}"), content.encode())
     return table
 

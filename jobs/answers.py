@@ -15,9 +15,9 @@ from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Any
 
-from jobs.evaluate import EvaluateConfig, conclude
+from jobs.evaluate import EvaluateConfig, report_row_counts
 from pipeline.components.limits import at_least, inside, setting
-from pipeline.config import entry_point, record
+from pipeline.config import entry_point, record_command
 from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
@@ -42,12 +42,12 @@ def main(settings: dict[str, Any]) -> None:
     """Make what is missing, and print the table."""
     import numpy as np
 
-    from pipeline.data.packing import pack, planned
+    from pipeline.data.packing import pack_shards, plan_packing
     from pipeline.evaluation.rows import CURVES
-    from pipeline.reproductions.digits import evidence
-    from pipeline.reproductions.digits.networks import NETWORKS, made
-    from pipeline.reproductions.digits.pictures import DigitPictures, Painter
-    from pipeline.reproductions.setsum.digits import split
+    from pipeline.reproductions.digits import hit_rates
+    from pipeline.reproductions.digits.images import DigitImageSource, DigitPainter
+    from pipeline.reproductions.digits.networks import NETWORKS, prepare_network
+    from pipeline.reproductions.setsum.digits import load_digit_splits
     from pipeline.storage import RunDir
     from pipeline.storage.directory import Storage
 
@@ -57,47 +57,49 @@ def main(settings: dict[str, Any]) -> None:
     run = RunDir(settings["out"], CURVES)
     if not run.is_local:
         raise UsageError(f"out={run.out}: networks are trained into it; give a folder")
-    train, test = split(test_share=settings["test_share"], seed=seed)
-    pictures = Painter(test).draw(settings["pictures"], np.random.default_rng([seed, 2]))
-    plan = planned(DigitPictures(pictures), name="digits")
-    pack(plan, Storage(run.path("pictures")), source={"seed": seed, "pictures": len(pictures)})
+    train, test = load_digit_splits(test_share=settings["test_share"], seed=seed)
+    pictures = DigitPainter(test).draw(settings["pictures"], np.random.default_rng([seed, 2]))
+    plan = plan_packing(DigitImageSource(pictures), name="digits")
+    pack_shards(
+        plan, Storage(run.path("pictures")), source={"seed": seed, "pictures": len(pictures)}
+    )
     cells = {}
     for kind, given in explained.items():
         steps, folder = given.pop("steps"), Path(run.path("networks", kind))
         if Path(given["model"]["name"]).absolute() == folder.absolute():
-            made(kind, folder, train, pictures, steps=steps, seed=seed)
+            prepare_network(kind, folder, train, pictures, steps=steps, seed=seed)
         cells[kind] = settings | given
     outcomes = _explained(cells)
-    names = (*evidence.COLUMNS, *evidence.ABOUT)
+    names = (*hit_rates.COLUMNS, *hit_rates.ANSWER_COLUMNS)
     rows = run.read([*names]).to_pylist()
     found = {
-        kind: evidence.counted(rows, pictures, outcome.fingerprints)
+        kind: hit_rates.count_hits(rows, pictures, outcome.fingerprints)
         for kind, outcome in outcomes.items()
     }
-    print(f"\n{evidence.table(found, settings['confidence'])}\n")
+    print(f"\n{hit_rates.format_hit_rates(found, settings['confidence'])}\n")
     for kind, outcome in outcomes.items():
         print(f"{kind}: ", end="")
-        conclude(outcome)
+        report_row_counts(outcome)
     print(f"next: pixel-quorum aggregate {quote(f'out={run.out}')}")
 
 
 def _explained(cells: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
     """What became of each kind, explained by one Ray after the other. Raises what ended one
     early."""
-    from pipeline.run.lock import stop_of
+    from pipeline.run.lock import listen_for_stop
     from pipeline.run.session import RunSession
 
     outcomes = {}
     with (
-        stop_of(next(iter(cells.values()))) as stop,
-        RunSession("curves", stop, record=record, cells=len(cells)) as session,
+        listen_for_stop(next(iter(cells.values()))) as stop,
+        RunSession("curves", stop, record=record_command, cells=len(cells)) as session,
     ):
         for kind, settings in cells.items():
             outcome = outcomes[kind] = session.complete(settings, kind)
             if outcome.error is not None:
                 raise outcome.error
-            if outcome.computed:
-                print(f"{kind}: {outcome.text()}")
+            if outcome.computed_images:
+                print(f"{kind}: {outcome.format_summary()}")
     return outcomes
 
 

@@ -24,34 +24,34 @@ class CheckConfig(EvaluateConfig):
     images: int = setting(16, at_least(1))
 
 
-@entry_point("check", CheckConfig, places="dataset")
+@entry_point("check", CheckConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Tables and warnings."""
     import torch
 
     from pipeline import answers
-    from pipeline.components import part
-    from pipeline.data import dataset
-    from pipeline.preflight import check
-    from pipeline.studies.work import load, methods
+    from pipeline.components import build_from_settings
+    from pipeline.data import build_dataset
+    from pipeline.preflight import check_model_and_data
+    from pipeline.studies.work import build_methods, load_configured_model
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    model, data = load(settings, device), dataset(settings)
-    answer = part(settings, "answer") if settings["answer"] else None
-    answers.check(answer, model)
+    model, data = load_configured_model(settings, device), build_dataset(settings)
+    answer = build_from_settings(settings, "answer") if settings["answer"] else None
+    answers.check_answer_fits_model(answer, model)
     roles = ("curve_masking",) if settings["orders"] else ("masking", "curve_masking")
-    maskings = dict.fromkeys(part(settings, role) for role in roles)
-    report = check(
+    maskings = dict.fromkeys(build_from_settings(settings, role) for role in roles)
+    report = check_model_and_data(
         model,
         data,
         data.index(),
         maskings=list(maskings),
         images=settings["images"],
-        methods={} if settings["orders"] else methods(settings),
+        methods={} if settings["orders"] else build_methods(settings),
         answer=answer,
         target=settings["target"],
     )
-    print(report.text())
+    print(report.format_text())
 
 
 if __name__ == "__main__":

@@ -33,31 +33,31 @@ def main(settings: dict[str, Any]) -> None:
     """A line for each kind of rows."""
     from pipeline.run.lock import Lock
     from pipeline.storage import RunDir, Storage, writer
-    from pipeline.storage.rewrite import Size, compact
-    from pipeline.studies import row_kinds
+    from pipeline.storage.rewrite import PartSizeLimit, compact_parts
+    from pipeline.studies import load_row_kinds
 
-    runs = [RunDir(settings["out"], kind) for kind in row_kinds()]
-    if not any(run.sealed() or run.names("staging", run.kind.folder) for run in runs):
+    runs = [RunDir(settings["out"], kind) for kind in load_row_kinds()]
+    if not any(run.list_parts() or run.list_names("staging", run.kind.folder) for run in runs):
         raise UsageError(f"out={settings['out']}: no rows there; give out=<a run's directory>")
     with Lock(Storage(settings["out"]), wait_s=settings["lock"]["wait_s"]) as lock:
         for run in runs:
-            writer.recover(run)
-            if run.sealed():
-                parts, rows = counted(run)
-                for _ in compact(run, Size(settings["rows"])):
+            writer.recover_staging(run)
+            if run.list_parts():
+                parts, rows = count_parts_and_rows(run)
+                for _ in compact_parts(run, PartSizeLimit(settings["rows"])):
                     lock.check()
-                left, kept = counted(run)
+                left, kept = count_parts_and_rows(run)
                 print(
                     f"{run.kind.folder}: {parts} parts are {left} now; {kept:,} rows, "
                     f"{rows - kept:,} that lay there twice removed"
                 )
 
 
-def counted(run: "RunDir") -> tuple[int, int]:
+def count_parts_and_rows(run: "RunDir") -> tuple[int, int]:
     """Parts and rows in them."""
-    from pipeline.storage.rewrite import extent
+    from pipeline.storage.rewrite import read_part_summary
 
-    extents = run.look(lambda path: extent(run, path))
+    extents = run.map_part_paths(lambda path: read_part_summary(run, path))
     return len(extents), sum(e.rows for e in extents)
 
 

@@ -58,45 +58,50 @@ class CompareConfig:
 @entry_point("compare", CompareConfig)
 def main(settings: dict[str, Any]) -> None:
     """A line for each game, method and objective; files; what was not compared."""
-    from pipeline.comparison.agreement import agreements, exceeded, save, table
-    from pipeline.comparison.drift import drift
-    from pipeline.comparison.matching import matched
-    from pipeline.comparison.page import section
-    from pipeline.evaluation.report.image_figure import pictures
+    from pipeline.comparison.agreement import (
+        build_agreement_table,
+        list_exceeded_thresholds,
+        save_comparison,
+        summarize_agreement,
+    )
+    from pipeline.comparison.drift import compute_drift
+    from pipeline.comparison.matching import match_rows
+    from pipeline.comparison.page import build_comparison_section
+    from pipeline.evaluation.report.image_figure import build_panels
     from pipeline.evaluation.rows import CURVES
     from pipeline.report import page
     from pipeline.storage import RunDir
 
     here, there = (RunDir(settings[name], CURVES) for name in ("out", "against"))
-    pairs = matched(
+    pairs = match_rows(
         here,
         there,
         across=settings["across"],
         where=(settings["where"], settings["against_where"]),
     )
-    rows = drift(pairs, settings["top"])
-    found = agreements(rows, confidence=settings["confidence"])
-    notes = pairs.notes((f"out={here.out}", f"against={there.out}"))
-    save(here, rows, found)
-    shown = section(
+    rows = compute_drift(pairs, settings["top"])
+    found = summarize_agreement(rows, confidence=settings["confidence"])
+    notes = pairs.format_notes((f"out={here.out}", f"against={there.out}"))
+    save_comparison(here, rows, found)
+    shown = build_comparison_section(
         (here, there),
         rows,
         found,
         names=("out", "against"),
-        draw=pictures,
+        draw=build_panels,
         gallery=settings["gallery"],
         plugins=settings["plugins"],
         notes=notes,
     )
-    place = page.write(
+    place = page.write_report(
         here,
         [shown],
         confidence=settings["confidence"],
         title="What has changed?",
         name="drift",
     )
-    print("\n".join([table(found).text(), *notes, f"report: {place}"]))
-    if beyond := exceeded(found, settings["fail_if"]):
+    print("\n".join([build_agreement_table(found).to_text(), *notes, f"report: {place}"]))
+    if beyond := list_exceeded_thresholds(found, settings["fail_if"]):
         print("\n".join(beyond))
         sys.exit(FAILED)
 

@@ -14,20 +14,28 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline.components.limits import AUCS, OBJECTIVES, at_least, between, inside, one_of, setting
+from pipeline.components.limits import (
+    AUC_COLUMNS,
+    OBJECTIVES,
+    at_least,
+    between,
+    inside,
+    one_of,
+    setting,
+)
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY
+from pipeline.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
 class DecideConfig:
     """Settings: see conf/decide.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     method: str = MISSING
     against: str = MISSING
     objective: str = setting("insertion", one_of(*OBJECTIVES))
-    quantity: str = setting("auc_probability", one_of(*AUCS))
+    quantity: str = setting("auc_probability", one_of(*AUC_COLUMNS))
     curve_masking: str | None = None
     judge: str | None = None
     margin: float = setting(0.0, between(0, 1))
@@ -42,21 +50,30 @@ def main(settings: dict[str, Any]) -> None:
     import numpy as np
 
     from pipeline.evaluation.rows import CURVES
-    from pipeline.statistics.attributes import judges
-    from pipeline.statistics.decision import Answers, Question, shuffled, written
+    from pipeline.statistics.attributes import read_metric_directions
+    from pipeline.statistics.decision import (
+        DecisionQuestion,
+        PairedResults,
+        build_decision_record,
+        shuffle_images,
+    )
     from pipeline.storage import RunDir
 
     run, seed = RunDir(settings["out"], CURVES), settings["seed"]
     names = [name for name in settings if name not in ("out", "seed", "orders")]
-    question = Question(**{name: settings[name] for name in names})
-    answers = Answers(question=question, declared=judges(run.metadata()))
-    answers.hear(run.read(question.columns))
-    images = answers.images()
-    found = answers.decision(shuffled(images, seed))
-    said = dict(written(question, seed, answers.failed(images), found))
-    print(f"{question.method} against {question.against}, {question.objective}: {found.text()}")
+    question = DecisionQuestion(**{name: settings[name] for name in names})
+    answers = PairedResults(
+        question=question, directions=read_metric_directions(run.read_all_metadata())
+    )
+    answers.add_rows(run.read(question.columns))
+    images = answers.list_common_images()
+    found = answers.decide(shuffle_images(images, seed))
+    said = dict(build_decision_record(question, seed, answers.count_failed(images), found))
+    print(
+        f"{question.method} against {question.against}, {question.objective}: {found.format_text()}"
+    )
     if settings["orders"] > 1:
-        every = [answers.decision(shuffled(images, s)) for s in range(settings["orders"])]
+        every = [answers.decide(shuffle_images(images, s)) for s in range(settings["orders"])]
         taken = np.array([one.n for one in every])
         low, middle, high = np.quantile(taken, [0.1, 0.5, 0.9]).tolist()
         counts = {v: sum(one.verdict == v for one in every) for v in {one.verdict for one in every}}

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any
 from omegaconf import MISSING
 
 from pipeline.components.limits import between, one_of, setting
-from pipeline.config import entry_point, record
+from pipeline.config import entry_point, record_command
 from pipeline.config.schema import (
-    DIRECTORY,
+    WRITABLE_DIRECTORY,
     ClusterConfig,
     EngineConfig,
     LockConfig,
@@ -32,19 +32,19 @@ from pipeline.sweep import Sweep
 
 if TYPE_CHECKING:
     from pipeline.run.outcome import Outcome
-    from pipeline.run.session import First
+    from pipeline.run.session import Preview
     from pipeline.run.worklist import Worklist
     from pipeline.storage import RowKind
-    from pipeline.sweep.running import Prepare
+    from pipeline.sweep.running import PrepareSettings
 
-AGAIN = "retry=failed computes them again"
+RETRY_HINT = "retry=failed computes them again"
 
 
 @dataclass
 class EvaluateConfig:
     """Settings: see conf/evaluate.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     dataset: Any = MISSING
     model: Any = MISSING
     answer: Any = None
@@ -68,91 +68,93 @@ class EvaluateConfig:
     sweep: Any = None
 
 
-def complete(study: str, settings: dict[str, Any]) -> "Outcome":
+def complete_study(study: str, settings: dict[str, Any]) -> "Outcome":
     """Compute a study's rows that are missing, say what was done, and return it.
 
     Raises RunError where too many of them failed.
     """
-    outcome = computed(study, settings)
-    conclude(outcome)
+    outcome = compute_missing_rows(study, settings)
+    report_row_counts(outcome)
     place = quote(f"out={settings['out']}")
     print(f"next: pixel-quorum aggregate {place}")
     return outcome
 
 
-def computed(
+def compute_missing_rows(
     study: str,
     settings: dict[str, Any],
-    look: "Callable[[Worklist], None] | None" = None,
-    first: "First | None" = None,
+    on_worklist: "Callable[[Worklist], None] | None" = None,
+    preview: "Preview | None" = None,
 ) -> "Outcome":
     """Compute what is missing, and tell trackers. `look`, `first`: see `run.session.run`."""
     from pipeline import tracking
-    from pipeline.run.session import run
+    from pipeline.run.session import run_study
 
     if settings.get("orders"):
-        from pipeline.evaluation.stored_orders import located
+        from pipeline.evaluation.stored_orders import resolve_stored_orders
 
-        settings = located(settings)
-    with tracking.evaluation(settings) as tell:
-        outcome = run(study, settings, record=record, look=look, first=first)
-        if outcome.computed:
-            print(outcome.text())
+        settings = resolve_stored_orders(settings)
+    with tracking.track_evaluation(settings) as tell:
+        outcome = run_study(
+            study, settings, record=record_command, on_worklist=on_worklist, preview=preview
+        )
+        if outcome.computed_images:
+            print(outcome.format_summary())
         elif outcome.remarks:
             print(*outcome.remarks, sep="\n")
         tell(outcome)
     return outcome
 
 
-def conclude(outcome: "Outcome") -> None:
+def report_row_counts(outcome: "Outcome") -> None:
     """Say how many rows are there and how many of them failed, whichever run made them.
 
     Raises RunError where rows are missing or too many failed.
     """
-    print(outcome.counted)
-    if outcome.trouble is not None:
-        raise outcome.trouble
-    if outcome.counted.failures:
-        print(f"{outcome.failed}; {AGAIN}")
+    print(outcome.row_counts)
+    if outcome.failure is not None:
+        raise outcome.failure
+    if outcome.row_counts.failures:
+        print(f"{outcome.failure_summary}; {RETRY_HINT}")
 
 
-def complete_all(study: str, kind: "RowKind", sweep: Sweep, prepare: "Prepare") -> int:
+def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareSettings") -> int:
     """Complete the cells of a sweep and say what has become of each; an exit status."""
     from pipeline import tracking
     from pipeline.sweep import running
 
     def checked(settings: Mapping[str, Any]) -> dict[str, Any]:
-        tracking.check(settings)
+        tracking.check_tracker_available(settings)
         return prepare(settings)
 
-    swept = running.run(study, kind, sweep, checked, record)
-    total, done = swept.total, [one for one in swept.ended if one.trouble is None]
-    if total.computed:
-        print(total.text())
-        first = next(one.cell.settings for one in swept.ended if one.outcome)
-        with tracking.evaluation(first) as tell:
+    swept = running.run_sweep(study, kind, sweep, checked, record_command)
+    total, done = swept.total, [one for one in swept.cells if one.failure is None]
+    if total.computed_images:
+        print(total.format_summary())
+        first = next(one.cell.settings for one in swept.cells if one.outcome)
+        with tracking.track_evaluation(first) as tell:
             tell(total)
-    if swept.ended:
-        print(f"\n{swept.table()}\n\n{total.counted}")
-    if total.failed:
-        print(f"{total.failed}; {AGAIN}")
+    if swept.cells:
+        print(f"\n{swept.format_table()}\n\n{total.row_counts}")
+    if total.failure_summary:
+        print(f"{total.failure_summary}; {RETRY_HINT}")
     for out in dict.fromkeys(one.cell.settings["out"] for one in done):
         print(f"next: pixel-quorum aggregate {quote(f'out={out}')}")
-    return swept.status
+    return swept.exit_status
 
 
-def sweep(found: Sweep) -> int:
+def run_curves_sweep(found: Sweep) -> int:
     """Rows of curves, of many cells."""
     from pipeline.evaluation.rows import CURVES
-    from pipeline.evaluation.stored_orders import located
+    from pipeline.evaluation.stored_orders import resolve_stored_orders
 
-    return complete_all("curves", CURVES, found, located)
+    return complete_sweep("curves", CURVES, found, resolve_stored_orders)
 
 
-@entry_point("evaluate", EvaluateConfig, sweep=sweep, places="dataset")
+@entry_point("evaluate", EvaluateConfig, sweep=run_curves_sweep, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Rows of curves."""
-    complete("curves", settings)
+    complete_study("curves", settings)
 
 
 if __name__ == "__main__":

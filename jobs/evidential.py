@@ -51,24 +51,31 @@ def main(settings: dict[str, Any]) -> None:
     """Compute features, train, tell, write."""
     import torch
 
-    from pipeline.components import part
-    from pipeline.data import dataset
+    from pipeline.components import build_from_settings
+    from pipeline.data import build_dataset
     from pipeline.storage import Storage
-    from pipeline.training.features import Training, labelled, split, uncertainty
+    from pipeline.training.features import (
+        HeadTraining,
+        compute_uncertainty,
+        extract_labelled_features,
+        split_train_test,
+    )
 
     out, seed = Path(settings["out"]), settings["seed"]
     if out.suffix != ".safetensors":
         raise UsageError(f"out={out}: give the path of a .safetensors file")
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    model = part(settings, "model").load(device, plugins=settings["plugins"])
-    features_MD, labels_M, left_out = labelled(model, dataset(settings), model.encode)
+    model = build_from_settings(settings, "model").load(device, plugins=settings["plugins"])
+    features_MD, labels_M, left_out = extract_labelled_features(
+        model, build_dataset(settings), model.encode
+    )
     classes = int(labels_M.max()) + 1
-    train, test = split(len(labels_M), held_out=settings["held_out"], seed=seed)
-    training = Training(seed=seed, **settings["training"])
+    train, test = split_train_test(len(labels_M), held_out=settings["held_out"], seed=seed)
+    training = HeadTraining(seed=seed, **settings["training"])
     head, losses = training.fit(features_MD[train], labels_M[train], max(2, classes))
     Storage(str(out.parent)).write(str(out), head.to_bytes(model.weights_hash))
-    alpha_BK = head.alpha(features_MD[test])
-    right_B, doubt_B = alpha_BK.argmax(1) == labels_M[test], uncertainty(alpha_BK)
+    alpha_BK = head.compute_alpha(features_MD[test])
+    right_B, doubt_B = alpha_BK.argmax(1) == labels_M[test], compute_uncertainty(alpha_BK)
     print(
         f"{len(labels_M)} images of {classes} classes, {left_out} left out; loss {losses[-1]:.3f}"
     )

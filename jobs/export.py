@@ -14,13 +14,13 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from jobs.pack import progress
-from pipeline.components.limits import FORMATS, SIZES, at_least, one_of, setting
+from jobs.pack import show_progress
+from pipeline.components.limits import EXPORT_FORMATS, EXPORT_SIZES, at_least, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY
+from pipeline.config.schema import WRITABLE_DIRECTORY
 from pipeline.errors import RunError
 
-FORMS = dict.fromkeys(form for forms in FORMATS.values() for form in forms)
+FORMS = dict.fromkeys(form for forms in EXPORT_FORMATS.values() for form in forms)
 
 
 @dataclass
@@ -28,11 +28,11 @@ class ExportConfig:
     """Settings: see conf/export.yaml."""
 
     out: str = MISSING
-    what: str = setting("heat", one_of(*FORMATS))
+    what: str = setting("heat", one_of(*EXPORT_FORMATS))
     format: str | None = setting(None, one_of(*FORMS))
     only: list[str] = field(default_factory=list)
-    to: str | None = setting(None, DIRECTORY)
-    size: str = setting("input", one_of(*SIZES))
+    to: str | None = setting(None, WRITABLE_DIRECTORY)
+    size: str = setting("input", one_of(*EXPORT_SIZES))
     workers: int = setting(4, at_least(1))
     plugins: list[str] = field(default_factory=list)
 
@@ -42,7 +42,7 @@ def main(settings: dict[str, Any]) -> None:
     """Says how many maps there are, how large and where."""
     from pipeline.export import export
 
-    found = export(**settings, progress=partial(progress, "exported", things="maps"))
+    found = export(**settings, progress=partial(show_progress, "exported", things="maps"))
     if found.failed:
         print(f"{found.failed:,} maps left out: their rows have failed")
     size = f"{found.size / 1e6:,.1f} MB"

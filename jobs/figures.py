@@ -34,10 +34,10 @@ def main(settings: dict[str, Any]) -> None:
     from pipeline.report import paper
     from pipeline.storage import Storage
 
-    check("quantities", settings["quantities"], paper.SAID)
-    check("formats", settings["formats"], paper.UNDATED)
+    check_choices("quantities", settings["quantities"], paper.SAID)
+    check_choices("formats", settings["formats"], paper.UNDATED)
     run = Storage(settings["out"])
-    every = paper.load(run)
+    every = paper.load_mean_curves(run)
     known = sorted({curve.subset for curve in every})
     if settings["subset"] not in known:
         raise UsageError(f"subset={settings['subset']}: the run has curves of {', '.join(known)}")
@@ -46,13 +46,15 @@ def main(settings: dict[str, Any]) -> None:
         for curve in every
         if curve.subset == settings["subset"] and curve.quantity in settings["quantities"]
     ]
-    for name, figure in paper.drawn(wanted, settings["single"], settings["double"]):
-        for extension, content in paper.files(figure, settings["formats"], settings["dpi"]):
+    for name, figure in paper.draw_paper_figures(wanted, settings["single"], settings["double"]):
+        for extension, content in paper.render_figure_files(
+            figure, settings["formats"], settings["dpi"]
+        ):
             run.write(run.path("figures", f"{name}.{extension}"), content)
             print(run.path("figures", f"{name}.{extension}"))
 
 
-def check(name: str, given: list[str], known: Any) -> None:
+def check_choices(name: str, given: list[str], known: Any) -> None:
     """Raise UsageError for what nobody can draw."""
     for word in given:
         if word not in known:

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
-from jobs.evaluate import conclude
+from jobs.evaluate import report_row_counts
 from jobs.reevaluate import BoxesConfig
 from pipeline.components.limits import at_least, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY
+from pipeline.config.schema import WRITABLE_DIRECTORY
 from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
@@ -37,13 +37,13 @@ BEST = ("moxi_fast", "moxi_insertion", "moxi_both_ends", "moxi_rivals")
 class FindingsConfig:
     """Settings: see conf/findings.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     method: str | None = None
     images: int = setting(24, at_least(2))
     groups: int = setting(10000, at_least(1))
     confidence: float = setting(0.95, inside(0, 1))
     boxes: BoxesConfig = field(default_factory=BoxesConfig)
-    to: str | None = setting(None, DIRECTORY)
+    to: str | None = setting(None, WRITABLE_DIRECTORY)
     retry: str = setting("none", one_of("none", "failed"))
     plugins: list[str] = field(default_factory=list)
 
@@ -53,37 +53,39 @@ def main(settings: dict[str, Any]) -> None:
     """Evidence of each image, groups of it, trials of these; then the table."""
     from pipeline.evaluation.rows import CURVES
     from pipeline.findings.rows import EVIDENCE
-    from pipeline.findings.steps import investigate
-    from pipeline.findings.study import findings
-    from pipeline.run.lock import stop_of
+    from pipeline.findings.steps import run_steps
+    from pipeline.findings.study import summarise_findings
+    from pipeline.run.lock import listen_for_stop
     from pipeline.run.session import RunSession
     from pipeline.storage import RunDir
 
     out = settings["out"]
-    asked = _asked(RunDir(out, CURVES), settings["method"], settings["plugins"])
+    asked = _read_evaluation_settings(RunDir(out, CURVES), settings["method"], settings["plugins"])
     asked["retry"] = settings["retry"]
     run = RunDir(out, EVIDENCE)
-    with stop_of(asked) as stop:
+    with listen_for_stop(asked) as stop:
         with RunSession("curves", stop, record=_silent) as session:
-            conclude(session.complete(asked))
+            report_row_counts(session.complete(asked))
         with RunSession("evidence", stop, record=_silent) as session:
             asked |= {"boxes": settings["boxes"]}
-            investigate(run, asked, settings, partial(_complete, session))
-    print(f"\n{findings(run, settings).table}")
+            run_steps(run, asked, settings, partial(_complete, session))
+    print(f"\n{summarise_findings(run, settings).terminal_text}")
     if settings["to"]:
-        from pipeline.export.findings import export
+        from pipeline.export.findings import export_findings
 
-        print(export(run, settings))
+        print(export_findings(run, settings))
 
 
-def _asked(run: "RunDir", method: str | None, plugins: Sequence[str]) -> dict[str, Any]:
+def _read_evaluation_settings(
+    run: "RunDir", method: str | None, plugins: Sequence[str]
+) -> dict[str, Any]:
     """The settings by which a run was made, the last ones, for one of its methods."""
-    from pipeline.verification import accepted_last
+    from pipeline.verification import read_last_accepted_settings
 
-    made = [one["config"] for one in run.metadata() if one.get("config")]
+    made = [one["config"] for one in run.read_all_metadata() if one.get("config")]
     if not made:
         raise UsageError(f"out={run.out}: no results there; run pixel-quorum evaluate first")
-    every = [*made, *accepted_last(run)]
+    every = [*made, *read_last_accepted_settings(run)]
     held = {name: config for config in every for name in config["methods"]}
     name = method or next((name for name in BEST if name in held), None)
     if name not in held:
@@ -104,7 +106,7 @@ def _complete(session: "RunSession", settings: Mapping[str, Any], question: str)
     """The address of rows, once all are there."""
     print(f"\n{question}", flush=True)
     outcome = session.complete(settings)
-    conclude(outcome)
+    report_row_counts(outcome)
     (address,) = outcome.fingerprints.values()
     return address
 

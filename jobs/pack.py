@@ -21,10 +21,10 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from pipeline.components import component
+from pipeline.components import build_component
 from pipeline.components.limits import above, at_least, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY
+from pipeline.config.schema import WRITABLE_DIRECTORY
 
 NAMED = 5
 """Files that are told by name where some are left out or cannot be read."""
@@ -37,7 +37,7 @@ class PackConfig:
     """Settings: see conf/pack.yaml."""
 
     images: str = MISSING
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     dataset: Any = MISSING
     source: Any = MISSING
     shard_mb: float = setting(128.0, above(0))
@@ -49,21 +49,23 @@ class PackConfig:
 @entry_point("pack", PackConfig)
 def main(settings: dict[str, Any]) -> None:
     """Look at all images, then write the tars that are missing."""
-    from pipeline.data.packing import pack, planned
+    from pipeline.data.packing import pack_shards, plan_packing
     from pipeline.storage.directory import Storage
 
-    reader = component(settings["source"], "source", settings["plugins"])
-    with progress("looked at") as told:
-        plan = planned(
+    reader = build_component(settings["source"], "source", settings["plugins"])
+    with show_progress("looked at") as told:
+        plan = plan_packing(
             reader,
             name=settings["dataset"]["name"],
             shard_mb=settings["shard_mb"],
             samples_per_shard=settings["samples_per_shard"],
-            told=told,
+            on_progress=told,
         )
     out = Storage(settings["out"])
-    with progress("packed", plan.images) as told:
-        held = pack(plan, out, source=settings["source"], workers=settings["workers"], told=told)
+    with show_progress("packed", plan.n_images) as told:
+        held = pack_shards(
+            plan, out, source=settings["source"], workers=settings["workers"], on_progress=told
+        )
     _tell("left out, no images", getattr(reader, "left_out", ()))
     unread = [said for shard in held["shards"] for said in shard.get("unread", ())]
     _tell("packed, but cannot be read", unread)
@@ -73,7 +75,7 @@ def main(settings: dict[str, Any]) -> None:
         print(f"{split or 'no splits'}: {of['samples']:,} images{classes}{boxes}")
     packed, size = (sum(shard[name] for shard in held["shards"]) for name in ("samples", "size"))
     tars = f"{len(held['shards']):,} tars of {size / 1e6:,.1f} MB"
-    print(f"{plan.images:,} images expected, {packed:,} packed, 0 duplicates; {tars}: {out.out}")
+    print(f"{plan.n_images:,} images expected, {packed:,} packed, 0 duplicates; {tars}: {out.out}")
     shards = quote(f"dataset.shards={out.out}")
     print(f"next: pixel-quorum evaluate dataset.name={plan.name} {shards} ...")
 
@@ -88,8 +90,8 @@ def _tell(what: str, files: Sequence[str]) -> None:
 
 
 @contextmanager
-def progress(
-    what: str, total: int | None = None, things: str = "images"
+def show_progress(
+    description: str, total: int | None = None, unit: str = "images"
 ) -> Iterator[Callable[[int], None]]:
     """A bar with the time to go on a terminal, else a line now and then."""
     from tqdm import tqdm
@@ -106,9 +108,9 @@ def progress(
             said = now
             left = (total - done) * (now - started) / done if total else None
             to_go = "" if left is None else f" of {total:,}, {tqdm.format_interval(left)} to go"
-            print(f"{what} {done:,} {things}{to_go}", file=sys.stderr, flush=True)
+            print(f"{description} {done:,} {unit}{to_go}", file=sys.stderr, flush=True)
 
-    with tqdm(desc=what, total=total, unit=f" {things}", disable=None) as bar:
+    with tqdm(desc=description, total=total, unit=f" {unit}", disable=None) as bar:
         yield told
 
 

@@ -24,23 +24,27 @@ class PlanConfig(EvaluateConfig):
     timed_images: int = setting(4, at_least(1))
 
 
-@entry_point("plan", PlanConfig, places="dataset")
+@entry_point("plan", PlanConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Time a few images on this machine's device; nothing is written."""
     import torch
 
-    from pipeline.evaluation.build import build
-    from pipeline.evaluation.stored_orders import located
+    from pipeline.evaluation.build import build_curves_work
+    from pipeline.evaluation.stored_orders import resolve_stored_orders
     from pipeline.preflight import plan
-    from pipeline.system.failures import grouped
+    from pipeline.system.failures import format_failure_reasons
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
     _say("loading the model")
-    evaluation = build(located(settings), device)
+    evaluation = build_curves_work(resolve_stored_orders(settings), device)
     _say("indexing the data set")
     refs = list(evaluation.data.index())
-    plans = plan.plan(
-        evaluation, refs, timed_images=settings["timed_images"], seconds=SECONDS, say=_say
+    plans = plan.estimate_costs(
+        evaluation,
+        refs,
+        timed_images=settings["timed_images"],
+        seconds=SECONDS,
+        report_progress=_say,
     )
     print(f"{settings['dataset']['name']}: {len(refs)} images; one {device}, timed on this machine")
     print(f"{'method':18} {'forwards':>16} {'device hours':>13} {'peak':>11} {'output':>10}")
@@ -52,10 +56,12 @@ def main(settings: dict[str, Any]) -> None:
     total = sum(line.device_hours for line in plans)
     print(f"{'in all':18} {sum(p.forwards for p in plans):16,} {total:13.3f}")
     for line in plans:
-        if line.counted:
+        if line.is_upper_bound:
             print(f"{line.method} takes long to time: counted by the forwards it may need at most")
         if failed := sum(line.failures.values()):
-            print(f"{line.method} fails on {failed} of the timed images: {grouped(line.failures)}")
+            print(
+                f"{line.method} fails on {failed} of the timed images: {format_failure_reasons(line.failures)}"
+            )
 
 
 def _say(text: str) -> None:

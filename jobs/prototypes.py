@@ -35,25 +35,25 @@ def main(settings: dict[str, Any]) -> None:
     import safetensors.torch
     import torch
 
-    from pipeline.components import part
-    from pipeline.data import dataset
+    from pipeline.components import build_from_settings
+    from pipeline.data import build_dataset
     from pipeline.models.dual_encoder import DualEncoder
     from pipeline.storage import Storage
-    from pipeline.training.features import labelled, prototypes
+    from pipeline.training.features import compute_prototypes, extract_labelled_features
 
-    spec, out = part(settings, "model"), Path(settings["out"])
+    spec, out = build_from_settings(settings, "model"), Path(settings["out"])
     if not isinstance(spec, DualEncoder):
         raise UsageError("model: only a dual encoder has prototypes; choose model=dual_encoder")
     if out.suffix != ".safetensors":
         raise UsageError(f"out={out}: give the path of a .safetensors file")
     device = "cuda" if torch.cuda.is_available() else "cpu"
     embedder = spec.embedder(device, plugins=settings["plugins"])
-    found = labelled(embedder, dataset(settings), embedder.logits)
-    rows_KD = prototypes(found.features_MD, found.labels_M, centre=settings["centre"])
+    found = extract_labelled_features(embedder, build_dataset(settings), embedder.logits)
+    rows_KD = compute_prototypes(found.features_MD, found.labels_M, centre=settings["centre"])
     content = safetensors.torch.save({"prototypes": rows_KD})
     Storage(str(out.parent)).write(str(out), content)
     count, width = rows_KD.shape
-    left = f", {found.left_out} left out" if found.left_out else ""
+    left = f", {found.n_skipped} left out" if found.n_skipped else ""
     print(f"{out}: {count} classes of {width} numbers from {len(found.labels_M)} images{left}")
 
 

@@ -15,14 +15,14 @@ from omegaconf import MISSING
 from jobs import demo, run
 from pipeline.components.limits import at_least, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY
+from pipeline.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
 class QuickstartConfig:
     """Settings: see conf/quickstart.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     photographs: int = setting(8, at_least(1))
 
 

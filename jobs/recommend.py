@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig
 from pipeline.components.limits import between, inside, one_of, setting
-from pipeline.config import entry_point, record
+from pipeline.config import entry_point, record_command
 from pipeline.errors import UsageError
 
 if TYPE_CHECKING:
@@ -40,11 +40,11 @@ class RecommendConfig(EvaluateConfig):
     thorough: bool = False
 
 
-@entry_point("recommend", RecommendConfig, places="dataset")
+@entry_point("recommend", RecommendConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """A few lines, a table, and what it took."""
-    from pipeline.recommendation import save
-    from pipeline.run.lock import stop_of
+    from pipeline.recommendation import save_recommendation
+    from pipeline.run.lock import listen_for_stop
     from pipeline.run.session import RunSession
 
     if settings["dataset"].get("slice"):
@@ -54,17 +54,17 @@ def main(settings: dict[str, Any]) -> None:
             settings["methods"].pop(name, None)
     own = {name: settings.pop(name) for name in ("objective", "margin", "confidence", "thorough")}
     with (
-        stop_of(settings) as stop,
-        RunSession("curves", stop, record=record) as session,
+        listen_for_stop(settings) as stop,
+        RunSession("curves", stop, record=record_command) as session,
     ):
-        found, everything = recommended(settings, session, **own)
-        spent = session.total().counters.forwards
-    print(f"\n{found.table().text()}\n\n{found.text()}\n")
+        found, everything = find_recommendation(settings, session, **own)
+        spent = session.compute_total_outcome().counters.forwards
+    print(f"\n{found.build_table().to_text()}\n\n{found.format_advice()}\n")
     print(f"forwards: {spent:,}; every method on every image would take some {everything:,}")
-    save(settings["out"], found)
+    save_recommendation(settings["out"], found)
 
 
-def recommended(
+def find_recommendation(
     settings: dict[str, Any],
     session: "RunSession",
     *,
@@ -74,35 +74,44 @@ def recommended(
     thorough: bool,
 ) -> "tuple[Recommendation, int]":
     """What is recommended, and the forwards that all methods on all images would take."""
-    from pipeline.data import dataset
+    from pipeline.data import build_dataset
     from pipeline.evaluation.rows import CURVES
-    from pipeline.recommendation import COLUMNS, Candidates, Race, Recommendation, known, needed
+    from pipeline.recommendation import (
+        RESULT_COLUMNS,
+        Candidates,
+        Race,
+        Recommendation,
+        collect_measurements,
+        list_undecided_methods,
+    )
     from pipeline.storage import RunDir
 
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
     candidates = Candidates.of(settings, objectives)
-    total = sum(1 for _ in dataset(settings).index())
+    total = sum(1 for _ in build_dataset(settings).index())
     rounds = 1 if thorough else 1 + max(0, (total // FIRST).bit_length() - 1)
     race = Race(names=candidates.names, margin=margin, alpha=1 - confidence, rounds=rounds)
     asked, run = list(candidates.names), RunDir(settings["out"], CURVES)
     prints: dict[str, str] = {}
     for left in reversed(range(rounds)):
         prints |= _computed(settings, session, asked, 2**left)
-        values = known(run.read([*COLUMNS]), prints, objectives)
-        race.names = values.by_price(candidates.names)
-        compared = race.look(values.columns())
-        asked = needed(compared)
+        values = collect_measurements(run.read([*RESULT_COLUMNS]), prints, objectives)
+        race.names = values.sort_by_cost(candidates.names)
+        compared = race.compare_methods(values.get_quality_arrays())
+        asked = list_undecided_methods(compared)
         if not asked:
             break
     found = Recommendation(
         names=race.names,
-        compared=compared,
-        known=values,
+        comparisons=compared,
+        measurements=values,
         margin=margin,
         confidence=confidence,
         refused=candidates.refused,
     )
-    each = [values.price(name) + candidates.judged[name] for name in candidates.names]
+    each = [
+        values.compute_mean_forwards(name) + candidates.judged[name] for name in candidates.names
+    ]
     return found, round(total * sum(each))
 
 
@@ -113,8 +122,8 @@ def _computed(
     methods = {name: settings["methods"][name] for name in asked}
     drawn = {**settings["dataset"], "slice": f"0/{every}" if every > 1 else None}
     outcome = session.complete({**settings, "dataset": drawn, "methods": methods})
-    if outcome.trouble is not None:
-        raise outcome.trouble
+    if outcome.failure is not None:
+        raise outcome.failure
     return outcome.fingerprints
 
 

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
-from jobs.evaluate import EvaluateConfig, complete
+from jobs.evaluate import EvaluateConfig, complete_study
 from pipeline.components import limits
 from pipeline.components.limits import above, at_least, between, inside, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
+from pipeline.config.schema import WRITABLE_DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
 
 if TYPE_CHECKING:
     from pipeline.reevaluation.baselines import Baseline
@@ -53,9 +53,9 @@ class BoxesConfig:
 class ReevaluateConfig:
     """Settings: see conf/reevaluate.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     baseline: str = MISSING
-    baselines: str = setting("baselines", DIRECTORY)
+    baselines: str = setting("baselines", WRITABLE_DIRECTORY)
     promote: bool = False
     where: dict[str, Any] = field(default_factory=dict)
     model: dict[str, Any] = field(default_factory=dict)
@@ -82,50 +82,52 @@ class ReevaluateConfig:
 def main(settings: dict[str, Any]) -> None:
     """Promote, or evaluate and decide."""
     if settings["promote"]:
-        promote(settings)
+        promote_baseline(settings)
         return
     from pipeline import tracking
-    from pipeline.evaluation.report.image_figure import pictures
+    from pipeline.evaluation.report.image_figure import build_panels
     from pipeline.evaluation.rows import CURVES
-    from pipeline.evaluation.stored_orders import located
-    from pipeline.reevaluation import baselines, judging
+    from pipeline.evaluation.stored_orders import resolve_stored_orders
+    from pipeline.reevaluation import baselines, nightly
 
-    tracking.check(settings)
-    base = baselines.found(settings["baselines"], settings["baseline"], CURVES, settings["where"])
-    asked = wanted(settings, base)
-    prints = complete("curves", located(asked)).fingerprints
-    night, new = judging.judged(settings, base, dict(prints), CURVES, pictures)
+    tracking.check_tracker_available(settings)
+    base = baselines.load_baseline(
+        settings["baselines"], settings["baseline"], CURVES, settings["where"]
+    )
+    asked = build_evaluation_settings(settings, base)
+    prints = complete_study("curves", resolve_stored_orders(asked)).fingerprints
+    night, new = nightly.compare_with_baseline(settings, base, dict(prints), CURVES, build_panels)
     if new:
-        tracking.log_verdict(settings, night.record(), night.lines())
-    print("\n".join([night.table().text(), *night.notes, *night.lines()]))
+        tracking.log_verdict(settings, night.to_dict(), night.format_summary())
+    print("\n".join([night.build_table().to_text(), *night.notes, *night.format_summary()]))
     print(f"report: {settings['out'].rstrip('/')}/report/reevaluation.html")
-    strict = settings["strict"] and night.word == "inconclusive"
-    sys.exit(UNDECIDED if strict else EXIT[night.word])
+    strict = settings["strict"] and night.verdict == "inconclusive"
+    sys.exit(UNDECIDED if strict else EXIT[night.verdict])
 
 
-def promote(settings: dict[str, Any]) -> None:
+def promote_baseline(settings: dict[str, Any]) -> None:
     """Point the baseline's name at what `out` holds: its last checkpoint, or what `where` says."""
     from pipeline.evaluation.rows import CURVES
-    from pipeline.reevaluation import baselines, judging
+    from pipeline.reevaluation import baselines, nightly
     from pipeline.storage import RunDir
 
     run = RunDir(settings["out"], CURVES)
-    where = settings["where"] or judging.last(run)
-    one = baselines.baseline(run, where, settings["baseline"])
-    baselines.settings(one, CURVES, settings["plugins"])  # it can be done again
+    where = settings["where"] or nightly.select_latest_checkpoint(run)
+    one = baselines.build_baseline(run, where, settings["baseline"])
+    baselines.load_baseline_settings(one, CURVES, settings["plugins"])  # it can be done again
     place = str(Path(run.out).resolve()) if run.is_local and "://" not in run.out else run.out
-    path = baselines.promote(settings["baselines"], one, place)
+    path = baselines.write_pointer(settings["baselines"], one, place)
     print(f"{path}: {one.name} is {one.model} ({one.weights}) in {place}, {one.images} images")
 
 
-def wanted(settings: dict[str, Any], base: "Baseline") -> dict[str, Any]:
+def build_evaluation_settings(settings: dict[str, Any], base: "Baseline") -> dict[str, Any]:
     """The baseline's settings with another model or place, on its images: as jobs.evaluate takes
     them."""
     from pipeline.evaluation.rows import CURVES
     from pipeline.reevaluation import baselines
     from pipeline.storage import Storage
 
-    config = baselines.settings(base, CURVES, settings["plugins"])
+    config = baselines.load_baseline_settings(base, CURVES, settings["plugins"])
     asked = {f.name: _default(f) for f in fields(EvaluateConfig)} | config
     asked |= {name: settings[name] for name in ("out", "cluster", "lock", "tracking", "retry")}
     asked["max_failed"] = settings["max_failed"]
@@ -134,12 +136,12 @@ def wanted(settings: dict[str, Any], base: "Baseline") -> dict[str, Any]:
         given = {"label": None} | given  # the baseline's label would be a false name
     asked["model"] = dict(asked["model"]) | given
     run = Storage(settings["out"])
-    run.write(run.path("pinned.txt"), baselines.pinned(base, CURVES).encode())
+    run.write(run.path("pinned.txt"), baselines.format_image_list(base, CURVES).encode())
     chosen = {"keys": f"{settings['out'].rstrip('/')}/pinned.txt", "limit": None, "seed": None}
     if settings["shards"]:
         chosen["path" if "path" in asked["dataset"] else "shards"] = settings["shards"]
     asked["dataset"] = dict(asked["dataset"]) | chosen
-    limits.check(asked, schema=EvaluateConfig)
+    limits.check_limits(asked, schema=EvaluateConfig)
     return asked
 
 

@@ -29,59 +29,59 @@ if TYPE_CHECKING:
 
 FIRST = 8
 """Photographs that mistakes are looked for in, and those of a first report."""
-SOON_S = 120.0
+PREVIEW_THRESHOLD_S = 120.0
 """Who waits no longer than that gets one report."""
 LARGE = 200_000_000
 """Weights from which on that would take too long here, where no GPU helps."""
 
 
-@entry_point("run", evaluate.EvaluateConfig, places="dataset")
+@entry_point("run", evaluate.EvaluateConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Compute what is missing, write the report, say what was found."""
-    from pipeline.data import dataset
+    from pipeline.data import build_dataset
     from pipeline.evaluation.rows import CURVES
-    from pipeline.run.session import First
+    from pipeline.run.session import Preview
     from pipeline.storage import RunDir
 
-    check_place(settings)
-    data = dataset(settings)
+    check_run_directory(settings)
+    data = build_dataset(settings)
     # a mistake is told before a model is loaded
-    images = sum(len(places) for _, places in itertools.islice(data.indexed(), 1))
+    images = sum(len(places) for _, places in itertools.islice(data.select_samples(), 1))
     print("looking at a few photographs ...", flush=True)
     run = RunDir(settings["out"], CURVES)
-    some = None if run.sealed() else first(settings, images)
+    some = None if run.list_parts() else build_preview_settings(settings, images)
     here = settings["cluster"]["address"] is None
-    look = Look(data, here=here, images=images if some else None)
+    look = RunAnnouncer(data, here=here, images=images if some else None)
 
     def so_far() -> None:
-        if look.seconds > SOON_S:
+        if look.seconds > PREVIEW_THRESHOLD_S:
             quiet = {**settings["tracking"], "mode": "disabled"}
-            answer(settings | {"tracking": quiet}, "so far: ")
+            write_report(settings | {"tracking": quiet}, "so far: ")
 
     try:
-        outcome = evaluate.computed(
-            "curves", settings, look, First(some, images, so_far) if some else None
+        outcome = evaluate.compute_missing_rows(
+            "curves", settings, look, Preview(some, images, so_far) if some else None
         )
     except RunError:
-        if run.sealed():
-            answer(settings, "so far: ")
+        if run.list_parts():
+            write_report(settings, "so far: ")
         raise
-    if outcome.trouble is not None:
-        raise outcome.trouble
-    if outcome.failed:
-        print(f"{outcome.failed}; {evaluate.AGAIN}")
-    answer(settings)
+    if outcome.failure is not None:
+        raise outcome.failure
+    if outcome.failure_summary:
+        print(f"{outcome.failure_summary}; {evaluate.RETRY_HINT}")
+    write_report(settings)
 
 
-def answer(settings: Mapping[str, Any], begin: str = "") -> None:
+def write_report(settings: Mapping[str, Any], begin: str = "") -> None:
     """Write the report of what is there, and say what it says."""
     chosen = aggregate.main.settings([f"out={settings['out']}"])
     shared = {name: settings[name] for name in ("out", "tracking", "plugins")}
-    told, place, found = aggregate.aggregated(chosen | shared)
-    print(f"{begin}{found[0].words.get('answer') or told}\nreport: {place}", flush=True)
+    told, place, found = aggregate.aggregate_and_report(chosen | shared)
+    print(f"{begin}{found[0].texts.get('answer') or told}\nreport: {place}", flush=True)
 
 
-def first(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
+def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
     """Settings for some FIRST of so many images, from all over their folder; None where all are
     few, or the choice is somebody's own."""
     data = settings["dataset"]
@@ -91,17 +91,19 @@ def first(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
     return {**settings, "dataset": {**data, "slice": f"0/{images // FIRST}"}}
 
 
-def check_place(settings: dict[str, Any]) -> None:
+def check_run_directory(settings: dict[str, Any]) -> None:
     """Raise UsageError where another folder of the same name has made the run directory, whose
     photographs would be in the report as well."""
-    if any(word.startswith("out=") for word in config.COMMAND):
+    if any(word.startswith("out=") for word in config.CURRENT_COMMAND):
         return
     from pipeline.evaluation.rows import CURVES
     from pipeline.storage import RunDir
-    from pipeline.verification import accepted_last
+    from pipeline.verification import read_last_accepted_settings
 
     out, now = settings["out"], _folders(settings)
-    before = [place for one in accepted_last(RunDir(out, CURVES)) for place in _folders(one)]
+    before = [
+        place for one in read_last_accepted_settings(RunDir(out, CURVES)) for place in _folders(one)
+    ]
     if before and now and not any(a.startswith(b) or b.startswith(a) for a in before for b in now):
         raise UsageError(
             f"{out} has results of {before[0]}: give out=runs/<another name> for those of "
@@ -117,7 +119,7 @@ def _folders(settings: Mapping[str, Any]) -> list[str]:
 
 
 @dataclass
-class Look:
+class RunAnnouncer:
     """Says once what is about to be done, how long that takes if it is done `here`, and what looks
     like a mistake in the first photographs of `data`. `images`: all of them, where the first list
     has but some."""
@@ -132,16 +134,16 @@ class Look:
         """Of what will be computed."""
         import torch
 
-        from pipeline.preflight import check, seconds_per_forward
-        from pipeline.run.progress import spoken
+        from pipeline.preflight import check_model_and_data, measure_seconds_per_forward
+        from pipeline.run.progress import format_duration_range
 
         if self.said:
             return
         self.said = True
         work: Any = worklist.work
-        found, data = worklist.found, self.data
+        found, data = worklist.counts, self.data
         done = found.images - found.missing_images
-        some = "" if worklist.scanned else " or more"
+        some = "" if worklist.is_scanned else " or more"
         print(
             f"{data.name}: {self.images or found.images}{some} images, {work.model.name}\n"
             f"which of {work.n_players} patches carry its decision? "
@@ -151,14 +153,16 @@ class Look:
         weights = sum(weight.numel() for weight in work.model.module.parameters())
         if work.answer is not None or weights > LARGE:
             return
-        seen = check(work.model, data, data.index(), maskings=(), images=FIRST, quick=True)
+        seen = check_model_and_data(
+            work.model, data, data.index(), maskings=(), images=FIRST, quick=True
+        )
         for warning in seen.warnings:
             print(f"warning: {warning}", flush=True)
         if self.here and not torch.cuda.is_available():
             # workers may be faster than this process, and other programs want the machine too
             share = found.images / (self.images or found.images)
-            self.seconds = found.forwards / share * seconds_per_forward(work.model)
-            span = spoken(0.6 * self.seconds, 1.6 * self.seconds)
+            self.seconds = found.forwards / share * measure_seconds_per_forward(work.model)
+            span = format_duration_range(0.6 * self.seconds, 1.6 * self.seconds)
             print(f"this takes some {span} here; Ctrl-C ends it with a report of what is done")
 
 

@@ -37,24 +37,24 @@ def main(settings: dict[str, Any]) -> None:
     """First come, first chosen, in the order of shard and key; `dataset.keys` reads the list."""
     import fsspec
 
-    from pipeline.data.selection import lines
+    from pipeline.data.selection import format_key_list
     from pipeline.evaluation.rows import CURVES
     from pipeline.storage import RunDir
 
     columns = ["shard", "key", "label", "prediction", "status"]
     rows = RunDir(settings["out"], CURVES).read(columns).to_pylist()
     wanted = {name: settings[name] for name in ("per_class", "classes", "mistakes")}
-    chosen = choose(rows, **wanted)
+    chosen = choose_images(rows, **wanted)
     if not chosen:
         how = "wrongly" if settings["mistakes"] else "correctly"
         raise UsageError(f"out={settings['out']}: no image there is labelled and classified {how}")
     text = {"mode": "w", "encoding": "utf-8", "newline": "\n"}
     with fsspec.open(settings["keys"], auto_mkdir=True, **text) as file:
-        file.write(lines(sorted(chosen)))
+        file.write(format_key_list(sorted(chosen)))
     print(f"{len(chosen)} images of {len(set(chosen.values()))} classes in {settings['keys']}")
 
 
-def choose(
+def choose_images(
     rows: Iterable[Mapping[str, Any]],
     *,
     per_class: int,

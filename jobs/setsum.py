@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from jobs.evaluate import EvaluateConfig, conclude
+from jobs.evaluate import EvaluateConfig, report_row_counts
 from pipeline.components.limits import above, at_least, inside, setting
-from pipeline.config import entry_point, record
+from pipeline.config import entry_point, record_command
 
 
 @dataclass
@@ -59,47 +59,57 @@ def main(settings: dict[str, Any]) -> None:
     import numpy as np
 
     from pipeline import studies
-    from pipeline.data.packing import pack, planned
+    from pipeline.data.packing import pack_shards, plan_packing
     from pipeline.evaluation.rows import CURVES
     from pipeline.reproductions.setsum import digits, figure
-    from pipeline.reproductions.setsum.train import Training, accuracy, checkpoint
-    from pipeline.run.session import run
+    from pipeline.reproductions.setsum.train import (
+        SetSumTraining,
+        load_or_train_classifier,
+        measure_accuracy,
+    )
+    from pipeline.run.session import run_study
     from pipeline.storage import RunDir
     from pipeline.storage.directory import Storage
 
     place = RunDir(settings["out"], CURVES)
     seed, composites = settings["seed"], settings["composites"]
     share, model = composites["test_share"], settings["model"]
-    train, test = digits.split(test_share=share, seed=seed)
-    images_nHW, digits_n4 = test.composites(composites["test"], np.random.default_rng([seed, 2]))
-    vit = checkpoint(
+    train, test = digits.load_digit_splits(test_share=share, seed=seed)
+    images_nHW, digits_n4 = test.draw_composites(
+        composites["test"], np.random.default_rng([seed, 2])
+    )
+    vit = load_or_train_classifier(
         Path(model["weights"]),
-        Training(seed=seed, **settings["training"]),
+        SetSumTraining(seed=seed, **settings["training"]),
         train,
         width=model["width"],
         depth=model["depth"],
         test_share=share,
     )
-    labels_n = digits.set_sum(digits_n4)
-    correct = accuracy(vit, images_nHW, labels_n)
+    labels_n = digits.compute_set_sum(digits_n4)
+    correct = measure_accuracy(vit, images_nHW, labels_n)
     print(f"test accuracy {correct:.1%} on {len(labels_n)} composites of {len(test)} unseen digits")
-    plan = planned(digits.DigitComposites(images_nHW, digits_n4), name="setsum")
-    pack(plan, Storage(place.path("composites")), source={"seed": seed, **composites})
-    outcome = run("curves", settings, record=record)
-    if outcome.computed:
+    plan = plan_packing(digits.DigitComposites(images_nHW, digits_n4), name="setsum")
+    pack_shards(plan, Storage(place.path("composites")), source={"seed": seed, **composites})
+    outcome = run_study("curves", settings, record=record_command)
+    if outcome.computed_images:
         rate = outcome.counters.forwards / outcome.seconds
-        print(f"{outcome.computed} composites in {outcome.seconds:.0f} s, {rate:.0f} forwards/s")
-    keys, curves = figure.curves(place.read(), studies.build("curves", settings).fingerprints)
-    found = figure.result(
+        print(
+            f"{outcome.computed_images} composites in {outcome.seconds:.0f} s, {rate:.0f} forwards/s"
+        )
+    keys, curves = figure.collect_top1_curves(
+        place.read(), studies.build_work("curves", settings).fingerprints
+    )
+    found = figure.summarise_accuracy(
         curves,
         digits_n4[[int(key) for key in keys]],
         resamples=settings["resamples"],
         confidence=settings["confidence"],
     )
     print(f"insertion over the {len(keys)} composites classified correctly")
-    print(figure.table(found))
-    print(f"figure: {figure.draw(place, found)}")
-    conclude(outcome)
+    print(figure.format_accuracy_table(found))
+    print(f"figure: {figure.write_figure(place, found)}")
+    report_row_counts(outcome)
 
 
 if __name__ == "__main__":

@@ -22,12 +22,12 @@ from typing import TYPE_CHECKING, Any
 from hydra.core.override_parser.types import Quote, QuotedString
 from omegaconf import MISSING
 
-from pipeline.components import component, fingerprint, suggestion
+from pipeline.components import build_component, compute_fingerprint, suggest_names
 from pipeline.components.limits import above, one_of, setting
 from pipeline.config import entry_point
-from pipeline.config.sweeps import first
+from pipeline.config.sweeps import get_first_cell_overrides
 from pipeline.errors import RunError, UsageError
-from pipeline.system.failures import redacted
+from pipeline.system.credentials import redact_secrets
 
 if TYPE_CHECKING:
     from pipeline.submission import Backend, Job
@@ -42,7 +42,7 @@ FLAGS = {
 }
 
 
-def translated(given: list[str]) -> list[str]:
+def translate_arguments(given: list[str]) -> list[str]:
     """Flags as settings, and what follows -- as the setting `command`."""
     own, _, command = _split(given)
     quoted = ",".join(_quoted(word) for word in command)
@@ -63,14 +63,14 @@ class SubmitConfig:
     poll_s: float = setting(2.0, above(0))
 
 
-@entry_point("submit", SubmitConfig, translated)
+@entry_point("submit", SubmitConfig, translate_arguments)
 def main(settings: dict[str, Any]) -> None:
     """Whatever is asked for; exits with the job's own status where it was waited for."""
-    backend: Backend = component(settings["submit"], "submit")
+    backend: Backend = build_component(settings["submit"], "submit")
     if settings["action"] in ("status", "stop"):
         _ask(backend, settings)
     elif settings["command"]:
-        _send(backend, composed(settings["command"], backend), settings)
+        _send(backend, compose_job(settings["command"], backend), settings)
     else:
         raise UsageError(
             "say what to run: pixel-quorum submit ... -- pixel-quorum <job> key=value ..."
@@ -84,10 +84,10 @@ def _send(backend: "Backend", job: "Job", settings: dict[str, Any]) -> None:
     if settings["action"] == "dry_run":
         print(backend.preview(job, id))
         return
-    id = lifecycle.submit(backend, job, id, again=settings["again"], say=_say)
+    id = lifecycle.submit_job(backend, job, id, again=settings["again"], log=_say)
     if settings["wait"] or settings["follow"]:
         watch = {"follow": settings["follow"], "poll_s": settings["poll_s"]}
-        sys.exit(lifecycle.wait(backend, id, say=_say, **watch).exit_status)
+        sys.exit(lifecycle.wait_for_job(backend, id, log=_say, **watch).exit_status)
 
 
 def _ask(backend: "Backend", settings: dict[str, Any]) -> None:
@@ -95,34 +95,34 @@ def _ask(backend: "Backend", settings: dict[str, Any]) -> None:
 
     if not (settings["id"] or settings["command"]):
         raise UsageError("say which submission: id=<id>, or -- and the command that was submitted")
-    id = settings["id"] or _id(composed(settings["command"], backend), backend)
+    id = settings["id"] or _id(compose_job(settings["command"], backend), backend)
     if settings["action"] == "stop":
-        lifecycle.stop(backend, id, poll_s=settings["poll_s"], say=_say)
+        lifecycle.stop_job(backend, id, poll_s=settings["poll_s"], log=_say)
         return
-    last, state, _ = lifecycle.latest(backend, id)
+    last, state, _ = lifecycle.find_latest_submission(backend, id)
     if state is None:
         raise RunError(f"{id}: nobody has submitted it")
-    print(lifecycle.told(last, state))
+    print(lifecycle.format_state(last, state))
     sys.exit(state.exit_status)
 
 
 def _id(job: "Job", backend: "Backend") -> str:
-    return job.name if backend.standing else job.id
+    return job.name if backend.recurring else job.id
 
 
-def composed(command: Sequence[str], backend: "Backend") -> "Job":
+def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
     """The job that a command line names, its settings checked for where it is to run."""
     from pipeline.submission import Job
-    from pipeline.submission.package import revision
+    from pipeline.submission.package import describe_revision
 
     name, overrides = _job(command)
     there = importlib.import_module(f"{__package__}.{name}").main
-    cell = _first_cell(overrides)
+    cell = _get_first_cell_overrides(overrides)
     settings = there.settings(cell, here=not backend.remote)
-    if added := backend.additions(settings):
+    if added := backend.get_extra_overrides(settings):
         settings = there.settings([*cell, *added], here=not backend.remote)
     _check(overrides, settings, backend)
-    metadata = revision(Path.cwd()) | {"settings": fingerprint(settings)}
+    metadata = describe_revision(Path.cwd()) | {"settings": compute_fingerprint(settings)}
     return Job(name=name, overrides=[*overrides, *added], settings=settings, metadata=metadata)
 
 
@@ -135,22 +135,22 @@ def _job(command: Sequence[str]) -> tuple[str, list[str]]:
     name = words.pop(0).removeprefix("jobs.")
     known = [p.stem for p in Path(__file__).parent.glob("[!_]*.py") if p.stem != "submit"]
     if name not in known:
-        raise UsageError(f"{name!r} is no job that can be submitted; {suggestion(name, known)}")
+        raise UsageError(f"{name!r} is no job that can be submitted; {suggest_names(name, known)}")
     return name, words
 
 
-def _first_cell(overrides: Sequence[str]) -> list[str]:
+def _get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
     """Overrides with the first of what each sweeps over."""
     given = [o for o in overrides if o not in ("-m", "--multirun")]
-    return given if len(given) == len(overrides) else first(given)
+    return given if len(given) == len(overrides) else get_first_cell_overrides(given)
 
 
 def _check(overrides: Sequence[str], settings: dict[str, Any], backend: "Backend") -> None:
     """Refuse what only goes wrong elsewhere."""
     for override in overrides:
-        if redacted(override) != override:
+        if redact_secrets(override) != override:
             raise UsageError(
-                f"{redacted(override)}: holds a credential, which whoever may look at submissions "
+                f"{redact_secrets(override)}: holds a credential, which whoever may look at submissions "
                 "would see; give it to the cluster in its environment"
             )
     out = settings.get("out")

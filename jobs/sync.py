@@ -11,14 +11,14 @@ from omegaconf import MISSING
 
 from pipeline.components.limits import setting
 from pipeline.config import entry_point
-from pipeline.config.schema import DIRECTORY
+from pipeline.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
 class SyncConfig:
     """Settings: see conf/sync.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     project: str = "pixel-quorum"
     entity: str | None = None
 
@@ -26,9 +26,9 @@ class SyncConfig:
 @entry_point("sync", SyncConfig)
 def main(settings: dict[str, Any]) -> None:
     """Say how many."""
-    from pipeline.tracking.sync import sync
+    from pipeline.tracking.sync import upload_offline_runs
 
-    now, before = sync(settings)
+    now, before = upload_offline_runs(settings)
     print(f"{settings['out']}: {now} runs uploaded, {before} were before")
 
 

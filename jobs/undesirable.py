@@ -13,11 +13,11 @@ from typing import Any
 
 from omegaconf import MISSING
 
-from jobs.evaluate import complete, complete_all
-from pipeline.components.limits import CONTROLS, at_least, between, one_of, setting
+from jobs.evaluate import complete_study, complete_sweep
+from pipeline.components.limits import MASK_CONTROLS, at_least, between, one_of, setting
 from pipeline.config import entry_point
 from pipeline.config.schema import (
-    DIRECTORY,
+    WRITABLE_DIRECTORY,
     ClusterConfig,
     EngineConfig,
     LockConfig,
@@ -30,13 +30,13 @@ from pipeline.sweep import Sweep
 class UndesirableConfig:
     """Settings: see conf/undesirable.yaml."""
 
-    out: str = setting(MISSING, DIRECTORY)
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
     dataset: Any = MISSING
     model: Any = MISSING
     methods: dict[str, Any] = field(default_factory=dict)
     target: str = "prediction"
     trials: int = setting(1, at_least(1))
-    controls: list[str] = field(default_factory=lambda: list(CONTROLS))
+    controls: list[str] = field(default_factory=lambda: list(MASK_CONTROLS))
     greedy_grid: int = setting(14, at_least(1))
     engine: EngineConfig = field(default_factory=EngineConfig)
     cluster: ClusterConfig = field(default_factory=ClusterConfig)
@@ -48,17 +48,17 @@ class UndesirableConfig:
     sweep: Any = None
 
 
-def sweep(found: Sweep) -> int:
+def run_sweep(found: Sweep) -> int:
     """Rows of masks, of many cells."""
     from pipeline.undesirable.rows import MASKS
 
-    return complete_all("masks", MASKS, found, dict)
+    return complete_sweep("masks", MASKS, found, dict)
 
 
-@entry_point("undesirable", UndesirableConfig, sweep=sweep)
+@entry_point("undesirable", UndesirableConfig, sweep=run_sweep)
 def main(settings: dict[str, Any]) -> None:
     """Rows of masks."""
-    complete("masks", settings)
+    complete_study("masks", settings)
 
 
 if __name__ == "__main__":

@@ -38,21 +38,21 @@ class VerifyConfig:
 def main(settings: dict[str, Any]) -> None:
     """A table of what is wrong, with examples."""
     from pipeline.storage import RunDir
-    from pipeline.studies import row_kinds
-    from pipeline.verification import verify
+    from pipeline.studies import load_row_kinds
+    from pipeline.verification import verify_run
 
     out = settings["out"]
-    runs = [RunDir(out, kind) for kind in row_kinds()]
-    verdicts = [verify(run, settings["plugins"]) for run in runs]
-    verdicts = [v for v in verdicts if v.expected or any(t.count for t in v.tallies().values())]
+    runs = [RunDir(out, kind) for kind in load_row_kinds()]
+    verdicts = [verify_run(run, settings["plugins"]) for run in runs]
+    verdicts = [v for v in verdicts if v.expected or any(t.count for t in v.get_tallies().values())]
     if not verdicts:
         raise UsageError(f"out={out}: no rows there; give out=<a run's directory>")
     for verdict in verdicts:
-        print(shown(verdict))
+        print(format_row_check(verdict))
     wrong = [
         f"{tally.count:,} {name} in {verdict.kind}"
         for verdict in verdicts
-        for name, tally in verdict.wrong().items()
+        for name, tally in verdict.get_problems().items()
         if tally.count
     ]
     if wrong:
@@ -60,10 +60,10 @@ def main(settings: dict[str, Any]) -> None:
     print(f"{out} is whole")
 
 
-def shown(verdict: "RowCheck") -> str:
+def format_row_check(verdict: "RowCheck") -> str:
     """A verdict as text."""
     lines = [f"{verdict.kind}: {verdict.expected:,} rows expected"]
-    for name, tally in verdict.tallies().items():
+    for name, tally in verdict.get_tallies().items():
         lines.append(f"  {name:12}{tally.count:,}")
         lines += [f"    {example}" for example in tally.examples]
     return "\n".join(lines)

@@ -14,25 +14,33 @@ import torch
 from torch import Tensor
 
 from pipeline.data import Sample
-from pipeline.engine import Around, ObjectRows, PerRow, Reply, Request, Spent, asking
+from pipeline.engine import (
+    ForwardCounter,
+    ObjectRows,
+    PerRowProgram,
+    ProgramWrapper,
+    Reply,
+    Request,
+    map_requests,
+)
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
-from pipeline.masking import image_tokens
+from pipeline.masking import count_image_tokens
 from pipeline.models import Model
-from pipeline.models.asked import AskedNetwork, MismatchError, Question
+from pipeline.models.questions import Question, QuestionCountError, QuestionNetwork
 
 T = TypeVar("T")
-Target = Literal["prediction", "label"] | int
+AnswerTarget = Literal["prediction", "label"] | int
 
 
-class Whole(NamedTuple):
+class AnswerInput(NamedTuple):
     """An image (C, H, W) as the model reads it, on its device; what the data set says of it, None
     outside one; and what is to be explained: the model's own answer, the labelled one, or that for
     a class."""
 
     image_CHW: Tensor
     sample: Sample | None
-    target: Target
+    target: AnswerTarget
 
 
 class Answer(Protocol):
@@ -43,15 +51,15 @@ class Answer(Protocol):
     kind: ClassVar[str]
     members: ClassVar[tuple[str, ...]]
 
-    def question(self, model: Model, whole: Whole) -> Question:
+    def question(self, model: Model, whole: AnswerInput) -> Question:
         """What to ask about this image; the network may be asked first. Raises ValueError where it
         answers nothing that could be explained."""
         ...
 
 
-def check(answer: Answer | None, model: Model) -> None:
+def check_answer_fits_model(answer: Answer | None, model: Model) -> None:
     """Raise UsageError where a model gives no such answers; `answer`: None for classes."""
-    gives = model.module.answers if isinstance(model.module, AskedNetwork) else None
+    gives = model.module.answer_kind if isinstance(model.module, QuestionNetwork) else None
     wanted = None if answer is None else answer.kind
     if gives == wanted:
         if fits := getattr(answer, "fits", None):  # optional: what else it needs of a model
@@ -62,44 +70,46 @@ def check(answer: Answer | None, model: Model) -> None:
     raise UsageError(f"{model.name} gives no classes: add answer={gives}")
 
 
-def posed(
-    answer: Answer, image_CHW: Tensor, sample: Sample | None, target: Target
+def request_question(
+    answer: Answer, image_CHW: Tensor, sample: Sample | None, target: AnswerTarget
 ) -> Generator[Request, Reply, Question]:
     """Coroutine: the question about an image. Raises as `Answer.question`."""
-    whole = Whole(image_CHW, sample, target)
+    whole = AnswerInput(image_CHW, sample, target)
     (found,) = (yield Request(_Pose(answer), ObjectRows([whole]))).answer
     if isinstance(found, Exception):
         raise found
     return found
 
 
-def about(question: Question, play: Generator[Request, Reply, T]) -> Generator[Request, Reply, T]:
+def attach_question(
+    question: Question, play: Generator[Request, Reply, T]
+) -> Generator[Request, Reply, T]:
     """Coroutine: the same, but all its requests are about this question."""
 
     def posing(one: Request) -> Request:
         return Request(_About(one.program), _Asked(one.rows, question))
 
-    return (yield from asking(play, posing))
+    return (yield from map_requests(play, posing))
 
 
 @dataclass(frozen=True)
-class _Pose(PerRow):
+class _Pose(PerRowProgram):
     """The question about each `Whole`, or why there is none."""
 
     asks: Answer
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        return image_tokens(model)
+        return count_image_tokens(model)
 
     def launch(
-        self, model: Model, pieces: list[ObjectRows], spent: Spent
+        self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter
     ) -> list[Question | Exception]:
         rows = [row for piece in pieces for row in piece]
         spent(len(rows))
         with torch.no_grad():  # gradient methods go through a question's tensors as well
             return [self._question(model, row) for row in rows]
 
-    def _question(self, model: Model, row: Whole) -> Question | Exception:
+    def _question(self, model: Model, row: AnswerInput) -> Question | Exception:
         image_CHW = to_device(row.image_CHW, model.device).to(model.dtype)
         try:
             return self.asks.question(model, row._replace(image_CHW=image_CHW))
@@ -121,13 +131,15 @@ class _Asked(NamedTuple):
 
 
 @dataclass(frozen=True)
-class _About(Around):
+class _About(ProgramWrapper):
     """A program whose rows are each about a question."""
 
     def lengths(self, model: Model, rows: _Asked) -> int | np.ndarray:
         return self.program.lengths(model, rows.rows)
 
-    def launch(self, model: Model, pieces: list[_Asked], spent: Spent) -> list[tuple[Any, list]]:
+    def launch(
+        self, model: Model, pieces: list[_Asked], spent: ForwardCounter
+    ) -> list[tuple[Any, list]]:
         """What has landed, of all pieces, or where the program shows the network other images than
         one a row, of each piece."""
         network: Any = model.module
@@ -136,7 +148,7 @@ class _About(Around):
         try:
             with network.about(questions if len(pieces) > 1 else questions[:1]):
                 return [(self.program.launch(model, rows, spent), rows)]
-        except MismatchError:
+        except QuestionCountError:
             found = []
             for piece in pieces:
                 with network.about([piece.question]):

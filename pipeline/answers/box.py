@@ -9,13 +9,13 @@ import torch
 from torch import Tensor
 from torchvision.ops import box_iou
 
-from pipeline.answers import Target, Whole
+from pipeline.answers import AnswerInput, AnswerTarget
 from pipeline.components import limits
 from pipeline.components.limits import at_least, between, setting
 from pipeline.errors import UsageError
 from pipeline.models import Model
-from pipeline.models.detectors import BoxQuestion, Proposals, phrases
-from pipeline.players.label_maps import boxes_of, visible
+from pipeline.models.detectors import BoxQuestion, Proposals, split_prompt
+from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,7 +44,7 @@ class Box:
     members: ClassVar[tuple[str, ...]] = ("json",)
 
     def __post_init__(self):
-        limits.check(self, "answer")
+        limits.check_limits(self, "answer")
         if self.at is not None:  # of a list, which has no hash
             object.__setattr__(self, "at", tuple(self.at))
         left, top, right, bottom = [*(self.at or []), 0, 0, 1, 1][:4]
@@ -54,20 +54,20 @@ class Box:
     def fits(self, model: Model) -> None:
         """Raise UsageError for a prompt too many or too few."""
         network: Any = model.module
-        if network.prompted and not phrases(self.prompt):
+        if network.needs_prompt and not split_prompt(self.prompt):
             raise UsageError(f"answer.prompt: say what {model.name} looks for, such as 'a cat.'")
-        if self.prompt and not network.prompted:
+        if self.prompt and not network.needs_prompt:
             raise UsageError(f"answer.prompt: {model.name} takes no words; leave it out")
 
-    def question(self, model: Model, whole: Whole) -> BoxQuestion:
+    def question(self, model: Model, whole: AnswerInput) -> BoxQuestion:
         """Raises ValueError where there is no such box."""
         network: Any = model.module
-        (found,) = network.detections(whole.image_CHW[None], self.least, self.prompt)
+        (found,) = network.detect(whole.image_CHW[None], self.least, self.prompt)
         if self.at is not None:
             box_4, label = self._given(found, whole)
         elif whole.target == "label":
             box_4, label = self._labelled(model, whole)
-            count = len(phrases(self.prompt)) if self.prompt else network.n_classes
+            count = len(split_prompt(self.prompt)) if self.prompt else network.n_classes
             if label < 0 or label >= (count or label + 1):
                 raise ValueError(
                     f"the box is labelled {label}, the model has classes 0 to {(count or 1) - 1}"
@@ -81,11 +81,11 @@ class Box:
             "prediction": int(found.label_P[0]) if len(found.label_P) else None,
         }
         if self.prompt:
-            said |= {"prompt": self.prompt, "phrase": phrases(self.prompt)[label]}
+            said |= {"prompt": self.prompt, "phrase": split_prompt(self.prompt)[label]}
         box_4 = box_4.to(model.device)
         return BoxQuestion(box_4=box_4, label=label, prompt=self.prompt, columns=said)
 
-    def _given(self, found: Proposals, whole: Whole) -> tuple[Tensor, int]:
+    def _given(self, found: Proposals, whole: AnswerInput) -> tuple[Tensor, int]:
         """The class of a box that somebody has drawn is that of what is found nearest to it."""
         height, width = whole.image_CHW.shape[1:]
         sides = torch.tensor([width, height, width, height])
@@ -97,7 +97,7 @@ class Box:
             raise ValueError("the model finds nothing in this box; give the class, target=<name>")
         return box_4, int(found.label_P[overlap_P.argmax()])
 
-    def _found(self, found: Proposals, target: Target) -> tuple[Tensor, int]:
+    def _found(self, found: Proposals, target: AnswerTarget) -> tuple[Tensor, int]:
         right_P = found.label_P == (found.label_P if target == "prediction" else target)
         places = right_P.nonzero()[:, 0]
         if self.rank >= len(places):
@@ -109,11 +109,11 @@ class Box:
         place = places[self.rank]
         return found.box_P4[place].float(), int(found.label_P[place])
 
-    def _labelled(self, model: Model, whole: Whole) -> tuple[Tensor, int]:
+    def _labelled(self, model: Model, whole: AnswerInput) -> tuple[Tensor, int]:
         sample = whole.sample
         if sample is None:
             raise UsageError("target: labelled boxes are of a data set's samples")
-        boxes = boxes_of(sample, self.field, "answer")
+        boxes = read_sample_boxes(sample, self.field, "answer")
         labels = json.loads(sample.members["json"]).get(self.labels)
         if not isinstance(labels, list) or len(labels) != len(boxes):
             raise ValueError(
@@ -124,7 +124,7 @@ class Box:
             raise ValueError(
                 f"{sample.key} has {len(boxes)} boxes, none for answer.rank={self.rank}"
             )
-        inside_HW = visible([boxes[self.rank]], self.form, sample, model.preprocessing)
+        inside_HW = rasterise_boxes([boxes[self.rank]], self.form, sample, model.preprocessing)
         rows, columns = inside_HW.nonzero().T
         corners = [columns.min(), rows.min(), columns.max() + 1, rows.max() + 1]
         return torch.stack(corners).float(), int(labels[self.rank])

@@ -8,14 +8,14 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.answers import Whole
+from pipeline.answers import AnswerInput
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
 from pipeline.errors import UsageError
 from pipeline.models import Model
-from pipeline.models.segmenters import MaskQuestion, cells, classes_of
+from pipeline.models.segmenters import MaskQuestion, compute_cell_weights, predict_pixel_classes
 from pipeline.players import View
-from pipeline.players.label_maps import class_map
+from pipeline.players.label_maps import read_class_map
 
 BACKGROUND = ("background", "__background__", "unlabeled", "unlabelled", "void")
 """Names of classes that are no object."""
@@ -41,18 +41,18 @@ class Mask:
     kind: ClassVar[str] = "mask"
 
     def __post_init__(self):
-        limits.check(self, "answer")
+        limits.check_limits(self, "answer")
 
     @property
     def members(self) -> tuple[str, ...]:
         """Read where `target=label`; extensions of indexes are in lower case."""
         return (self.member.lower(),)
 
-    def question(self, model: Model, whole: Whole) -> MaskQuestion:
+    def question(self, model: Model, whole: AnswerInput) -> MaskQuestion:
         """Raises ValueError where there is no such region."""
         network: Any = model.module
         (logits_Khw,) = network.maps(whole.image_CHW[None])
-        class_HW = found_HW = classes_of(logits_Khw, whole.image_CHW.shape[1:])
+        class_HW = found_HW = predict_pixel_classes(logits_Khw, whole.image_CHW.shape[1:])
         if whole.target == "label":
             class_HW = self._labelled(model, whole, len(logits_Khw)).to(found_HW.device)
         nothing = self._background(model)
@@ -62,7 +62,7 @@ class Mask:
         region_HW = class_HW == label
         if not region_HW.any():
             raise ValueError(f"the model gives no pixel to class {label}")
-        corner, share_hw = cells(region_HW, logits_Khw.shape[1:])
+        corner, share_hw = compute_cell_weights(region_HW, logits_Khw.shape[1:])
         ranked = _by_size(found_HW, nothing)
         said = {
             "answer": self.kind,
@@ -70,7 +70,7 @@ class Mask:
             "target": label,
             "prediction": ranked[0] if ranked else None,
         }
-        return MaskQuestion(corner=corner, share_hw=share_hw, label=label, columns=said)
+        return MaskQuestion(corner=corner, weights_hw=share_hw, label=label, columns=said)
 
     def _largest(self, class_HW: Tensor, background: int | None) -> int:
         ranked = _by_size(class_HW, background)
@@ -87,12 +87,12 @@ class Mask:
         names = [name.lower() for name in model.class_names]
         return next((i for i, name in enumerate(names) if name in BACKGROUND), None if names else 0)
 
-    def _labelled(self, model: Model, whole: Whole, count: int) -> Tensor:
+    def _labelled(self, model: Model, whole: AnswerInput, count: int) -> Tensor:
         """The class of each pixel of the model's input (H, W), -1 for none."""
         if whole.sample is None:
             raise UsageError("target: labelled masks are of a data set's samples")
         view = View(whole.image_CHW, model.preprocessing, whole.sample)
-        class_HW = class_map(self.member.lower(), view)
+        class_HW = read_class_map(self.member.lower(), view)
         class_HW = torch.where(class_HW == self.ignored, -1, class_HW)
         if (highest := int(class_HW.max())) >= count:
             raise ValueError(

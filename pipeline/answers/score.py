@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline.answers import Whole
+from pipeline.answers import AnswerInput
 from pipeline.models import Model
-from pipeline.models.asked import Question
+from pipeline.models.questions import Question
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -18,6 +18,6 @@ class Score:
     kind: ClassVar[str] = "score"
     members: ClassVar[tuple[str, ...]] = ()
 
-    def question(self, model: Model, whole: Whole) -> Question:
+    def question(self, model: Model, whole: AnswerInput) -> Question:
         """The same for every image."""
         return Question(columns={"answer": self.kind})

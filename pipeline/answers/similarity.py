@@ -8,12 +8,12 @@ from typing import Any, ClassVar
 
 import fsspec
 
-from pipeline.answers import Whole
-from pipeline.data.images import read
+from pipeline.answers import AnswerInput
+from pipeline.data.images import read_image
 from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.embedders import SimilarityQuestion
-from pipeline.system.failures import one_line
+from pipeline.system.error_messages import format_one_line
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,18 +47,18 @@ class Similarity:
         if self.image:
             self._near(model)
 
-    def question(self, model: Model, whole: Whole) -> SimilarityQuestion:
+    def question(self, model: Model, whole: AnswerInput) -> SimilarityQuestion:
         """Raises ValueError for a sample without a text."""
         network: Any = model.module
         said = {"answer": self.kind}
         if self.image:
-            near_D = network.embedded(self._near(model)[None].to(model.device, model.dtype))[0]
-            return SimilarityQuestion(near_D=near_D, columns=said | {"prompt": self.image})
+            near_D = network.embed_images(self._near(model)[None].to(model.device, model.dtype))[0]
+            return SimilarityQuestion(reference_D=near_D, columns=said | {"prompt": self.image})
         text = self.text or self._written(whole)
         near_D = network.text(text).to(model.device)
-        return SimilarityQuestion(near_D=near_D, columns=said | {"prompt": text})
+        return SimilarityQuestion(reference_D=near_D, columns=said | {"prompt": text})
 
-    def _written(self, whole: Whole) -> str:
+    def _written(self, whole: AnswerInput) -> str:
         if whole.sample is None or whole.target != "label":
             raise UsageError(
                 "answer=similarity: near what? Give answer.text (in Python, prompt=) or "
@@ -72,10 +72,12 @@ class Similarity:
     def _near(self, model: Model) -> Any:
         """The other image (C, H, W) as the model reads it."""
         try:
-            image = read(self._encoded, channels=model.preprocessing["input_size"][0], exif=None)
+            image = read_image(
+                self._encoded, channels=model.preprocessing["input_size"][0], exif=None
+            )
             return model.transform(image)
         except ValueError as error:
-            raise UsageError(f"answer.image={self.image!r}: {one_line(error)}") from None
+            raise UsageError(f"answer.image={self.image!r}: {format_one_line(error)}") from None
 
     @cached_property
     def _encoded(self) -> bytes:
@@ -83,4 +85,4 @@ class Similarity:
             with fsspec.open(self.image, "rb") as file:
                 return file.read()  # type: ignore[union-attr]
         except Exception as error:
-            raise UsageError(f"answer.image={self.image!r}: {one_line(error)}") from None
+            raise UsageError(f"answer.image={self.image!r}: {format_one_line(error)}") from None

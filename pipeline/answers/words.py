@@ -8,17 +8,17 @@ from typing import Any, ClassVar, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.answers import Whole
+from pipeline.answers import AnswerInput
 from pipeline.components import limits
 from pipeline.components.limits import at_least, inside, setting
-from pipeline.data.text import GAP, place
+from pipeline.data.labels import PHRASE_SEPARATOR, find_phrase_span
 from pipeline.errors import UsageError
 from pipeline.models import Model
-from pipeline.models.language import TRIAL, WordsQuestion
+from pipeline.models.language import DEFAULT_PROMPT, WordsQuestion
 from pipeline.models.language_inputs import LanguageInputs
 
 
-class Asked(NamedTuple):
+class Dialogue(NamedTuple):
     """`reply` and `phrase`: None for the model's own, and for all of it."""
 
     prompt: str
@@ -49,9 +49,9 @@ class Words:
     members: ClassVar[tuple[str, ...]] = ("json",)
 
     def __post_init__(self):
-        limits.check(self, "answer")
+        limits.check_limits(self, "answer")
 
-    def question(self, model: Model, whole: Whole) -> WordsQuestion:
+    def question(self, model: Model, whole: AnswerInput) -> WordsQuestion:
         """Raises ValueError where the answer does not hold the phrase, or nothing."""
         network: Any = model.module
         asked = self._asked(whole)
@@ -60,12 +60,12 @@ class Words:
             ids = network.reply(whole.image_CHW, prompt, self.longest)
         else:
             ids = network.inputs.tokens(asked.prompt, asked.reply)
-        said, ends = network.inputs.words(ids), ends_of(network.inputs, ids)
+        said, ends = network.inputs.words(ids), compute_token_offsets(network.inputs, ids)
         if not set(ids).isdisjoint(network.marks):
             raise ValueError(f"the answer {asked.reply!r} holds the model's mark of an image")
         if not said.strip():
             raise ValueError(f"the answer to {asked.prompt!r} is empty; ask something else")
-        chosen = spoken(said, ends, asked.phrase)
+        chosen = find_phrase_tokens(said, ends, asked.phrase)
         heard_T = torch.tensor(ids[: chosen[-1] + 1])  # what is said later changes nothing
         posed = WordsQuestion(prompt=prompt, reply_T=heard_T, chosen=tuple(chosen))
         if self.gain is not None:
@@ -75,7 +75,9 @@ class Words:
             "answer": self.kind,
             "prompt": asked.prompt,
             "reply": said.strip(),
-            "phrase": GAP.join(said[ends[first] : ends[last + 1]].strip() for first, last in runs),
+            "phrase": PHRASE_SEPARATOR.join(
+                said[ends[first] : ends[last + 1]].strip() for first, last in runs
+            ),
             "span": [end for run in runs for end in run],
         }
         return replace(posed, columns=columns)
@@ -90,7 +92,7 @@ class Words:
         chosen = tuple(one for one, seen in zip(posed.chosen, gained, strict=True) if seen)
         return replace(posed, chosen=chosen)
 
-    def _asked(self, whole: Whole) -> Asked:
+    def _asked(self, whole: AnswerInput) -> Dialogue:
         """What the settings say, and the sample."""
         if whole.target not in ("prediction", "label"):
             raise UsageError(
@@ -98,7 +100,7 @@ class Words:
                 "model's own answer, target=label for that of the data set"
             )
         if whole.target == "prediction" or self.reply is not None:
-            return Asked(self.prompt or TRIAL, self.reply, self.phrase)
+            return Dialogue(self.prompt or DEFAULT_PROMPT, self.reply, self.phrase)
         if whole.sample is None:
             raise UsageError("target: labelled answers are of a data set's samples")
         found = json.loads(whole.sample.members.get("json") or "{}")
@@ -107,13 +109,13 @@ class Words:
                 f"{whole.sample.key}: its json holds no text 'answer', which target=label explains"
             )
         prompt, phrase = self.prompt or found.get("prompt"), self.phrase or found.get("phrase")
-        return Asked(prompt or TRIAL, found["answer"], phrase)
+        return Dialogue(prompt or DEFAULT_PROMPT, found["answer"], phrase)
 
 
-def spoken(said: str, ends: Sequence[int], phrase: str | None) -> range:
+def find_phrase_tokens(said: str, ends: Sequence[int], phrase: str | None) -> range:
     """Tokens of a phrase in what was said, all without one; `ends`: see `ends_of`. Raises
     ValueError where it is not there."""
-    found = place(said, said if phrase is None else phrase)
+    found = find_phrase_span(said, said if phrase is None else phrase)
     if found is None:
         raise ValueError(f"the answer does not hold the phrase {phrase!r}: {said.strip()!r}")
     start, end = found
@@ -121,7 +123,7 @@ def spoken(said: str, ends: Sequence[int], phrase: str | None) -> range:
     return range(first, next(count for count, one in enumerate(ends) if one >= end))
 
 
-def ends_of(inputs: LanguageInputs, ids: list[int]) -> list[int]:
+def compute_token_offsets(inputs: LanguageInputs, ids: list[int]) -> list[int]:
     """Characters that so many tokens have said; several may make one, a mark until then."""
     return [len(inputs.words(ids[:count]).rstrip("\ufffd")) for count in range(len(ids) + 1)]
 

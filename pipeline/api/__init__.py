@@ -15,29 +15,29 @@ import numpy as np
 from torch import Tensor, nn
 
 from pipeline.answers import Answer
-from pipeline.api.explained import Curve, Explained
+from pipeline.api.images import collect_images
+from pipeline.api.images import iterate_images as pictures_of
 from pipeline.api.inputs import (
     Images,
     Transform,
-    boxed,
-    channels_of,
-    heat_maps,
-    matched,
-    names_of_classes,
-    network,
-    numbered,
-    streamed,
-    targets,
+    build_box_answer,
+    find_class_names,
+    get_input_channels,
+    parse_heatmaps,
+    parse_targets,
+    prepare_model_and_stream,
+    resolve_model,
+    resolve_target_names,
+    zip_with_images,
 )
-from pipeline.api.pictures import listed
-from pipeline.api.pictures import pictures as pictures_of
-from pipeline.api.playing import ValueFunction, played, value_function
-from pipeline.api.presets import answer_of, chosen
+from pipeline.api.presets import resolve_component, select_answer
+from pipeline.api.results import Curve, Explained
+from pipeline.api.runner import ValueFunction, explain_stream, value_function
 from pipeline.errors import UsageError
 from pipeline.masking import Masking
-from pipeline.methods import HeatMap, HeatRequest, Method
+from pipeline.methods import HeatMap, HeatmapCoroutine, Method
 from pipeline.metrics import Judge
-from pipeline.models import Model, Output
+from pipeline.models import Model, OutputKind
 from pipeline.players import Players
 
 __all__ = ["Curve", "Explained", "ValueFunction", "explain", "judge", "value_function"]
@@ -54,7 +54,7 @@ def explain(
     masking: str | Masking = "zero",
     by: str | Judge = "regions",
     transform: Transform | None = None,
-    output: Output | None = None,
+    output: OutputKind | None = None,
     answer: str | Answer | None = None,
     box: Sequence[float] | None = None,
     prompt: str | None = None,
@@ -84,24 +84,26 @@ def explain(
 
     Raises UsageError for what does not fit, ValueError for an image that cannot be explained.
     """
-    found, words = chosen("methods", method), {"prompt": prompt, "phrase": phrase}
-    given, count = listed(images)  # before a model is loaded for none
-    classes = targets(target, count)
+    found, words = resolve_component("methods", method), {"prompt": prompt, "phrase": phrase}
+    given, count = collect_images(images)  # before a model is loaded for none
+    classes = parse_targets(target, count)
     asked = found.each(count) if isinstance(found, _HeatMaps) else repeat(found)
     near = answer == "similarity" or bool(getattr(answer, "text", "") or prompt)
-    loading, lent = network(model, transform, about_text=near)
+    loading, lent = resolve_model(model, transform, about_text=near)
     with lent:
-        read = pictures_of(given, channels_of(loading))
+        read = pictures_of(given, get_input_channels(loading))
         if box is not None:
             if count != 1:
                 raise UsageError("box: it lies in one image, so give one")
             picture = next(read)
-            read, answer = iter([picture]), boxed(answer, box, picture)
-        loaded, images_CHW = streamed(loading, read, transform, output)
-        names = names_of_classes(model, loaded)
-        each = matched(images_CHW, target=numbered(classes, names), attributions_BHW=asked)
-        asked_for = answer_of(loaded, answer, words)
-        return played(loaded, each, count, grid, players, masking, by, asked_for, names)
+            read, answer = iter([picture]), build_box_answer(answer, box, picture)
+        loaded, images_CHW = prepare_model_and_stream(loading, read, transform, output)
+        names = find_class_names(model, loaded)
+        each = zip_with_images(
+            images_CHW, target=resolve_target_names(classes, names), attributions_BHW=asked
+        )
+        asked_for = select_answer(loaded, answer, words)
+        return explain_stream(loaded, each, count, grid, players, masking, by, asked_for, names)
 
 
 def judge(
@@ -115,7 +117,7 @@ def judge(
     masking: str | Masking = "zero",
     by: str | Judge = "regions",
     transform: Transform | None = None,
-    output: Output | None = None,
+    output: OutputKind | None = None,
     answer: str | Answer | None = None,
 ) -> Explained:
     """Judge heat maps (B, H, W), one an image at the model's input size: players are ranked by
@@ -146,7 +148,7 @@ class _HeatMaps(NamedTuple):
 
     def each(self, count: int | None) -> list[Any]:
         """A method for each image."""
-        return [_Given(heat_HW) for heat_HW in heat_maps(self.given_BHW, count)]
+        return [_Given(heat_HW) for heat_HW in parse_heatmaps(self.given_BHW, count)]
 
 
 class _Given(HeatMap):
@@ -157,7 +159,7 @@ class _Given(HeatMap):
     def __init__(self, heat_HW: Tensor):
         self.heat_HW = heat_HW
 
-    def heat(self, image_CHW: Tensor, target: int) -> HeatRequest:
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         yield from ()
         if self.heat_HW.shape != image_CHW.shape[1:]:
             raise UsageError(

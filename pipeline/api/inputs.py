@@ -15,22 +15,27 @@ from PIL import Image
 from torch import Tensor, nn
 
 from pipeline.answers.box import Box
-from pipeline.api.modules import answering, borrowed, names_of, own_transform
-from pipeline.api.pictures import Picture, as_tensor
-from pipeline.api.presets import model_called
-from pipeline.data.class_numbers import imagenet
+from pipeline.api.images import InputImage, convert_transform_output
+from pipeline.api.modules import (
+    adapt_module,
+    borrow_module,
+    find_default_transform,
+    get_module_class_names,
+)
+from pipeline.api.presets import build_model_component
+from pipeline.data.class_matching import load_imagenet_spellings
 from pipeline.errors import UsageError
-from pipeline.models import OUTPUTS, Model, Output, transform
-from pipeline.models.asked import AskedNetwork, LogitsOf
-from pipeline.models.examined import UnreadableError, hides_in_black
+from pipeline.models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
+from pipeline.models.examination import UnreadableInputError, describe_internal_normalisation
 from pipeline.models.functions import FunctionOf
-from pipeline.models.layers import device_of
-from pipeline.models.loading import unwrapped
-from pipeline.models.text_modules import asked, reads_prompts
-from pipeline.models.timm import preprocessing
-from pipeline.models.transformers import TransformersModel, is_own
+from pipeline.models.layers import get_module_device
+from pipeline.models.loading import unwrap_module
+from pipeline.models.questions import LogitsOf, QuestionNetwork
+from pipeline.models.text_models import is_multimodal_processor, wrap_text_model
+from pipeline.models.timm import read_preprocessing
+from pipeline.models.transformers import TransformersModel, is_transformers_model
 from pipeline.studies import work
-from pipeline.system.failures import one_line
+from pipeline.system.error_messages import format_one_line
 
 Images = Any
 """An image, or several: see `explain`."""
@@ -43,7 +48,7 @@ FAR = 20
 """Pixel value, of 0 to 1, that nobody's normalised image has."""
 
 
-def network(
+def resolve_model(
     model: Any, given: Any = None, *, about_text: bool = False
 ) -> tuple[Model | nn.Module, AbstractContextManager[None]]:
     """A model of ours, by name (of conf/model, timm or transformers) or as it is, or the bare
@@ -55,19 +60,19 @@ def network(
     if not isinstance(model, str | nn.Module | Model) and not hasattr(model, "load"):
         model = FunctionOf(model) if callable(model) else model
     if isinstance(model, nn.Module):
-        module = unwrapped(model)
-        if isinstance(module, LogitsOf) and is_own(module.network):
+        module = unwrap_module(model)
+        if isinstance(module, LogitsOf) and is_transformers_model(module.network):
             module = module.network
         if any(weight.is_inference() for weight in module.parameters()):
             with torch.inference_mode(False):
                 module = copy.deepcopy(module)  # weights of their own, which gradients can pass
-        processor = given if reads_prompts(given) else None
-        found = asked(module, processor, about_text=about_text)
-        return found or module, borrowed(module)
+        processor = given if is_multimodal_processor(given) else None
+        found = wrap_text_model(module, processor, about_text=about_text)
+        return found or module, borrow_module(module)
     if not isinstance(model, Model):
         device = "cuda" if torch.cuda.is_available() else "cpu"
         if isinstance(model, str):
-            model = model_called(model)
+            model = build_model_component(model)
         if not hasattr(model, "load"):
             raise UsageError(
                 f"model: {type(model).__name__} is no model; give a torch.nn.Module, a name of "
@@ -75,14 +80,14 @@ def network(
             )
         own = isinstance(model, TransformersModel)
         model = model.load(device, "native") if own else model.load(device)
-    return model, borrowed(model.module)
+    return model, borrow_module(model.module)
 
 
-def load(
+def prepare_model_and_images(
     model: Model | nn.Module,
-    found: Sequence[Picture],
+    found: Sequence[InputImage],
     given: Transform | None,
-    output: Output | None = None,
+    output: OutputKind | None = None,
 ) -> tuple[Model, list[Tensor]]:
     """A model of ours and the images (C, H, W) on the host as it reads them.
 
@@ -90,8 +95,8 @@ def load(
     and std are those of its timm configuration, or of the transform that is `given` with it or that
     a module of transformers was saved with.
     """
-    if output not in (None, *OUTPUTS):
-        raise UsageError(f"output={output!r}: use one of {', '.join(OUTPUTS)}")
+    if output not in (None, *OUTPUT_KINDS):
+        raise UsageError(f"output={output!r}: use one of {', '.join(OUTPUT_KINDS)}")
     if given is not None:
         _check_transform(given, found)
     if isinstance(model, Model):
@@ -102,52 +107,52 @@ def load(
         _check_range(found, model.preprocessing, "mean" in model.preprocessing)
         return model, tensors
     if given is None:
-        given = own_transform(model, any(isinstance(one, Image.Image) for one in found))
+        given = find_default_transform(model, any(isinstance(one, Image.Image) for one in found))
     stated = isinstance(getattr(model, "pretrained_cfg", None), Mapping) and given is None
-    known = preprocessing(model) if stated else {}
-    tensors = _tensors(found, transform(known) if stated else given)
+    known = read_preprocessing(model) if stated else {}
+    tensors = _tensors(found, ImagePreprocessor(known) if stated else given)
     known = {**(known or _measured(given, found)), "input_size": tuple(tensors[0].shape)}
     _check_size(tensors, known["input_size"])
     _check_range(found, known, stated or given is not None)
-    module, output = answering(model, known["input_size"], output, tensors[0])
-    if said := hides_in_black(module, tensors[0], known["mean"]):
+    module, output = adapt_module(model, known["input_size"], output, tensors[0])
+    if said := describe_internal_normalisation(module, tensors[0], known["mean"]):
         warnings.warn(said, stacklevel=4)
     made = Model(
         module=module,
         preprocessing=known,
-        device=device_of(model),
+        device=get_module_device(model),
         name=type(model).__name__,
         output=output,
-        class_names=names_of(model),
+        class_names=get_module_class_names(model),
     )
     return made, tensors
 
 
-def channels_of(model: Model | nn.Module) -> int:
+def get_input_channels(model: Model | nn.Module) -> int:
     """How many a model reads, as far as it says so; 3 for others, whose `transform` is told."""
     if isinstance(model, Model):
         return model.preprocessing["input_size"][0]
     stated = isinstance(getattr(model, "pretrained_cfg", None), Mapping)
-    return preprocessing(model)["input_size"][0] if stated else 3
+    return read_preprocessing(model)["input_size"][0] if stated else 3
 
 
-def streamed(
+def prepare_model_and_stream(
     model: Model | nn.Module,
-    found: Iterator[Picture],
+    found: Iterator[InputImage],
     given: Transform | None,
-    output: Output | None = None,
+    output: OutputKind | None = None,
 ) -> tuple[Model, Iterator[Tensor]]:
     """What `load` makes of a model and the first images; the others are made when their turn comes,
     so that only a few are in memory."""
-    given, first = None if reads_prompts(given) else given, list(islice(found, AHEAD))
+    given, first = None if is_multimodal_processor(given) else given, list(islice(found, AHEAD))
     try:
-        loaded, tensors = load(model, first, given, output)
-    except UnreadableError as refused:
+        loaded, tensors = prepare_model_and_images(model, first, given, output)
+    except UnreadableInputError as refused:
         if given is None or not any(isinstance(one, Image.Image) for one in first):
             raise
         given = partial(_of_grey, given)  # as networks of one channel are trained
         try:
-            loaded, tensors = load(model, first, given, output)
+            loaded, tensors = prepare_model_and_images(model, first, given, output)
         except UsageError:
             raise refused from None
     if given is None and "interpolation" in loaded.preprocessing:
@@ -155,7 +160,7 @@ def streamed(
     return loaded, chain(tensors, (_following(loaded, one, given) for one in found))
 
 
-def _following(model: Model, one: Picture, given: Transform | None) -> Tensor:
+def _following(model: Model, one: InputImage, given: Transform | None) -> Tensor:
     (tensor,) = _tensors([one], given)
     _check_size([tensor], model.preprocessing["input_size"])
     if isinstance(one, Tensor) and max(model.preprocessing["mean"]) > 0:
@@ -163,7 +168,7 @@ def _following(model: Model, one: Picture, given: Transform | None) -> Tensor:
     return tensor
 
 
-def matched(images: Iterable[Tensor], **given: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
+def zip_with_images(images: Iterable[Tensor], **given: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
     """Each image with what is given for it. Raises UsageError where a generator has another number
     of images."""
     held = {name: iter(one) for name, one in given.items()}
@@ -179,7 +184,7 @@ def matched(images: Iterable[Tensor], **given: Iterable[Any]) -> Iterator[tuple[
             raise UsageError(f"{name}: given for {len(one)} images, and there are {count}")
 
 
-def targets(target: Any, count: int | None) -> Iterable[int | str | None]:
+def parse_targets(target: Any, count: int | None) -> Iterable[int | str | None]:
     """A class for each image, None for its prediction; `count`: None where a generator knows."""
     alone = target is None or isinstance(target, str) or np.ndim(_on_host(target)) == 0
     if alone:
@@ -195,7 +200,7 @@ def _on_host(target: Any) -> Any:
     return target.detach().cpu().numpy() if isinstance(target, Tensor) else target
 
 
-def heat_maps(given: Any, count: int | None) -> list[Tensor]:
+def parse_heatmaps(given: Any, count: int | None) -> list[Tensor]:
     """Maps (H, W), one an image, of whatever holds them; channels (B, C, H, W) are summed. `count`:
     None where a generator knows."""
     if isinstance(given, list | tuple):
@@ -212,7 +217,7 @@ def heat_maps(given: Any, count: int | None) -> list[Tensor]:
     return list(maps)
 
 
-def boxed(answer: Any, box: Sequence[float], picture: Picture) -> Box:
+def build_box_answer(answer: Any, box: Sequence[float], picture: InputImage) -> Box:
     """The answer about a box in pixels of a picture. Raises UsageError for what is none."""
     if isinstance(picture, Image.Image):
         width, height = picture.size
@@ -225,18 +230,20 @@ def boxed(answer: Any, box: Sequence[float], picture: Picture) -> Box:
     return replace(known, at=[min(1.0, max(0.0, share)) for share in shares])
 
 
-def names_of_classes(given: Any, model: Model) -> Sequence[str]:
+def find_class_names(given: Any, model: Model) -> Sequence[str]:
     """By index: the model's own, or ImageNet's for a network of timm or torchvision with as many;
     none where nobody says."""
-    if model.class_names or isinstance(model.module, AskedNetwork) or model.output != "softmax":
+    if model.class_names or isinstance(model.module, QuestionNetwork) or model.output != "softmax":
         return model.class_names
     theirs = not isinstance(given, nn.Module)
-    theirs = theirs or type(unwrapped(given)).__module__.startswith(("timm.", "torchvision."))
-    known = [same[0] for same in imagenet()] if theirs else []
+    theirs = theirs or type(unwrap_module(given)).__module__.startswith(("timm.", "torchvision."))
+    known = [same[0] for same in load_imagenet_spellings()] if theirs else []
     return known if known and model.n_classes == len(known) else ()
 
 
-def numbered(classes: Iterable[int | str | None], names: Sequence[str]) -> Iterable[int | None]:
+def resolve_target_names(
+    classes: Iterable[int | str | None], names: Sequence[str]
+) -> Iterable[int | None]:
     """Classes by index, of which some are named. Raises UsageError for a name of none."""
     found = (_called(one, names) if isinstance(one, str) else one for one in classes)
     return list(found) if isinstance(classes, Sequence) else found
@@ -244,7 +251,7 @@ def numbered(classes: Iterable[int | str | None], names: Sequence[str]) -> Itera
 
 def _called(name: str, names: Sequence[str]) -> int:
     try:
-        return work.target({"target": name}, names)
+        return work.resolve_target_setting({"target": name}, names)
     except UsageError as error:
         hint = str(error).partition("; ")[2] if names else "the model names none"
         said = f"target: {name!r} is no class; {hint or 'there is none like it'}"
@@ -266,7 +273,7 @@ def _class(given: Any) -> int | str:
     ) from None
 
 
-def _tensors(found: Sequence[Picture], given: Transform | None) -> list[Tensor]:
+def _tensors(found: Sequence[InputImage], given: Transform | None) -> list[Tensor]:
     if given is None and not all(isinstance(one, Tensor) for one in found):
         raise UsageError(
             "model: a plain module needs transform=<PIL image to normalised tensor>, such as "
@@ -279,7 +286,7 @@ def _of_grey(given: Transform, image: Any) -> Any:
     return given(image.convert("L") if isinstance(image, Image.Image) else image)
 
 
-def _check_transform(given: Transform, found: Sequence[Picture]) -> None:
+def _check_transform(given: Transform, found: Sequence[InputImage]) -> None:
     """Refuse one for training, by which each call would explain another part of the image."""
     image = next((one.copy() for one in found if isinstance(one, Image.Image)), None)
     if image is not None:
@@ -301,13 +308,13 @@ def _made(given: Any, image: Image.Image | np.ndarray) -> Tensor:
         known = image.size if isinstance(image, Image.Image) else image.shape
         said = "a PIL image" if isinstance(image, Image.Image) else "an array"
         size = " x ".join(map(str, known))
-        raise UnreadableError(
-            f"transform: it fails on {said} of {size}: {one_line(error)}"
+        raise UnreadableInputError(
+            f"transform: it fails on {said} of {size}: {format_one_line(error)}"
         ) from None
-    return as_tensor(made)
+    return convert_transform_output(made)
 
 
-def _measured(given: Transform | None, found: Sequence[Picture]) -> dict[str, Any]:
+def _measured(given: Transform | None, found: Sequence[InputImage]) -> dict[str, Any]:
     """Mean and std by which a transform normalises, seen in what it makes of black, white and a
     grey: black and pictures depend on it. 0 and 1 where there is none, or it does more."""
     channels = next((len(one) for one in found if isinstance(one, Tensor)), 3)
@@ -334,13 +341,13 @@ def _measured(given: Transform | None, found: Sequence[Picture]) -> dict[str, An
 def _check_size(tensors: Sequence[Tensor], size: Sequence[int]) -> None:
     for one in tensors:
         if tuple(one.shape) != tuple(size):
-            raise UnreadableError(
+            raise UnreadableInputError(
                 f"images: one has the shape {tuple(one.shape)}, which does not fit the model's "
                 f"input {tuple(size)}; resize it, in `transform` or before"
             )
 
 
-def _check_range(found: Sequence[Picture], known: Mapping[str, Any], stated: bool) -> None:
+def _check_range(found: Sequence[InputImage], known: Mapping[str, Any], stated: bool) -> None:
     """Refuse or doubt tensors that can hardly be normalised as the model wants it, and say where
     nobody has `stated` how they are."""
     tensors = [one for one in found if isinstance(one, Tensor)]

@@ -12,14 +12,20 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.models import Output, functions, torchvision_detectors, transform, transformers
-from pipeline.models.asked import AskedNetwork
-from pipeline.models.examined import examined
-from pipeline.models.functions import FunctionOf, sized
-from pipeline.models.layers import example, switched
-from pipeline.models.loading import switch
-from pipeline.models.torchvision import of_detector
-from pipeline.models.transformers_tasks import CLASSES, task_for
+from pipeline.models import (
+    ImagePreprocessor,
+    OutputKind,
+    functions,
+    torchvision_detectors,
+    transformers,
+)
+from pipeline.models.examination import examine_network
+from pipeline.models.functions import FunctionOf, resize_for_patch_grids
+from pipeline.models.layers import make_example_image, override_attribute
+from pipeline.models.loading import set_training_mode
+from pipeline.models.questions import QuestionNetwork
+from pipeline.models.torchvision import read_detector_preprocessing
+from pipeline.models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
 
 _BUSY: dict[int, int] = {}
 """Modules and weights that are borrowed, by identity, and the thread that has them."""
@@ -47,7 +53,7 @@ def _taking_turns(parts: Iterable[Any]) -> Iterator[None]:
 
 
 @contextmanager
-def borrowed(module: nn.Module) -> Iterator[None]:
+def borrow_module(module: nn.Module) -> Iterator[None]:
     """Eval mode, no gradients of weights, no compiled calls, which pass hooks by; in the block
     gradients can be had even where the caller has switched them off. Other threads wait."""
     parts, weights = list(module.modules()), list(module.parameters())
@@ -60,71 +66,81 @@ def borrowed(module: nn.Module) -> Iterator[None]:
         modes = [(part, part.training) for part in parts if hasattr(part, "training")]
         statistics = [(b.data, b.clone()) for b in module.buffers() if b.numel() <= SMALL]
         compiled = [part for part in parts if getattr(part, "_compiled_call_impl", None)]
-        stack.enter_context(switched(compiled, "_compiled_call_impl", None))
-        stack.enter_context(switched(weights, "requires_grad", False))
+        stack.enter_context(override_attribute(compiled, "_compiled_call_impl", None))
+        stack.enter_context(override_attribute(weights, "requires_grad", False))
         try:
-            switch(module, False)
+            set_training_mode(module, False)
             yield
         finally:
             if any(training for _, training in modes):
-                switch(module, True)
+                set_training_mode(module, True)
             for part, training in modes:
                 part.training = training
             for buffer, before in statistics:
                 buffer.copy_(before)
 
 
-def names_of(module: nn.Module) -> Sequence[str]:
+def get_module_class_names(module: nn.Module) -> Sequence[str]:
     """Of its classes, where it says so."""
-    return transformers.class_names(module.config) if transformers.is_own(module) else ()
+    return (
+        transformers.read_class_names(module.config)
+        if transformers.is_transformers_model(module)
+        else ()
+    )
 
 
-def own_transform(module: nn.Module, has_pictures: bool) -> Callable[[Any], Any] | None:
+def find_default_transform(module: nn.Module, has_pictures: bool) -> Callable[[Any], Any] | None:
     """How a detector of torchvision resizes; the image processor of a module of transformers; where
     none was saved with it and there are pictures, the usual preparation, with a warning. None for
     other modules."""
-    if isinstance(module, torchvision_detectors.KINDS):
-        return transform(of_detector(module)) if has_pictures else None
+    if isinstance(module, torchvision_detectors.DETECTOR_CLASSES):
+        return ImagePreprocessor(read_detector_preprocessing(module)) if has_pictures else None
     if isinstance(module, FunctionOf):
-        return sized if has_pictures else None
-    if not transformers.is_own(module):
+        return resize_for_patch_grids if has_pictures else None
+    if not transformers.is_transformers_model(module):
         return None
-    processor = transformers.image_processor(module)
-    if processor is not None and (task := task_for(module)) not in (None, CLASSES):
-        return transform(task.prepared(processor))  # type: ignore[union-attr]
+    processor = transformers.load_image_processor(module)
+    if processor is not None and (task := find_network_task(module)) not in (
+        None,
+        CLASSIFICATION_TASK,
+    ):
+        return ImagePreprocessor(task.read_preprocessing(processor))  # type: ignore[union-attr]
     if processor is not None or not has_pictures:
         return processor
-    known = transformers.assumed(module.config)
+    known = transformers.build_default_preprocessing(module.config)
     height, width = known["input_size"][1:]
     warnings.warn(
         f"model: no image processor was saved with it, so images are resized to {height} x {width} "
         "and go from -1 to 1; if it learnt otherwise, give transform=<its image processor>",
         stacklevel=5,
     )
-    return transform(known)
+    return ImagePreprocessor(known)
 
 
-def asked_network(module: nn.Module) -> AskedNetwork | None:
+def wrap_non_classifier(module: nn.Module) -> QuestionNetwork | None:
     """A module that is no classifier, as what can be asked; None for others."""
-    if isinstance(module, AskedNetwork):
+    if isinstance(module, QuestionNetwork):
         return module
-    if isinstance(module, torchvision_detectors.KINDS):
+    if isinstance(module, torchvision_detectors.DETECTOR_CLASSES):
         return torchvision_detectors.TorchvisionDetector(module)
-    task = task_for(module) if transformers.is_own(module) else None
-    made = task and task.module(module, None)
-    return made if isinstance(made, AskedNetwork) else None
+    task = find_network_task(module) if transformers.is_transformers_model(module) else None
+    made = task and task.wrap_network(module, None)
+    return made if isinstance(made, QuestionNetwork) else None
 
 
-def answering(
-    module: nn.Module, size: Sequence[int], output: Output | None, image_CHW: Tensor | None = None
-) -> tuple[nn.Module, Output]:
+def adapt_module(
+    module: nn.Module,
+    size: Sequence[int],
+    output: OutputKind | None,
+    image_CHW: Tensor | None = None,
+) -> tuple[nn.Module, OutputKind]:
     """What can be asked of a module that is no classifier; of others see `examined`. `image_CHW`:
     one that it is going to read, None for noise of `size`."""
-    image_CHW = example(size)[0] if image_CHW is None else image_CHW
+    image_CHW = make_example_image(size)[0] if image_CHW is None else image_CHW
     if isinstance(module, FunctionOf):
-        return functions.asked(module, image_CHW, output)
-    if (asked := asked_network(module)) is not None:
+        return functions.wrap_function_module(module, image_CHW, output)
+    if (asked := wrap_non_classifier(module)) is not None:
         return asked, "softmax"
-    if output is None and transformers.is_own(module):
-        output = transformers.stated_output(module)
-    return examined(module, image_CHW, output)
+    if output is None and transformers.is_transformers_model(module):
+        output = transformers.read_output_kind(module)
+    return examine_network(module, image_CHW, output)

@@ -5,46 +5,46 @@ from dataclasses import replace
 from types import MappingProxyType, ModuleType
 from typing import Any
 
-from pipeline.answers import Answer, check
+from pipeline.answers import Answer, check_answer_fits_model
 from pipeline.answers.similarity import Similarity
 from pipeline.answers.words import Words
-from pipeline.components import component
+from pipeline.components import build_component
 from pipeline.errors import UsageError
 from pipeline.models import Model
 
 
-def settings(group: str, name: str) -> dict[str, Any]:
+def load_preset_settings(group: str, name: str) -> dict[str, Any]:
     """What commands compose of conf/<group>/<name>.yaml."""
     return _composition().preset(group, name)
 
 
-def preset(group: str, name: str) -> Any:
+def build_preset(group: str, name: str) -> Any:
     """The component of conf/<group>/<name>.yaml, None where there is no such file."""
     if name not in _composition().offered(group):
         return None
-    node = settings(group, name)
-    return component(node if "_target_" in node else node[name])
+    node = load_preset_settings(group, name)
+    return build_component(node if "_target_" in node else node[name])
 
 
-def model_called(name: str) -> Any:
+def build_model_component(name: str) -> Any:
     """The model that a command makes of `model=<name>`."""
-    if found := preset("model", name):
+    if found := build_preset("model", name):
         return found
-    from pipeline.config.named import Named, named
+    from pipeline.config.shorthands import Shorthand, resolve_shorthand
 
-    choice, given = named("model", name) or Named("timm", {"name": name})
-    return component(settings("model", choice) | dict(given))
+    choice, given = resolve_shorthand("model", name) or Shorthand("timm", {"name": name})
+    return build_component(load_preset_settings("model", choice) | dict(given))
 
 
-def answer_of(
+def select_answer(
     model: Model, given: Any, words: Mapping[str, str | None] = MappingProxyType({})
 ) -> Answer | None:
     """The answer to explain: the one that is `given`, by name or itself, or else the usual one of
     what the model gives; None for a class. `words`: settings of an answer in words, None for its
     own. Raises UsageError where the model gives no such."""
     kind = getattr(model.module, "answers", None)
-    found = chosen("answer", given or kind) if given or kind else None
-    check(found, model)
+    found = resolve_component("answer", given or kind) if given or kind else None
+    check_answer_fits_model(found, model)
     said = {name: text for name, text in words.items() if text is not None}
     if isinstance(found, Similarity) and "prompt" in said:
         found = replace(found, text=said.pop("prompt"))
@@ -53,11 +53,11 @@ def answer_of(
     return replace(found, **said) if isinstance(found, Words) else found
 
 
-def chosen(group: str, given: Any) -> Any:
+def resolve_component(group: str, given: Any) -> Any:
     """`given` itself, or the component that it names. Raises UsageError for an unknown name."""
     if not isinstance(given, str):
         return given
-    found = preset(group, given)
+    found = build_preset(group, given)
     if found is None:
         known = ", ".join(_composition().offered(group))
         raise UsageError(f"{group}={given!r} does not exist: choose from {known}")

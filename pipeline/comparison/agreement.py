@@ -9,18 +9,37 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.comparison.drift import AGAINST
-from pipeline.comparison.matching import GAME
-from pipeline.report.tables import Table, number
-from pipeline.statistics.attributes import extent, of_difference
-from pipeline.statistics.certainty import interval
+from pipeline.comparison.drift import VARIABLE_COLUMNS
+from pipeline.comparison.matching import GAME_COLUMNS
+from pipeline.report.tables import Table, format_number
+from pipeline.statistics.attributes import get_difference_range, get_value_range
+from pipeline.statistics.certainty import compute_difference_interval
 from pipeline.storage import Storage, parts
 
-LABELS = (*(c for c in GAME if c != "n_players"), *(f"against_{c}" for c in AGAINST))
-GROUP = (*LABELS, "method", "objective", "measure")
-SHARES = ("same_order", "same_picks", "parting", "overlap", "iou", "spearman", "kendall")
-HEADS = ("same order", "same picks", "before parting", "overlap", "IoU", "Spearman", "Kendall")
-LEAST = ("same_order", "same_picks", "overlap", "iou", "spearman", "kendall")
+LABEL_COLUMNS = (
+    *(c for c in GAME_COLUMNS if c != "n_players"),
+    *(f"against_{c}" for c in VARIABLE_COLUMNS),
+)
+GROUP_COLUMNS = (*LABEL_COLUMNS, "method", "objective", "measure")
+SIMILARITY_COLUMNS = (
+    "same_order",
+    "same_picks",
+    "parting",
+    "overlap",
+    "iou",
+    "spearman",
+    "kendall",
+)
+SIMILARITY_HEADERS = (
+    "same order",
+    "same picks",
+    "before parting",
+    "overlap",
+    "IoU",
+    "Spearman",
+    "Kendall",
+)
+LOWER_BOUNDED_STATISTICS = ("same_order", "same_picks", "overlap", "iou", "spearman", "kendall")
 """Means that must not be lower; others must not be higher."""
 
 
@@ -39,7 +58,7 @@ class Agreement:
     objective: str
     measure: str
     n: int
-    shares: Mapping[str, float]
+    similarities: Mapping[str, float]
     difference: float
     low: float
     high: float
@@ -51,13 +70,15 @@ class Agreement:
     right: int
 
 
-def agreements(drift: pa.Table, *, confidence: float) -> list[Agreement]:
+def summarize_agreement(drift: pa.Table, *, confidence: float) -> list[Agreement]:
     """Lines in order of labels, method, objective and measure."""
-    lines = [_agreement(key, rows, confidence) for key, rows in groups(drift, GROUP)]
+    lines = [_agreement(key, rows, confidence) for key, rows in iter_groups(drift, GROUP_COLUMNS)]
     return sorted(lines, key=lambda line: (str(line.labels), line.method, line.objective))
 
 
-def groups(drift: pa.Table, columns: Sequence[str]) -> Iterator[tuple[dict[str, Any], pa.Table]]:
+def iter_groups(
+    drift: pa.Table, columns: Sequence[str]
+) -> Iterator[tuple[dict[str, Any], pa.Table]]:
     """Rows that have the same values in these columns, and these."""
     of = drift.select(list(columns)).group_by(list(columns), use_threads=False)
     for key in of.aggregate([]).to_pylist():
@@ -69,50 +90,58 @@ def groups(drift: pa.Table, columns: Sequence[str]) -> Iterator[tuple[dict[str, 
 
 
 def _agreement(key: Mapping[str, Any], rows: pa.Table, confidence: float) -> Agreement:
-    gaps = floats(rows["difference"])
+    gaps = to_float_array(rows["difference"])
     gaps = gaps[np.isfinite(gaps)]
-    within = of_difference(extent(key["measure"] or ""))
-    low, high = interval(gaps, confidence=confidence, within=within)
+    within = get_difference_range(get_value_range(key["measure"] or ""))
+    low, high = compute_difference_interval(gaps, confidence=confidence, within=within)
     turned = [pc.and_(rows["against_correct"], pc.invert(rows["correct"])).drop_null()]
     turned += [pc.and_(pc.invert(rows["against_correct"]), rows["correct"]).drop_null()]
     wrong, right = (int(pc.sum(images).as_py() or 0) for images in turned)
     return Agreement(
-        labels={name: key[name] for name in LABELS},
+        labels={name: key[name] for name in LABEL_COLUMNS},
         method=key["method"],
         objective=key["objective"],
         measure=key["measure"] or "-",
         n=len(rows),
-        shares={name: _mean(floats(rows[name])) for name in SHARES},
+        similarities={name: _mean(to_float_array(rows[name])) for name in SIMILARITY_COLUMNS},
         difference=_mean(gaps),
         low=low,
         high=high,
         largest=float(np.abs(gaps).max()) if len(gaps) else math.nan,
-        loss=_mean(floats(rows["loss"])),
-        auc_difference=_mean(floats(rows["auc_difference"])),
-        flips=_mean(floats(rows["flipped"])),
+        loss=_mean(to_float_array(rows["loss"])),
+        auc_difference=_mean(to_float_array(rows["auc_difference"])),
+        flips=_mean(to_float_array(rows["flipped"])),
         wrong=wrong,
         right=right,
     )
 
 
-def table(lines: Sequence[Agreement]) -> Table:
+def build_agreement_table(lines: Sequence[Agreement]) -> Table:
     """Lines as people read them; labels that vary, or that differ between the two, have columns."""
     heads, cells, shown = ["method", "objective"], [], _telling(lines)
     heads += [name.replace("_", " ") for name in shown]
-    heads += ["images", "measure", "difference", "largest", *HEADS, "flips", "now wrong/right"]
+    heads += [
+        "images",
+        "measure",
+        "difference",
+        "largest",
+        *SIMILARITY_HEADERS,
+        "flips",
+        "now wrong/right",
+    ]
     for line in lines:
-        share = [number(line.shares[name], ".3f") for name in SHARES]
-        bounds = ", ".join(number(end, "+.2e") for end in (line.low, line.high))
+        share = [format_number(line.similarities[name], ".3f") for name in SIMILARITY_COLUMNS]
+        bounds = ", ".join(format_number(end, "+.2e") for end in (line.low, line.high))
         gap = f"{line.difference:+.2e} [{bounds}]"
         cells.append(
             [
                 *(line.method, line.objective, *(str(line.labels[name] or "-") for name in shown)),
                 *(str(line.n), line.measure, "-" if math.isnan(line.difference) else gap),
-                *(number(line.largest, ".2e"), *share, number(line.flips, ".3f")),
+                *(format_number(line.largest, ".2e"), *share, format_number(line.flips, ".3f")),
                 f"{line.wrong}/{line.right}",
             ]
         )
-    records = [dict(line.labels) | vars(line) | dict(line.shares) for line in lines]
+    records = [dict(line.labels) | vars(line) | dict(line.similarities) for line in lines]
     for record in records:
         del record["labels"], record["shares"]
     return Table(heads, cells, records=records)
@@ -120,16 +149,16 @@ def table(lines: Sequence[Agreement]) -> Table:
 
 def _telling(lines: Sequence[Agreement]) -> list[str]:
     """Labels that vary among the lines, and those in which the two runs differ, of both."""
-    own = [name for name in LABELS if not name.startswith("against_")]
+    own = [name for name in LABEL_COLUMNS if not name.startswith("against_")]
     labels = [name for name in own if len({line.labels[name] for line in lines}) > 1]
-    for name in AGAINST:
+    for name in VARIABLE_COLUMNS:
         other = f"against_{name}"
         if any(line.labels[other] != line.labels.get(name, line.method) for line in lines):
-            labels += [name, other] if name in LABELS else [other]
+            labels += [name, other] if name in LABEL_COLUMNS else [other]
     return list(dict.fromkeys(labels))
 
 
-def floats(column: pa.ChunkedArray) -> np.ndarray:
+def to_float_array(column: pa.ChunkedArray) -> np.ndarray:
     """NaN for null."""
     return pc.cast(column, pa.float64()).to_numpy(zero_copy_only=False).astype(np.float64)
 
@@ -139,15 +168,17 @@ def _mean(values_n: np.ndarray) -> float:
     return float(known.mean()) if len(known) else math.nan
 
 
-def save(run: Storage, drift: pa.Table, agreements: Sequence[Agreement]) -> None:
+def save_comparison(run: Storage, drift: pa.Table, agreements: Sequence[Agreement]) -> None:
     """Every pair of rows in Parquet; a line for each game, method and objective in the others."""
-    lines = table(agreements)
-    run.write(run.path("drift.parquet"), parts.to_bytes(drift))
-    run.write(run.path("drift.csv"), lines.csv().encode())
-    run.write(run.path("drift.md"), lines.markdown().encode())
+    lines = build_agreement_table(agreements)
+    run.write(run.path("drift.parquet"), parts.serialize_table(drift))
+    run.write(run.path("drift.csv"), lines.to_csv().encode())
+    run.write(run.path("drift.md"), lines.to_markdown().encode())
 
 
-def exceeded(agreements: Sequence[Agreement], limits: Mapping[str, float | None]) -> list[str]:
+def list_exceeded_thresholds(
+    agreements: Sequence[Agreement], limits: Mapping[str, float | None]
+) -> list[str]:
     """A line for each threshold that a game, method and objective is beyond; None is no threshold.
 
     `limits`: names of LEAST, or `flips`, `loss` and `change`, which must not be higher.
@@ -155,9 +186,9 @@ def exceeded(agreements: Sequence[Agreement], limits: Mapping[str, float | None]
     lines = []
     for mean in agreements:
         changed = {"flips": mean.flips, "loss": mean.loss, "change": abs(mean.difference)}
-        values = dict(mean.shares) | changed
+        values = dict(mean.similarities) | changed
         for name, limit in limits.items():
-            sign = "<" if name in LEAST else ">"
+            sign = "<" if name in LOWER_BOUNDED_STATISTICS else ">"
             value = values[name]
             if limit is not None and (value < limit if sign == "<" else value > limit):  # not NaN
                 beyond = f"{name} {value:.4g} {sign} {limit:g} (fail_if.{name})"

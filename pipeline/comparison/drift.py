@@ -14,23 +14,30 @@ import numpy as np
 import pyarrow as pa
 from scipy.stats import kendalltau
 
-from pipeline.comparison.matching import ACROSS, GAME, Pairs, Side
-from pipeline.metrics.direction import most_first, sign
-from pipeline.statistics.attributes import judges
+from pipeline.comparison.matching import (
+    COLUMNS_BY_ACROSS_OPTION,
+    GAME_COLUMNS,
+    MatchedRows,
+    RunRows,
+)
+from pipeline.metrics.direction import get_direction_sign, is_most_important_first
+from pipeline.statistics.attributes import read_metric_directions
 
 Order = Sequence[int] | np.ndarray
 """Players, the most important first."""
 
 
-AGAINST = tuple(dict.fromkeys(column for columns in ACROSS.values() for column in columns))
+VARIABLE_COLUMNS = tuple(
+    dict.fromkeys(column for columns in COLUMNS_BY_ACROSS_OPTION.values() for column in columns)
+)
 """Columns that two runs may differ in; the other's are called against_<column>."""
-DRIFT = pa.schema(
+DRIFT_SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "shard", "key", "method", "objective")),
         *((name, pa.string()) for name in ("model", "weights", "players", "masking")),
         *((name, pa.string()) for name in ("curve_masking", "judge")),
         *((name, pa.string()) for name in ("order_model", "order_weights", "fingerprint")),
-        *((f"against_{name}", pa.string()) for name in (*AGAINST, "fingerprint")),
+        *((f"against_{name}", pa.string()) for name in (*VARIABLE_COLUMNS, "fingerprint")),
         *((name, pa.int32()) for name in ("n_players", "label")),
         *((name, pa.int32()) for name in ("prediction", "against_prediction")),
         *((name, pa.int32()) for name in ("target", "against_target")),
@@ -55,18 +62,20 @@ SHOWN = (
 """Columns that say how far a row has drifted, and what is shown of it."""
 
 
-def drift(pairs: Pairs, top: float) -> pa.Table:
+def compute_drift(pairs: MatchedRows, top: float) -> pa.Table:
     """A row of DRIFT for every pair; `top`: the share of the players whose overlap is told."""
     here, there = (_DriftColumns(side) for side in pairs.sides)
-    both = list(zip(pairs.here_P.tolist(), pairs.there_P.tolist(), strict=True))
-    tables = [DRIFT.empty_table()]
+    both = list(zip(pairs.indices_P.tolist(), pairs.against_indices_P.tolist(), strict=True))
+    tables = [DRIFT_SCHEMA.empty_table()]
     for start in range(0, len(both), AT_ONCE):
         rows = [_row(here, i, there, j, top) for i, j in both[start : start + AT_ONCE]]
-        tables.append(pa.Table.from_pylist(rows, schema=DRIFT))
+        tables.append(pa.Table.from_pylist(rows, schema=DRIFT_SCHEMA))
     return pa.concat_tables(tables)
 
 
-def worst(table: pa.Table, limit: int) -> list[tuple[tuple[str, str], list[dict[str, Any]]]]:
+def find_most_drifted_images(
+    table: pa.Table, limit: int
+) -> list[tuple[tuple[str, str], list[dict[str, Any]]]]:
     """Images that drifted most, (shard, key), with SHOWN of their rows, most drifted first: by the
     largest difference of a row, then by the least overlap of flip sets, then of orders. Images
     without a change are left out."""
@@ -87,7 +96,7 @@ def _size(row: dict[str, Any]) -> tuple[float, float, float]:
 class _DriftColumns:
     """A side's rows by column, orders as slices of one array."""
 
-    def __init__(self, side: Side):
+    def __init__(self, side: RunRows):
         rows = side.rows
         single = [c for c in rows.column_names if c not in ("order", "fraction", "content")]
         self._values = {name: rows[name].to_pylist() for name in single}
@@ -96,7 +105,7 @@ class _DriftColumns:
         self._picks = orders.flatten().to_numpy(zero_copy_only=False)
         self._ends = np.concatenate([[0], np.cumsum(lengths_R)])
         self._curved = np.asarray(rows["fraction"].is_valid())
-        self.declared = judges(side.run.metadata())
+        self.declared = read_metric_directions(side.run.read_all_metadata())
 
     def __getitem__(self, name: str) -> list[Any]:
         return self._values[name]
@@ -117,29 +126,31 @@ class _DriftColumns:
         if not self._curved[i] or (self["judge"][i] or "").startswith("pixel_steps"):
             return None
         declared = self.declared.get(self["fingerprint"][i])
-        if not most_first(self["measure"][i] or "", self["objective"][i], declared):
+        if not is_most_important_first(self["measure"][i] or "", self["objective"][i], declared):
             return None
         return self.order(i)[: self["flip"][i]]
 
 
 def _row(here: _DriftColumns, i: int, there: _DriftColumns, j: int, top: float) -> dict[str, Any]:
-    same = (*GAME, "method", "objective", "shard", "key", "fingerprint", "label")
+    same = (*GAME_COLUMNS, "method", "objective", "shard", "key", "fingerprint", "label")
     row = {name: here[name][i] for name in (*same, "prediction", "target")}
-    others = (*AGAINST, "fingerprint", "prediction", "target")
+    others = (*VARIABLE_COLUMNS, "fingerprint", "prediction", "target")
     row |= {f"against_{name}": there[name][j] for name in others}
     stays = _equal(row["prediction"], row["against_prediction"])
     row["flipped"] = None if stays is None else not stays
     row["correct"] = _equal(row["prediction"], row["label"])
     row["against_correct"] = _equal(row["against_prediction"], there["label"][j])
-    row |= vars(likeness(here.order(i), there.order(j), row["n_players"], top))
+    row |= vars(compare_orders(here.order(i), there.order(j), row["n_players"], top))
     mine, theirs = here.flip_set(i), there.flip_set(j)
-    row["iou"] = None if mine is None or theirs is None else iou(mine, theirs)
+    row["iou"] = None if mine is None or theirs is None else compute_iou(mine, theirs)
     measure, value = here.measured(i)
     another, against = there.measured(j)
     row |= {"measure": measure, "value": value, "against_value": against}
     if measure == another and value is not None and against is not None:
         row["difference"] = value - against
-        better = sign(str(measure), row["objective"], here.declared.get(row["fingerprint"]))
+        better = get_direction_sign(
+            str(measure), row["objective"], here.declared.get(row["fingerprint"])
+        )
         row["loss"] = 0.0 - better * row["difference"]
     for area, column in (
         ("auc_probability", "auc_difference"),
@@ -160,7 +171,7 @@ def _equal(value: Any, other: Any) -> bool | None:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Likeness:
+class OrderSimilarity:
     """`same_picks`: share of equal picks, place by place; `parting`: share of them before the
     orders part; `overlap` of the first picks; rank correlations, None where not defined."""
 
@@ -172,19 +183,21 @@ class Likeness:
     kendall: float | None
 
 
-def likeness(order: Order, other: Order, n_players: int, top: float) -> Likeness:
+def compare_orders(order: Order, other: Order, n_players: int, top: float) -> OrderSimilarity:
     """Of two orders; `top`: the share of the players that `overlap` looks at, one at least."""
     a, b = np.asarray(order, dtype=np.int64), np.asarray(other, dtype=np.int64)
     if np.array_equal(a, b):
-        return Likeness(same_order=True, same_picks=1, parting=1, overlap=1, spearman=1, kendall=1)
+        return OrderSimilarity(
+            same_order=True, same_picks=1, parting=1, overlap=1, spearman=1, kendall=1
+        )
     longest = max(len(a), len(b))
     filled = [np.pad(x, (0, longest - len(x)), constant_values=-1) for x in (a, b)]
     equal_K = filled[0] == filled[1]
     k = max(1, round(top * n_players))
-    places = places_of(a, n_players), places_of(b, n_players)
+    places = compute_ranks(a, n_players), compute_ranks(b, n_players)
     defined = all(place_N.std() > 0 for place_N in places)
     tau = kendalltau(*places).statistic if defined else None
-    return Likeness(
+    return OrderSimilarity(
         same_order=False,
         same_picks=float(equal_K.mean()),
         parting=float(equal_K.argmin() / longest),
@@ -194,14 +207,14 @@ def likeness(order: Order, other: Order, n_players: int, top: float) -> Likeness
     )
 
 
-def places_of(order: np.ndarray, n_players: int) -> np.ndarray:
+def compute_ranks(order: np.ndarray, n_players: int) -> np.ndarray:
     """Place of each player, float64 (N,), from 0; those without one share the mean of the rest."""
     place_N = np.full(n_players, (len(order) + n_players - 1) / 2)
     place_N[order] = np.arange(len(order))
     return place_N
 
 
-def iou(players: Order, other: Order) -> float:
+def compute_iou(players: Order, other: Order) -> float:
     """Intersection over union of two sets of players; 1 of two empty ones."""
     if np.array_equal(players, other):
         return 1.0

@@ -7,24 +7,24 @@ from typing import Any
 import pyarrow as pa
 from markupsafe import Markup
 
-from pipeline.comparison.agreement import Agreement, table
-from pipeline.comparison.drift import worst
-from pipeline.report import Name, Section, coded
-from pipeline.report.gallery import Draw, Gallery
-from pipeline.report.tables import rendered
+from pipeline.comparison.agreement import Agreement, build_agreement_table
+from pipeline.comparison.drift import find_most_drifted_images
+from pipeline.report import GroupName, Section, encoding
+from pipeline.report.gallery import DrawItems, Gallery
+from pipeline.report.tables import render_template
 from pipeline.storage import RunDir, parts
 
 DRAWN = 3
 """Rows of an image that are drawn, the most drifted ones."""
 
 
-def section(
+def build_comparison_section(
     runs: tuple[RunDir, RunDir],
     drift: pa.Table,
     agreements: Sequence[Agreement],
     *,
     names: tuple[str, str],
-    draw: Draw,
+    draw: DrawItems,
     gallery: int,
     plugins: Sequence[str],
     notes: Sequence[str] = (),
@@ -32,9 +32,9 @@ def section(
     """How far two runs agree, and so many images; `names`: what the runs are called; `draw`: makes
     of rows of an image the photograph and then each order over it, as `picture_HWC` with a `title`
     and a `caption`."""
-    lines = table(agreements)
-    changed = worst(drift, len(drift))
-    html = rendered(
+    lines = build_agreement_table(agreements)
+    changed = find_most_drifted_images(drift, len(drift))
+    html = render_template(
         Path(__file__).with_name("section.html"),
         names=names,
         outs=[run.out for run in runs],
@@ -42,7 +42,7 @@ def section(
         notes=notes,
         changed=len(changed),
         images=len(drift.group_by(["shard", "key"]).aggregate([])),
-        exhibits=list(exhibits(runs, changed[:gallery], names, draw, plugins)),
+        exhibits=list(iter_image_comparisons(runs, changed[:gallery], names, draw, plugins)),
     )
     labels = [line.labels for line in agreements]
     models = dict.fromkeys(str(one[c]) for one in labels for c in ("model", "against_model"))
@@ -50,16 +50,16 @@ def section(
     return Section(html=Markup(html), models=list(models), datasets=list(datasets))
 
 
-def exhibits(
+def iter_image_comparisons(
     runs: tuple[RunDir, RunDir],
     shown: Sequence[tuple[tuple[str, str], list[dict[str, Any]]]],
     names: tuple[str, str],
-    draw: Draw,
+    draw: DrawItems,
     plugins: Sequence[str],
 ) -> Iterator[dict[str, Any]]:
     """Each image for the page: `tiles`, what both runs see and predict, then orders in pairs, and
     the `errors` of both."""
-    known = dict[str, Name](), dict[str, Name]()
+    known = dict[str, GroupName](), dict[str, GroupName]()
     galleries = [
         Gallery(run, mine, plugins) for run, mine in zip(runs, known, strict=True) if shown
     ]
@@ -70,11 +70,13 @@ def exhibits(
                 where = {"shard": shard, "key": key, "objective": row["objective"]}
                 record = _row(runs[side], where | {"fingerprint": row[column]})
                 model = record["model"] or "the model"
-                known[side][row[column]] = Name(method=record["method"], variant="", model=model)
-                exhibit = galleries[side].exhibit([record], draw)
+                known[side][row[column]] = GroupName(
+                    method=record["method"], variant="", model=model
+                )
+                exhibit = galleries[side].build_entry([record], draw)
                 tiles = [
                     {
-                        "picture": coded.photograph(item["picture_HWC"]),
+                        "picture": encoding.encode_rgb_image(item["picture_HWC"]),
                         "title": f"{names[side]}: {item['title']}",
                         "caption": item["caption"],
                     }
@@ -90,8 +92,8 @@ def exhibits(
 
 def _row(run: RunDir, where: Mapping[str, Any]) -> dict[str, Any]:
     """The one row with these values."""
-    tables = run.look(lambda path: (path, run.table(path, where=where)))
-    (row,) = parts.fitted(tables, run.kind.schema).slice(0, 1).to_pylist()
+    tables = run.map_part_paths(lambda path: (path, run.read_part(path, where=where)))
+    (row,) = parts.merge_tables(tables, run.kind.schema).slice(0, 1).to_pylist()
     return row
 
 

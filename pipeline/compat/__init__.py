@@ -1,1 +1,1 @@
-"""What earlier releases need: their names of modules, classes and settings, and their rows."""
+"""Keep the names, settings and stored rows of earlier releases working."""

@@ -1,8 +1,8 @@
-"""What rows of version 2 would be called today, by the metadata of their part: no model is loaded.
+"""Derive the fingerprints and names of version 2 rows from their file's metadata.
 
-Since version 3 addresses know classes and their versions, and rows say what things truly are. What
-is computed is the same, so rows keep counting: under the address that version 3 gave them, which is
-today's until the `version` of a class that took part is raised.
+No model is loaded for this. Version 3 added the IDs and versions of components to fingerprints, but
+it computes the same values. Old rows therefore get the fingerprint that version 3 first gave them.
+It equals today's fingerprint until the `version` of one of their components is increased.
 """
 
 import json
@@ -12,80 +12,114 @@ from typing import Any
 
 import timm
 
-from pipeline.compat import settings
-from pipeline.components import content
+from pipeline.compat.old_settings import upgrade_settings
+from pipeline.components import describe_component
 from pipeline.errors import UsageError
-from pipeline.studies.work import explained
+from pipeline.studies.work import open_dataset_for_model
 
-VERSION = 3
-"""Of rows, since which addresses are made as they are today."""
-VERSIONS = {"pipeline.methods.shapley.ShapleyPermutation": 2}
-"""Of classes when version 3 began; all others had 1."""
-LATER = {"orders": None, "plugins": [], "published": {}, "table": None}
-
-
-def made_before(said: bytes) -> dict[str, Any]:
-    """Metadata of version 2 with settings in today's words."""
-    made = json.loads(said)
-    config = settings.current(LATER | made["config"])
-    for node in config["methods"].values():
-        _by_forwards(node, config.get("players", {}).get("grid"))
-    return made | {"config": config, "schema_version": VERSION}
+MIGRATED_SCHEMA_VERSION = 3
+INITIAL_COMPONENT_VERSIONS = {"pipeline.methods.shapley.ShapleyPermutation": 2}
+"""The version of each component ID when schema version 3 began. All other components had 1."""
+DEFAULTS_OF_NEWER_SETTINGS = {"orders": None, "plugins": [], "published": {}, "table": None}
 
 
-def shared(made: Mapping[str, Any]) -> tuple[Any, dict[str, Any]]:
-    """The model's name, and what all addresses say of model and data."""
-    node, digest = made["config"]["model"], made["weights_hash"]
-    network = _network(node)
+def upgrade_metadata(raw_metadata: bytes) -> dict[str, Any]:
+    """Parse the metadata of a version 2 file and translate its settings.
+
+    Args:
+        raw_metadata: The JSON that the Parquet file stores.
+
+    Returns:
+        The metadata with version 3 settings. Its fingerprints are still the old ones.
+    """
+    metadata = json.loads(raw_metadata)
+    settings = upgrade_settings(DEFAULTS_OF_NEWER_SETTINGS | metadata["config"])
+    grid = settings.get("players", {}).get("grid")
+    for method in settings["methods"].values():
+        _convert_permutations_to_forwards(method, grid)
+    return metadata | {"config": settings, "schema_version": MIGRATED_SCHEMA_VERSION}
+
+
+def describe_model_and_data(metadata: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Reconstruct what the model and the data set contribute to rows and fingerprints.
+
+    Args:
+        metadata: The result of `upgrade_metadata`.
+
+    Returns:
+        The model's name in rows, and the part of the fingerprint that all methods share.
+
+    Raises:
+        UsageError: If the model's architecture cannot be determined without loading the model.
+    """
+    model_settings = metadata["config"]["model"]
+    weights_hash = metadata["weights_hash"]
+    network = _build_network_placeholder(model_settings)
     model: Any = SimpleNamespace(
-        weights_hash=digest,
-        preprocessing=made["preprocessing"],
+        weights_hash=weights_hash,
+        preprocessing=metadata["preprocessing"],
         module=network,
         class_names=(),
-        output="scalar",  # nothing is asked of it
+        output="scalar",  # With this output, class matching does not call the model.
     )
-    _, _, said = explained(made["config"], model)
-    return _name(node, network, digest), said | {"schema": VERSION}
+    _, _, shared_identity = open_dataset_for_model(metadata["config"], model)
+    model_name = _derive_model_name(model_settings, network, weights_hash)
+    return model_name, shared_identity | {"schema": MIGRATED_SCHEMA_VERSION}
 
 
-def content_then(component: Any) -> Any:
-    """What a component is, its class of the version that it had."""
-    return _then(content(component))
+def describe_initial_component(component: Any) -> Any:
+    """Describe a component for a fingerprint, with the versions from the start of version 3.
+
+    Args:
+        component: A method, masking or other component.
+
+    Returns:
+        The result of `describe_component`, with the version of every nested component reset.
+    """
+    return _reset_versions(describe_component(component))
 
 
-def _then(node: Any) -> Any:
-    if isinstance(node, list):
-        return [_then(one) for one in node]
-    if not isinstance(node, Mapping):
-        return node
-    found = {key: _then(value) for key, value in node.items()}
-    return found | ({"version": VERSIONS.get(found["class"], 1)} if "class" in found else {})
+def _reset_versions(description: Any) -> Any:
+    """Replace every component's version in a description with its initial version."""
+    if isinstance(description, list):
+        return [_reset_versions(item) for item in description]
+    if not isinstance(description, Mapping):
+        return description
+    result = {key: _reset_versions(value) for key, value in description.items()}
+    if "class" in result:
+        result["version"] = INITIAL_COMPONENT_VERSIONS.get(result["class"], 1)
+    return result
 
 
-def _by_forwards(node: dict[str, Any], grid: int | None) -> None:
-    """Shapley values by so many orders are those by as many forwards, which are counted today."""
-    if grid and grid > 1 and node.get("permutations"):
-        node["forwards"] = (grid**2 - 1) * node.pop("permutations")
+def _convert_permutations_to_forwards(method: dict[str, Any], grid: int | None) -> None:
+    """Replace a Shapley method's number of permutations with the equivalent forward passes."""
+    if grid and grid > 1 and method.get("permutations"):
+        method["forwards"] = (grid**2 - 1) * method.pop("permutations")
 
 
-def _network(node: Mapping[str, Any]) -> Any:
-    """What is known of a network without building it."""
-    if "name" not in node:  # the classifier of jobs.setsum
+def _build_network_placeholder(model_settings: Mapping[str, Any]) -> Any:
+    """Return an object that has only the attributes of the network that fingerprints read."""
+    if "name" not in model_settings:  # Only the Set-Sum classifier has no name.
         return type("VisionTransformer", (), {})()
-    known = None if ":" in node["name"] else timm.get_pretrained_cfg(node["name"])
-    if known is None:
-        raise UsageError(f"{node['name']}: nobody knows its architecture without loading it")
-    return SimpleNamespace(pretrained_cfg={"architecture": known.architecture, "tag": known.tag})
+    name = model_settings["name"]
+    config = None if ":" in name else timm.get_pretrained_cfg(name)
+    if config is None:
+        raise UsageError(
+            f"{name}: The architecture is unknown without loading the model, so its old rows "
+            "cannot be reused. Run the evaluation again."
+        )
+    return SimpleNamespace(pretrained_cfg={"architecture": config.architecture, "tag": config.tag})
 
 
-def _name(node: Mapping[str, Any], network: Any, digest: str) -> str:
-    """What rows call a model; by its weights' hash where its name alone could mean others."""
-    if "name" not in node:
-        return f"setsum@{digest[:8]}"
-    known = network.pretrained_cfg
-    if node["weights"].startswith("package:"):
-        return known["architecture"]
-    if node["weights"] != "hub":
-        return f"{known['architecture']}@{digest[:8]}"
-    name = ".".join(filter(None, (known["architecture"], known["tag"])))
-    return f"{name}@{digest[:8]}" if node.get("kwargs") else name
+def _derive_model_name(model_settings: Mapping[str, Any], network: Any, weights_hash: str) -> str:
+    """Return the model's name in rows. The hash is added if the name alone would be ambiguous."""
+    hash_suffix = f"@{weights_hash[:8]}"
+    if "name" not in model_settings:
+        return f"setsum{hash_suffix}"
+    architecture = network.pretrained_cfg["architecture"]
+    if model_settings["weights"].startswith("package:"):
+        return architecture
+    if model_settings["weights"] != "hub":
+        return architecture + hash_suffix
+    name = ".".join(filter(None, (architecture, network.pretrained_cfg["tag"])))
+    return name + hash_suffix if model_settings.get("kwargs") else name

@@ -1,37 +1,52 @@
-"""Rows of curves that version 2 wrote, as today's: see `pipeline.compat.version2`."""
+"""Migrate version 2 rows of insertion and deletion curves. See `version2` for the method."""
 
 from functools import lru_cache
 
 from pipeline.compat import version2
-from pipeline.compat.rows import Renamed
-from pipeline.components import name_of, part
+from pipeline.compat.old_rows import RowMigration
+from pipeline.components import build_from_settings, get_component_name
 from pipeline.errors import UsageError
-from pipeline.evaluation.build import orders_of, rows_of
-from pipeline.studies.work import methods
+from pipeline.evaluation.build import compute_order_fingerprints, compute_row_fingerprints
+from pipeline.studies.work import build_methods
 
-JUDGE = {"_target_": "pipeline.metrics.regions.Regions"}
-"""The only one that there was."""
+VERSION2_METRIC = {"_target_": "pipeline.metrics.regions.Regions"}
+"""Version 2 had only this metric, so its settings do not name one."""
 
 
 @lru_cache(maxsize=256)
-def renamed(said: bytes) -> Renamed | None:
-    """By a part's metadata; None where its settings can be built no more."""
-    made = version2.made_before(said)
-    settings = {"judge": JUDGE} | made["config"]
+def build_migration(raw_metadata: bytes) -> RowMigration | None:
+    """Build the migration of one version 2 file of curves.
+
+    Args:
+        raw_metadata: The JSON that the Parquet file stores.
+
+    Returns:
+        The migration, or None if the file's components can no longer be built.
+    """
+    metadata = version2.upgrade_metadata(raw_metadata)
+    settings = {"judge": VERSION2_METRIC} | metadata["config"]
+    describe = version2.describe_initial_component
     try:
-        name, shared = version2.shared(made)
-        parts = {role: part(settings, role) for role in ("players", "masking")}
-        judges = {role: part(settings, role) for role in ("judge", "curve_masking")}
-        orders = orders_of(shared, parts, methods(settings), version2.content_then)
+        model_name, shared_identity = version2.describe_model_and_data(metadata)
+        game = {key: build_from_settings(settings, key) for key in ("players", "masking")}
+        scoring = {key: build_from_settings(settings, key) for key in ("judge", "curve_masking")}
+        order_fingerprints = compute_order_fingerprints(
+            shared_identity, game, build_methods(settings), describe
+        )
     except UsageError:
         return None
-    prints = rows_of({r: version2.content_then(one) for r, one in judges.items()}, orders)
-    names = {role: name_of(one) for role, one in (parts | judges).items()}
-    then = made["fingerprints"]
-    return Renamed(
-        made=made | {"config": settings, "fingerprints": prints},
-        prints={then[method]: print_ for method, print_ in prints.items()},
-        columns={"model": name, "weights": made["weights_hash"][:8], "measure": "auc_probability"}
-        | names,
+    fingerprints = compute_row_fingerprints(
+        {key: describe(component) for key, component in scoring.items()}, order_fingerprints
+    )
+    columns = {
+        "model": model_name,
+        "weights": metadata["weights_hash"][:8],
+        "measure": "auc_probability",
+    }
+    columns |= {key: get_component_name(component) for key, component in (game | scoring).items()}
+    return RowMigration(
+        metadata=metadata | {"config": settings, "fingerprints": fingerprints},
+        fingerprints={metadata["fingerprints"][name]: new for name, new in fingerprints.items()},
+        columns=columns,
         copies={"value": "auc_probability"},
     )

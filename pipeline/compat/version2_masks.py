@@ -1,26 +1,35 @@
-"""Rows of masks that version 2 wrote, as today's: see `pipeline.compat.version2`."""
+"""Migrate version 2 rows of undesirable-pixel masks. See `version2` for the method."""
 
 from functools import lru_cache
 
 from pipeline.compat import version2
-from pipeline.compat.rows import Renamed
+from pipeline.compat.old_rows import RowMigration
 from pipeline.errors import UsageError
-from pipeline.studies.work import methods
-from pipeline.undesirable.image import addresses
+from pipeline.studies.work import build_methods
+from pipeline.undesirable.build import compute_mask_fingerprints
 
 
 @lru_cache(maxsize=256)
-def renamed(said: bytes) -> Renamed | None:
-    """By a part's metadata; None where its settings can be built no more."""
-    made = version2.made_before(said)
+def build_migration(raw_metadata: bytes) -> RowMigration | None:
+    """Build the migration of one version 2 file of masks.
+
+    Args:
+        raw_metadata: The JSON that the Parquet file stores.
+
+    Returns:
+        The migration, or None if the file's components can no longer be built.
+    """
+    metadata = version2.upgrade_metadata(raw_metadata)
+    settings = metadata["config"]
     try:
-        name, shared = version2.shared(made)
-        prints = addresses(shared, made["config"], methods(made["config"]), version2.content_then)
+        model_name, shared_identity = version2.describe_model_and_data(metadata)
+        fingerprints = compute_mask_fingerprints(
+            shared_identity, settings, build_methods(settings), version2.describe_initial_component
+        )
     except UsageError:
         return None
-    then = made["fingerprints"]
-    return Renamed(
-        made=made | {"fingerprints": prints},
-        prints={then[method]: print_ for method, print_ in prints.items()},
-        columns={"model": name},
+    return RowMigration(
+        metadata=metadata | {"fingerprints": fingerprints},
+        fingerprints={metadata["fingerprints"][name]: new for name, new in fingerprints.items()},
+        columns={"model": model_name},
     )

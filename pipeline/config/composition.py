@@ -1,6 +1,6 @@
-"""Compose settings: Hydra chooses files, values are set afterwards, in one place for all.
+"""Compose a job's settings. Hydra chooses the YAML files, and the values are set afterwards.
 
-What is given beside files is text; what it means depends on the kind of setting (`typed`).
+Values bypass Hydra because their meaning depends on the type of the setting: see `override_values`.
 """
 
 import copy
@@ -10,8 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import hydra
 from hydra.core.override_parser.types import Quote, QuotedString
@@ -24,221 +23,339 @@ from omegaconf.errors import (
     OmegaConfBaseException,
 )
 
-from pipeline.compat import settings as aliases
-from pipeline.components import check_plugins, check_targets, limits, suggestion, unknown
-from pipeline.config import mistakes, named
-from pipeline.config.files import CONF, SEARCHED, reading
-from pipeline.config.typed import kind_at, kind_of, meant, one_of, parsed
+from pipeline.compat import old_settings
+from pipeline.components import check_plugins, check_targets
+from pipeline.components.limits import check_limits
+from pipeline.config.error_messages import (
+    explain_hydra_error,
+    explain_missing_setting,
+    explain_unknown_setting,
+)
+from pipeline.config.history import read_command_history
+from pipeline.config.override_values import (
+    SettingKind,
+    explain_multiple_values,
+    find_setting_kind,
+    get_setting_kind,
+    parse_override_value,
+    parse_with_hydra,
+)
+from pipeline.config.shorthands import SHORTHAND_GROUPS, Shorthand, resolve_shorthand
+from pipeline.config.yaml_files import CONF_DIR, SEARCH_PATH_PREFIX, hydra_context
 from pipeline.errors import UsageError
-from pipeline.system.failures import one_line
+from pipeline.system.error_messages import format_one_line
 
-OmegaConf.register_new_resolver("stem", named.stem, replace=True)
-NAME = "command.txt"
-ERRORS = (HydraException, OmegaConfBaseException, ValueError)
-"""What Hydra says of a composition that fails."""
-OWN = {
+COMPOSITION_ERRORS = (HydraException, OmegaConfBaseException, ValueError)
+IMPORTED_MODEL_SETTINGS = {
     "pipeline.models.own_network.OwnNetwork": "model.name",
     "pipeline.models.functions.FunctionModel": "model.function",
 }
-"""Models of one's own, and the setting that names what is imported."""
+"""The model classes that import the user's code, and the setting that names that code."""
+MAX_PRESET_NAME_BYTES = 200
+"""Longer text cannot be a file name, so it is not looked up as a preset."""
 
 
-def compose(
-    job: str, schema: type, given: Sequence[str], *, earlier: bool | None = False
+def compose_config(
+    job: str,
+    schema: type,
+    overrides: Sequence[str],
+    *,
+    old_defaults: Literal["auto", "never"] = "never",
 ) -> DictConfig:
-    """A job's settings, and in the node `hydra` Hydra's own. `earlier`: with the defaults of
-    earlier releases; None: where the run directory was begun with these, or a method of then is
-    set. Raises UsageError."""
-    usual = job == "evaluate" and not any(one.startswith("methods=") for one in given)
-    if earlier is None and usual and any(map(aliases.THEN.match, given)):
-        earlier = True
-    choices, values = chosen(given, schema)
-    if not any(one.startswith("hydra/job_logging=") for one in choices):
-        choices.append("hydra/job_logging=stdout")
-    own = [one for one in choices if one.startswith(SEARCHED)]
-    if own:
-        composed.cache_clear()  # somebody may have changed these files
-    try:
-        config = copy.deepcopy(composed(job, *choices, earlier=bool(earlier)))
-    except ERRORS as error:
-        raise mistakes.explained(error, job, plain(composed(job, *own))) from None
-    settings = plain(config)
-    for one in values:
-        key, _, text = one.partition("=")
-        name = key.lstrip("+")
-        kind = kind_at(name, schema, settings)
-        if kind is None:
-            raise mistakes.misspelt(name, settings, "+" if key != name else "")
-        value = meant(text, kind, name)
-        new = kind.free or key != name or aliases.GONE.fullmatch(name) is not None
-        try:
-            OmegaConf.update(config, name, value, merge=True, force_add=new)
-        except (ConfigAttributeError, ConfigKeyError):
-            raise mistakes.misspelt(name, settings) from None
-        except (OmegaConfBaseException, ValueError, TypeError) as error:
-            raise mistakes.explained(error, "", settings) from None
-    # who names a class or a function of a package in a command allows the package: not so the
-    # files of a run directory, which may be anybody's
-    imported = OWN.get(OmegaConf.select(config, "model._target_"))
-    for one in values:
-        key, _, path = one.partition("=")
-        package, dot, _ = path.partition(".")
-        if key == imported and dot and package.isidentifier() and package not in config.plugins:
-            config.plugins = [*config.plugins, package]
+    """Compose a job's configuration from its YAML files and overrides.
 
-    before = ""
-    with suppress(Exception):  # a setting that is missing, a store that does not answer: told later
-        if earlier is None and "model" in config and "out" in config:
-            before = commands(str(config.out))
-    if before and aliases.begun_earlier(before):
-        return compose(job, schema, given, earlier=True)
+    Args:
+        job: The name of the job's file in `conf/`.
+        schema: The dataclass with the types of the settings.
+        overrides: The `key=value` arguments.
+        old_defaults: With "auto", the defaults of earlier releases apply if the run directory was
+            started with them, or if an override refers to a method that only they selected.
+
+    Returns:
+        The unresolved configuration. Hydra's own settings are under the key `hydra`.
+
+    Raises:
+        UsageError: If a preset or setting does not exist, or a value has the wrong type.
+    """
+    may_use_old_defaults = old_defaults == "auto"
+    if may_use_old_defaults and old_settings.refers_to_old_default_method(job, overrides):
+        return _compose_with_overrides(job, schema, overrides, use_old_defaults=True)
+    config = _compose_with_overrides(job, schema, overrides, use_old_defaults=False)
+    if may_use_old_defaults and _continues_old_run(config):
+        return _compose_with_overrides(job, schema, overrides, use_old_defaults=True)
     return config
 
 
-def commands(out: str) -> str:
-    """What has made a run directory so far, a line a command."""
-    if "://" not in out:  # without what a store takes a second to import
-        try:
-            return Path(out, NAME).expanduser().read_text("utf8", "surrogateescape")
-        except (OSError, RuntimeError):
-            return ""
-    from pipeline.storage import Storage
+def split_overrides(overrides: Sequence[str], schema: type) -> tuple[list[str], list[str]]:
+    """Separate the overrides that choose YAML files from those that set values.
 
-    run = Storage(out)
-    there = run.fs.exists(run.path(NAME))
-    return run.fs.cat_file(run.path(NAME)).decode("utf8", "surrogateescape") if there else ""
+    A shorthand such as `model=resnet50` is expanded into a choice and its values.
 
+    Args:
+        overrides: The `key=value` arguments.
+        schema: The dataclass with the types of the settings.
 
-def chosen(given: Sequence[str], schema: type) -> tuple[list[str], list[str]]:
-    """What Hydra is given, to choose files or to leave settings out, and what sets values."""
-    choices, values, implied = list[str](), list[str](), list[str]()
-    types = {field.name: field.type for field in dataclasses.fields(schema)}
-    for one in given:
-        key, equals, text = one.partition("=")
+    Returns:
+        The overrides for Hydra (choices, removals and Hydra's own settings), and the assignments.
+
+    Raises:
+        UsageError: If a group is given several choices outside a sweep.
+    """
+    choices: list[str] = []
+    assignments: list[str] = []
+    shorthand_assignments: list[str] = []
+    annotations = {field.name: field.type for field in dataclasses.fields(schema)}
+    for override in overrides:
+        key, equals_sign, text = override.partition("=")
         name = key.lstrip("+")
-        group, _, place = name.partition("@")  # masking@curve_masking
-        kind, text = kind_of(types.get(group, Any)), text.strip()
-        if not equals or name.startswith(("~", "hydra.", "hydra/")):
-            choices.append(one)
+        if not equals_sign or name.startswith(("~", "hydra.", "hydra/")):
+            choices.append(override)
             continue
-        if kind.text or kind.plain or not (CONF / group).is_dir() or text == "null":
-            values.append(one)  # such as cluster=label, where that is a setting of the job's own
+        group, _, package = name.partition("@")  # As in `masking@curve_masking`.
+        kind = get_setting_kind(annotations.get(group, Any))
+        text = text.strip()
+        # A job may have a plain setting with the name of a group, such as `cluster=label`.
+        if (
+            kind.accepts_text
+            or kind.accepts_number
+            or not (CONF_DIR / group).is_dir()
+            or text == "null"
+        ):
+            assignments.append(override)
             continue
-        text = re.sub(r"""^(['"])(.*)\1$""", r"\2", text)  # quoted once too often
-        if group in named.GROUPS:
-            word = len(text.encode(errors="replace")) < 200 and not re.search(
-                r"[/\0]|\.ya?ml$", text
-            )
-            with reading(given) as loader:
-                files = loader.get_sources() if word else ()
-                is_choice = any(source.is_config(f"{group}/{text}") for source in files)
-            if own := None if is_choice else named.named(group, text):
-                text = own.choice
-                below = place or group
-                implied += [f"{below}.{name}={value}" for name, value in own.settings.items()]
-        found = parsed(text)
-        if kind.free and text[:1] not in ("[", "~"):  # several, as methods
-            text = f"[{text}]"
-        elif found and found.is_sweep_override():
-            raise one_of(name, text)
-        elif not found or not isinstance(found.value(), str | list):
-            text = QuotedString(text=text, quote=Quote.double).with_quotes()
-        choices.append(f"{key}={text}")
-    return choices, implied + values
+        text = re.sub(r"""^(['"])(.*)\1$""", r"\2", text)  # Remove a second layer of quotes.
+        if shorthand := _find_shorthand(group, text, overrides):
+            text = shorthand.choice
+            shorthand_assignments += [
+                f"{package or group}.{field}={value}" for field, value in shorthand.settings.items()
+            ]
+        choices.append(f"{key}={_format_choice(name, text, kind)}")
+    return choices, shorthand_assignments + assignments
 
 
-@lru_cache(maxsize=256)  # a sweep's cells often differ in values alone
-def composed(name: str | None, *choices: str, earlier: bool = False) -> DictConfig:
-    """What Hydra makes of a file and these choices, shared: copy it to change it. Raises one of
-    ERRORS."""
-    with reading(choices, earlier=earlier):
-        others = [one for one in choices if not one.startswith(SEARCHED)]
-        return hydra.compose(name, others, return_hydra_config=True)
+@lru_cache(maxsize=256)  # The cells of a sweep often differ only in their values.
+def compose_cached(name: str | None, *choices: str, use_old_defaults: bool = False) -> DictConfig:
+    """Let Hydra compose a file with the chosen presets, and cache the result.
+
+    Args:
+        name: The name of the job's file in `conf/`, or None to compose only the choices.
+        *choices: The overrides for Hydra.
+        use_old_defaults: Whether the defaults of earlier releases apply.
+
+    Returns:
+        A configuration that is shared between callers. Copy it before changing it.
+
+    Raises:
+        Exception: One of `COMPOSITION_ERRORS`, if Hydra fails.
+    """
+    with hydra_context(choices, use_old_defaults=use_old_defaults):
+        overrides = [choice for choice in choices if not choice.startswith(SEARCH_PATH_PREFIX)]
+        return hydra.compose(name, overrides, return_hydra_config=True)
 
 
-def offered(group: str) -> list[str]:
-    """Names of a group's files in conf/."""
-    return sorted(path.stem for path in (CONF / group).glob("*.yaml"))
+def list_presets(group: str) -> list[str]:
+    """List the presets of a group.
+
+    Args:
+        group: A directory of `conf/`, such as `masking`.
+
+    Returns:
+        The sorted names of its YAML files, without the extension.
+    """
+    return sorted(path.stem for path in (CONF_DIR / group).glob("*.yaml"))
 
 
-def preset(group: str, name: str) -> dict[str, Any]:
-    """Settings of a file of conf/, the caller's own to change; what refers to a run's others stays
-    as it is written."""
-    node = composed(None, f"+{group}={name}")[group]
+def load_preset(group: str, name: str) -> dict[str, Any]:
+    """Load the settings of one preset, outside any job.
+
+    Args:
+        group: A directory of `conf/`, such as `masking`.
+        name: The name of a YAML file in it, such as `blur`.
+
+    Returns:
+        A new dictionary. If the preset refers to other settings of a run, its interpolations are
+        left unresolved.
+    """
+    node = compose_cached(None, f"+{group}={name}")[group]
     try:
         return OmegaConf.to_container(node, resolve=True)  # type: ignore[return-value]
     except OmegaConfBaseException:
         return OmegaConf.to_container(node)  # type: ignore[return-value]
 
 
-def plain(config: DictConfig) -> dict[str, Any]:
-    """Settings without Hydra's, interpolations as they are written."""
-    found: Any = OmegaConf.to_container(config, resolve=False)
-    found.pop("hydra", None)
-    return found
+def resolve_settings(config: DictConfig, schema: type, *, here: bool = True) -> dict[str, Any]:
+    """Resolve the interpolations of a configuration, and validate it.
 
+    Args:
+        config: The result of `compose_config`.
+        schema: The dataclass with the limits of the settings.
+        here: Whether the job will run on this machine. If not, local paths and addresses are
+            neither expanded nor checked.
 
-def resolve(config: DictConfig, schema: type, *, here: bool = True) -> dict[str, Any]:
-    """Plain settings, interpolations resolved, for a job that runs `here` or elsewhere.
+    Returns:
+        The settings as nested dictionaries, with the names of earlier releases translated.
 
-    Raises UsageError where a required value is missing, where a value is beyond its field's limit,
-    and for what may not be instantiated.
+    Raises:
+        UsageError: If a required value is missing, a value is outside its limit, or a `_target_` is
+            not allowed.
     """
-    own = OmegaConf.masked_copy(config, [str(name) for name in config if name != "hydra"])
-    try:
-        OmegaConf.to_container(own, throw_on_missing=True)  # before interpolations stumble
-        settings: Any = OmegaConf.to_container(own, resolve=True)
-    except MissingMandatoryValue as error:
-        raise _lacking(plain(config), str(error.full_key)) from None
-    except OmegaConfBaseException as error:
-        if found := re.search(r"node `(.+?)` is not a container", str(error)):
-            raise UsageError(f"{found[1]} is empty: give its settings, {found[1]}.<name>") from None
-        raise UsageError(one_line(error).split(" full_key:")[0]) from None
+    settings = _resolve_interpolations(config)
     if not str(settings.get("out", "-")).strip():
-        raise UsageError("out is empty: give out=<directory>")
+        raise UsageError("out is empty. Give the run directory as out=<directory>.")
     if here:
-        settings = at_home(settings)
-    limits.check(settings, schema=schema, anywhere=not here)
-    if plugins := settings.get("plugins", []):
-        check_plugins(plugins)
+        settings = expand_home_paths(settings)
+    check_limits(settings, schema=schema, anywhere=not here)
+    plugins = settings.get("plugins", [])
+    check_plugins(plugins)
     check_targets(settings, plugins)
-    return aliases.current(settings)
+    return old_settings.upgrade_settings(settings)
 
 
-def _lacking(settings: Mapping[str, Any], name: str) -> UsageError:
-    """How to give a value that is missing; a key of the same component that its class does not know
-    probably means it."""
-    *parents, _ = name.split(".")
-    node: Any = settings
-    for parent in parents:
-        node = node[parent]
-    if isinstance(node.get("_target_"), str) and (
-        found := unknown(node, settings.get("plugins") or [])
-    ):
-        key, known = found
-        where = ".".join([*parents, key])
-        return UsageError(f"{where}: no such setting; {suggestion(key, known)}")
-    return UsageError(f"{name} is not set: give {name}=<value>{mistakes.own(name)}")
+def expand_home_paths(value: Any, name: str = "") -> Any:
+    """Expand a leading `~` in all text values, as a shell would in an unquoted word.
 
+    Args:
+        value: Settings of any depth.
+        name: The dotted key of `value`, for error messages.
 
-def at_home(value: Any, name: str = "") -> Any:
-    """Settings with ~ expanded in each path, as a shell does it that sees one.
+    Returns:
+        A copy with the expanded paths.
 
-    Raises UsageError for a path of Windows, which nobody finds here.
+    Raises:
+        UsageError: If there is no home directory, or for a Windows path on another system.
     """
     if isinstance(value, Mapping):
-        return {key: at_home(one, f"{name}.{key}" if name else key) for key, one in value.items()}
+        return {
+            key: expand_home_paths(item, f"{name}.{key}" if name else key)
+            for key, item in value.items()
+        }
     if isinstance(value, list):
-        return [at_home(one, name) for one in value]
-    if isinstance(value, str):
-        if re.match(r"~[^/\s]*(/|$)", value):
-            there = os.path.expanduser(value)
-            if there == value and value.partition("/")[0] == "~":
-                raise UsageError(f"{name}={value}: there is no home folder here; give a whole path")
-            return there
-        if os.name == "posix" and (found := re.match(r"([A-Za-z]):\\", value)):
-            there = value[2:].replace("\\", "/")
+        return [expand_home_paths(item, name) for item in value]
+    return _expand_path(value, name) if isinstance(value, str) else value
+
+
+def _expand_path(text: str, name: str) -> str:
+    """Expand a leading `~` in one value, and reject a Windows path on other systems."""
+    if re.match(r"~[^/\s]*(/|$)", text):
+        expanded = os.path.expanduser(text)
+        if expanded == text and text.partition("/")[0] == "~":
+            raise UsageError(f"{name}={text}: There is no home directory. Give an absolute path.")
+        return expanded
+    if os.name == "posix" and (drive := re.match(r"([A-Za-z]):\\", text)):
+        wsl_path = f"/mnt/{drive[1].lower()}" + text[2:].replace("\\", "/")
+        raise UsageError(f"{name}={text}: This is a Windows path. In WSL, write {wsl_path}.")
+    return text
+
+
+def _compose_with_overrides(
+    job: str, schema: type, overrides: Sequence[str], *, use_old_defaults: bool
+) -> DictConfig:
+    """Compose the chosen files with today's or the old defaults, and then assign the values."""
+    choices, assignments = split_overrides(overrides, schema)
+    if not any(choice.startswith("hydra/job_logging=") for choice in choices):
+        choices.append("hydra/job_logging=stdout")
+    search_paths = [choice for choice in choices if choice.startswith(SEARCH_PATH_PREFIX)]
+    if search_paths:
+        compose_cached.cache_clear()  # The user's own files may have changed since they were read.
+    try:
+        config = copy.deepcopy(compose_cached(job, *choices, use_old_defaults=use_old_defaults))
+    except COMPOSITION_ERRORS as error:
+        defaults = _convert_to_dict(compose_cached(job, *search_paths))
+        raise explain_hydra_error(error, job, defaults) from None
+    defaults = _convert_to_dict(config)
+    for assignment in assignments:
+        _assign_value(config, assignment, schema, defaults)
+    _allow_model_package(config, assignments)
+    return config
+
+
+def _assign_value(
+    config: DictConfig, assignment: str, schema: type, defaults: Mapping[str, Any]
+) -> None:
+    """Parse one `key=value` according to the setting's type, and store it in `config`."""
+    key, _, text = assignment.partition("=")
+    name = key.lstrip("+")
+    has_plus = key != name
+    kind = find_setting_kind(name, schema, defaults)
+    if kind is None:
+        raise explain_unknown_setting(name, defaults, "+" if has_plus else "")
+    value = parse_override_value(text, kind, name)
+    was_removed = old_settings.REMOVED_SETTING.fullmatch(name) is not None
+    may_add = kind.accepts_any_key or has_plus or was_removed
+    try:
+        OmegaConf.update(config, name, value, merge=True, force_add=may_add)
+    except (ConfigAttributeError, ConfigKeyError):
+        raise explain_unknown_setting(name, defaults) from None
+    except (OmegaConfBaseException, ValueError, TypeError) as error:
+        raise explain_hydra_error(error, "", defaults) from None
+
+
+def _allow_model_package(config: DictConfig, assignments: Sequence[str]) -> None:
+    """Add the package of a model class or function that the command line names to `plugins`.
+
+    Only the command line can grant this trust. Files in a run directory may come from anyone.
+    """
+    import_setting = IMPORTED_MODEL_SETTINGS.get(OmegaConf.select(config, "model._target_"))
+    for assignment in assignments:
+        key, _, import_path = assignment.partition("=")
+        package, dot, _ = import_path.partition(".")
+        names_package = key == import_setting and dot and package.isidentifier()
+        if names_package and package not in config.plugins:
+            config.plugins = [*config.plugins, package]
+
+
+def _continues_old_run(config: DictConfig) -> bool:
+    """Return whether the job uses a model in a run directory that was started with old defaults."""
+    # A missing setting or an unreachable store is reported later, with a better message.
+    with suppress(Exception):
+        if "model" in config and "out" in config:
+            return old_settings.uses_old_defaults(read_command_history(str(config.out)))
+    return False
+
+
+def _find_shorthand(group: str, text: str, overrides: Sequence[str]) -> Shorthand | None:
+    """Interpret a group's value as a model name or data path, unless a preset has that name."""
+    if group not in SHORTHAND_GROUPS:
+        return None
+    is_short = len(text.encode(errors="replace")) < MAX_PRESET_NAME_BYTES
+    if is_short and not re.search(r"[/\0]|\.ya?ml$", text):
+        with hydra_context(overrides) as loader:
+            if any(source.is_config(f"{group}/{text}") for source in loader.get_sources()):
+                return None
+    return resolve_shorthand(group, text)
+
+
+def _format_choice(name: str, text: str, kind: SettingKind) -> str:
+    """Write the chosen preset or presets so that Hydra's grammar reads them as names."""
+    if kind.accepts_any_key and text[:1] not in ("[", "~"):  # `methods` takes a list of presets.
+        return f"[{text}]"
+    override = parse_with_hydra(text)
+    if override and override.is_sweep_override():
+        raise explain_multiple_values(name, text)
+    if override and isinstance(override.value(), str | list):
+        return text
+    return QuotedString(text=text, quote=Quote.double).with_quotes()
+
+
+def _convert_to_dict(config: DictConfig) -> dict[str, Any]:
+    """Return the job's settings without Hydra's own, leaving interpolations unresolved."""
+    settings: Any = OmegaConf.to_container(config, resolve=False)
+    settings.pop("hydra", None)
+    return settings
+
+
+def _resolve_interpolations(config: DictConfig) -> dict[str, Any]:
+    """Return the job's settings as resolved dictionaries, or raise UsageError."""
+    job_config = OmegaConf.masked_copy(config, [str(key) for key in config if key != "hydra"])
+    try:
+        # A missing value is reported first, because interpolations that use it fail less clearly.
+        OmegaConf.to_container(job_config, throw_on_missing=True)
+        return OmegaConf.to_container(job_config, resolve=True)  # type: ignore[return-value]
+    except MissingMandatoryValue as error:
+        raise explain_missing_setting(str(error.full_key), _convert_to_dict(config)) from None
+    except OmegaConfBaseException as error:
+        if match := re.search(r"node `(.+?)` is not a container", str(error)):
             raise UsageError(
-                f"{name}={value}: a path of Windows; WSL has it as /mnt/{found[1].lower()}{there}"
-            )
-    return value
+                f"{match[1]} is empty. Give its settings as {match[1]}.<name>=<value>."
+            ) from None
+        raise UsageError(format_one_line(error).split(" full_key:")[0]) from None

@@ -1,4 +1,4 @@
-"""`key=a,b` with -m, as Hydra parses it: axes of a sweep, and cells composed of them."""
+"""Parse the overrides of a sweep (`-m key=a,b`) into axes, and compose the settings of its cells."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -8,75 +8,110 @@ from hydra.core.override_parser.overrides_parser import OverridesParser
 from hydra.core.override_parser.types import ChoiceSweep, IntervalSweep
 from hydra.errors import HydraException
 
-from pipeline.config.files import reading
-from pipeline.config.typed import parts
+from pipeline.config.override_values import split_at_commas
+from pipeline.config.yaml_files import hydra_context
 from pipeline.errors import UsageError
 from pipeline.sweep import Axis, Combination, Sweep
 
-Compose = Callable[[Sequence[str]], dict[str, Any]]
-"""Overrides to settings; raises UsageError."""
+ComposeSettings = Callable[[Sequence[str]], dict[str, Any]]
+"""A function that turns overrides into settings, or raises UsageError."""
 
 
-def parsed(given: Sequence[str], compose: Compose) -> Sweep:
-    """The sweep that overrides describe. `compose`'s settings say under `sweep` how it is made."""
-    with reading() as loader:  # of which glob() asks what there is
+def parse_sweep(overrides: Sequence[str], compose: ComposeSettings) -> Sweep:
+    """Build the sweep that a command line describes.
+
+    Args:
+        overrides: The `key=value` arguments. Those with several values or an interval become axes.
+        compose: Composes the settings of one cell. Their key `sweep` selects the search strategy.
+
+    Returns:
+        The sweep. A cell whose settings are invalid carries its error instead of raising it.
+
+    Raises:
+        UsageError: If an interval or the settings of the search strategy are invalid.
+    """
+    with hydra_context() as loader:  # Hydra's `glob(...)` needs the loader to list the presets.
         parser = OverridesParser.create(config_loader=loader)
-        found = [(one, _axis(one, parser)) for one in given]
-    axes = [axis for _, axis in found if axis]
-    fixed = [one for one, axis in found if not axis]
+        parsed = [(override, _parse_axis(override, parser)) for override in overrides]
+    axes = [axis for _, axis in parsed if axis]
+    fixed_overrides = [override for override, axis in parsed if not axis]
 
-    def of(options: Mapping[str, str]) -> Combination:
+    def compose_cell(options: Mapping[str, str]) -> Combination:
+        """Compose the settings for one value of each axis."""
+        cell_overrides = [f"{key}={value}" for key, value in options.items()]
         try:
-            settings = compose([*fixed, *(f"{key}={value}" for key, value in options.items())])
+            settings = compose([*fixed_overrides, *cell_overrides])
         except UsageError as error:
             return Combination(options=options, error=error)
         settings.pop("sweep", None)
         return Combination(options=options, settings=settings)
 
-    return Sweep(axes=axes, how=_how(fixed, axes, compose), compose=of)
+    strategy = _compose_strategy_settings(fixed_overrides, axes, compose)
+    return Sweep(axes=axes, strategy=strategy, compose=compose_cell)
 
 
-def first(given: Sequence[str]) -> list[str]:
-    """Overrides with the first value of what each sweeps over."""
-    sweep = parsed(given, lambda cell: {"given": cell})
-    return sweep.compose({axis.option: _ends(axis)[0] for axis in sweep.axes}).settings["given"]
+def get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
+    """Reduce the overrides of a sweep to those of its first cell.
+
+    Args:
+        overrides: The `key=value` arguments, some with several values or an interval.
+
+    Returns:
+        The fixed overrides, followed by each axis with its first value or lower bound.
+    """
+    sweep = parse_sweep(overrides, lambda cell_overrides: {"overrides": cell_overrides})
+    first_values = {axis.option: _list_values_or_bounds(axis)[0] for axis in sweep.axes}
+    return sweep.compose(first_values).settings["overrides"]
 
 
-def _how(fixed: Sequence[str], axes: Sequence[Axis], compose: Compose) -> dict[str, Any]:
-    """The settings of the sweep, as the first cell has them, or else the last, or else as given."""
-    for place in (0, -1):
+def _compose_strategy_settings(
+    fixed_overrides: Sequence[str], axes: Sequence[Axis], compose: ComposeSettings
+) -> dict[str, Any]:
+    """Return the `sweep` settings of the first or last cell, or compose them alone if both fail."""
+    for index in (0, -1):
         with suppress(UsageError):
-            ends = [f"{axis.option}={_ends(axis)[place]}" for axis in axes]
-            return dict(compose([*fixed, *ends]).get("sweep") or {})
-    chosen = [one for one in fixed if one.startswith(("sweep=", "sweep.", "+sweep."))]
-    return dict(compose([*chosen, "dataset.name=-", "dataset.shards=-", "out=."])["sweep"])
+            values = [f"{axis.option}={_list_values_or_bounds(axis)[index]}" for axis in axes]
+            return dict(compose([*fixed_overrides, *values]).get("sweep") or {})
+    prefixes = ("sweep=", "sweep.", "+sweep.")
+    strategy_overrides = [override for override in fixed_overrides if override.startswith(prefixes)]
+    placeholders = ["dataset.name=-", "dataset.shards=-", "out=."]
+    return dict(compose([*strategy_overrides, *placeholders])["sweep"])
 
 
-def _ends(axis: Axis) -> Sequence[str]:
+def _list_values_or_bounds(axis: Axis) -> Sequence[str]:
+    """Return the values of a discrete axis, or the two bounds of an interval, as text."""
     if axis.values:
         return axis.values
-    return [f"{int(end) if axis.whole else end}" for end in (axis.low, axis.high)]
+    return [f"{int(bound) if axis.whole else bound}" for bound in (axis.low, axis.high)]
 
 
-def _axis(given: str, parser: OverridesParser) -> Axis | None:
-    """What is tried of one option; None for a single value."""
-    key, _, text = given.partition("=")
+def _parse_axis(text: str, parser: OverridesParser) -> Axis | None:
+    """Return the axis that an override sweeps over, or None if it has a single value."""
+    key, _, value_text = text.partition("=")
     try:
-        (override,) = parser.parse_overrides([given])
-    except HydraException:  # not of its grammar: text with accents, say
-        values = [one for one in parts(text) if one]
+        (override,) = parser.parse_overrides([text])
+    except HydraException:  # Hydra's grammar rejects some ordinary text, such as accents.
+        values = [value for value in split_at_commas(value_text) if value]
         return Axis(option=key, values=values) if len(values) > 1 else None
     if not override.is_sweep_override():
         return None
     sweep: Any = override.value()
-    if not isinstance(sweep, IntervalSweep):
-        typed = isinstance(sweep, ChoiceSweep) and any(type(one) is float for one in sweep.list)
-        return Axis(
-            option=key, values=parts(text) if typed else [*override.sweep_string_iterator()]
+    if isinstance(sweep, IntervalSweep):
+        return _build_interval_axis(key, sweep)
+    if isinstance(sweep, ChoiceSweep) and any(type(value) is float for value in sweep.list):
+        return Axis(option=key, values=split_at_commas(value_text))  # This keeps 1.10 as typed.
+    return Axis(option=key, values=[*override.sweep_string_iterator()])
+
+
+def _build_interval_axis(key: str, interval: IntervalSweep) -> Axis:
+    """Validate the bounds and tags of Hydra's `interval(...)`, and convert it to an axis."""
+    if unknown_tags := sorted(interval.tags - {"log", "int"}):
+        raise UsageError(f"{key}: The tag {unknown_tags[0]!r} is unknown. Use log or int.")
+    low, high = interval.start, interval.end
+    is_log = "log" in interval.tags
+    if low is None or high is None or not low < high or (is_log and low <= 0):
+        raise UsageError(
+            f"{key}: interval({low},{high}) is invalid. Give the lower bound first. With the tag "
+            "log, it must be above 0."
         )
-    if unknown := sorted(sweep.tags - {"log", "int"}):
-        raise UsageError(f"{key}: tag {unknown[0]!r} says nothing; use log or int")
-    low, high, log = sweep.start, sweep.end, "log" in sweep.tags
-    if low is None or high is None or not low < high or (log and low <= 0):
-        raise UsageError(f"{key}: interval({low},{high}): give low, high; above 0 for log")
-    return Axis(option=key, low=low, high=high, log=log, whole="int" in sweep.tags)
+    return Axis(option=key, low=low, high=high, log=is_log, whole="int" in interval.tags)

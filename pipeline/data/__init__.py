@@ -4,20 +4,20 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from pipeline.components import part
+from pipeline.components import build_from_settings
 
 if TYPE_CHECKING:
     from pipeline.data.shards import Shards
 
 
-class Unreadable(OSError):  # noqa: N818 - what it is, not that it is an error
+class StorageUnavailableError(OSError):
     """A sample's bytes cannot be had now: the storage fails, which says nothing of the sample."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SampleRef:
     """One sample of one shard, located but not read: `members` says where each of them lies, by
-    extension: (offset, size) in the tar, or another `pipeline.data.members.Place`."""
+    extension: (offset, size) in the tar, or another `pipeline.data.members.MemberLocation`."""
 
     shard: str
     url: str
@@ -46,26 +46,26 @@ class Sample:
     members: Mapping[str, bytes] = field(default_factory=dict)
     exif: bool | None = False
     window: Sequence[float] | None = None
-    alike: tuple[int, ...] = ()
+    same_name_labels: tuple[int, ...] = ()
 
-    def label_beside(self, prediction: int) -> int | None:
+    def resolve_label(self, prediction: int) -> int | None:
         """The class; of several of one name the one that is predicted, which is right as well."""
-        return prediction if prediction in self.alike else self.label
+        return prediction if prediction in self.same_name_labels else self.label
 
 
-def dataset(settings: Mapping[str, Any]) -> "Shards":
+def build_dataset(settings: Mapping[str, Any]) -> "Shards":
     """The data set alone, without a model."""
-    return part(settings, "dataset")
+    return build_from_settings(settings, "dataset")
 
 
-def addressed(node: Mapping[str, Any]) -> dict[str, Any]:
+def get_dataset_fingerprint_settings(node: Mapping[str, Any]) -> dict[str, Any]:
     """What of a data set's settings addresses depend on. Images that are upright as they are stored
     give the same rows whether others are turned (null) or not; `content` tells of each."""
     found = {"name": node.get("name"), "label": node.get("label"), "exif": bool(node.get("exif"))}
     return found | {name: node[name] for name in ("image", "window") if node.get(name)}
 
 
-FORMATS = {
+EXTENSIONS_BY_FORMAT = {
     "JPEG": ("jpg", "jpeg", "jpe", "jfif"),
     "MPO": ("mpo",),
     "HEIF": ("heic", "heif", "hif"),
@@ -86,9 +86,11 @@ and NumPy's arrays, which it does not read.
 Cameras' formats come first: of several images of one key, the first of them is the photograph,
 another is a mask or a map of it. Arrays come last: beside a photograph they are no image.
 """
-IMAGE_EXTENSIONS = tuple(extension for known in FORMATS.values() for extension in known)
+IMAGE_EXTENSIONS = tuple(
+    extension for known in EXTENSIONS_BY_FORMAT.values() for extension in known
+)
 """Of images, in lower case, no dot."""
-JUNK = frozenset(
+JUNK_NAMES = frozenset(
     "thumbs.db,desktop.ini,__macosx,$recycle.bin,system volume information,lost+found,@eadir,"
     "#recycle,#snapshot,@recycle,@recently-snapshot".split(",")
 )
@@ -98,4 +100,4 @@ begin with a dot."""
 
 def is_junk(name: str) -> bool:
     """Whether a file or folder is hidden, or left by a system, by the last part of its path."""
-    return name.startswith(".") or name.lower() in JUNK
+    return name.startswith(".") or name.lower() in JUNK_NAMES

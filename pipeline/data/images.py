@@ -18,20 +18,20 @@ import numpy as np
 from PIL import ExifTags, Image, ImageOps, UnidentifiedImageError
 
 from pipeline import data
-from pipeline.data import Sample, foreign
-from pipeline.data.foreign import FIX, tiff
+from pipeline.data import Sample, arrays
+from pipeline.data.arrays import SAVE_AS_PNG_ADVICE, describe_tiff
 
-MOST_PIXELS = 100_000_000
+MAX_PIXELS = 100_000_000
 """Largest image that is decoded, in pixels; also what all threads together decode at a time. A
 pixel takes up to 15 bytes on its way to RGB, so 1.5 GB a process."""
-SHORT_SIDE = 512
+MAX_RESIZED_SHORT_SIDE = 512
 """Pixels that a model's resize may give to the short side: no image may pass MOST_PIXELS by it."""
 Image.init()
-if foreign.HEIF:
+if arrays.HAS_HEIF_SUPPORT:
     import pillow_heif  # type: ignore[import-not-found]
 
     pillow_heif.register_heif_opener()
-FORMATS = tuple(name for name in data.FORMATS if name in Image.OPEN)
+DECODED_FORMATS = tuple(name for name in data.EXTENSIONS_BY_FORMAT if name in Image.OPEN)
 """What is decoded, whatever the extension says."""
 Read = Callable[[Image.Image], Image.Image]
 _BITS, _PHOTOMETRIC, _PLANES, _COLOURS, _SAMPLES = 258, 262, 284, 320, 339  # tags of TIFF
@@ -55,7 +55,7 @@ class PixelBudget:
     _changed: threading.Condition = field(default_factory=threading.Condition, init=False)
 
     @contextmanager
-    def of(self, pixels: int) -> Iterator[None]:
+    def reserve(self, pixels: int) -> Iterator[None]:
         """Hold `pixels`, at most all there are, while the block runs."""
         with self._turn, self._changed:  # one waits, the rest behind it: large ones do not starve
             self._changed.wait_for(lambda: self.free >= pixels)
@@ -68,50 +68,52 @@ class PixelBudget:
                 self._changed.notify_all()
 
 
-_budget = PixelBudget(MOST_PIXELS)
+_budget = PixelBudget(MAX_PIXELS)
 
 
-def check_size(width: int, height: int) -> None:
+def check_image_size(width: int, height: int) -> None:
     """Raise ValueError for an image that cannot be decoded and resized within MOST_PIXELS."""
     if width < 1 or height < 1:
         raise ValueError(f"image of {width} x {height} has no pixels")
-    if width * height > MOST_PIXELS:
-        raise ValueError(f"image of {width} x {height} exceeds {MOST_PIXELS:,} pixels")
+    if width * height > MAX_PIXELS:
+        raise ValueError(f"image of {width} x {height} exceeds {MAX_PIXELS:,} pixels")
     short, long = sorted((width, height))
-    if SHORT_SIDE**2 * long > MOST_PIXELS * short:
+    if MAX_RESIZED_SHORT_SIDE**2 * long > MAX_PIXELS * short:
         raise ValueError(
             f"image of {width} x {height} is too long and narrow: with a short side of "
-            f"{SHORT_SIDE} it would exceed {MOST_PIXELS:,} pixels"
+            f"{MAX_RESIZED_SHORT_SIDE} it would exceed {MAX_PIXELS:,} pixels"
         )
 
 
-def size(encoded: bytes, *, exif: bool | None = False, channels: int = 3) -> tuple[int, int]:
+def read_image_size(
+    encoded: bytes, *, exif: bool | None = False, channels: int = 3
+) -> tuple[int, int]:
     """Height and width of the image that `read` would give for a model of so many channels, from
     its header. Raises ValueError for what is no image."""
     found = _array(encoded, channels)
     if found is not None:
-        return foreign.layout(found.shape, channels)[:2]
-    with opened(encoded) as image:
+        return arrays.infer_image_shape(found.shape, channels)[:2]
+    with open_image(encoded) as image:
         width, height = image.size
         turned = exif is not False and _orientation(image, encoded) >= 5
     return (width, height) if turned else (height, width)
 
 
-def check_file(path: Path) -> None:
+def check_image_file(path: Path) -> None:
     """Raise ValueError or OSError for a file that is no image by its header."""
     with path.open("rb") as file:
         try:
-            Image.open(file, formats=FORMATS)
+            Image.open(file, formats=DECODED_FORMATS)
         except Exception:  # `size` knows more formats, and why it is none
-            size(path.read_bytes())
+            read_image_size(path.read_bytes())
 
 
-def of_sample(sample: Sample, channels: int) -> Image.Image | np.ndarray:
+def read_sample_image(sample: Sample, channels: int) -> Image.Image | np.ndarray:
     """What `read` gives of a sample."""
-    return read(sample.encoded, channels=channels, exif=sample.exif, window=sample.window)
+    return read_image(sample.encoded, channels=channels, exif=sample.exif, window=sample.window)
 
 
-def read(
+def read_image(
     encoded: bytes,
     *,
     channels: int = 3,
@@ -125,54 +127,56 @@ def read(
     that says why, as `decode`, and for other channels than the model's.
     """
     plain = window is None and channels in (1, 3)
-    if plain and not encoded.startswith(foreign.NPY):
-        return decode(encoded, exif=exif)
-    found = foreign.stored(encoded, channels)
+    if plain and not encoded.startswith(arrays.NPY_SIGNATURE):
+        return decode_image(encoded, exif=exif)
+    found = arrays.open_array(encoded, channels)
     if found is None:
-        image = opened(encoded)
-        check_size(*image.size)
-        with _budget.of(image.width * image.height):
+        image = open_image(encoded)
+        check_image_size(*image.size)
+        with _budget.reserve(image.width * image.height):
             numbers = _numbers(image, channels, exif, windowed=window is not None)
-            return foreign.fitted(foreign.shares(numbers, window), channels)
-    height, width, count = foreign.layout(found.shape, channels)
-    check_size(width, height)
-    if width * height * count > 3 * MOST_PIXELS:
+            return arrays.convert_channels(arrays.scale_to_unit_range(numbers, window), channels)
+    height, width, count = arrays.infer_image_shape(found.shape, channels)
+    check_image_size(width, height)
+    if width * height * count > 3 * MAX_PIXELS:
         raise ValueError(
-            f"image of {width} x {height} x {count} exceeds {3 * MOST_PIXELS:,} numbers"
+            f"image of {width} x {height} x {count} exceeds {3 * MAX_PIXELS:,} numbers"
         )
-    with _budget.of(max(width * height, width * height * count // 3)):
-        return foreign.fitted(foreign.shares(found.numbers(), window), channels)
+    with _budget.reserve(max(width * height, width * height * count // 3)):
+        return arrays.convert_channels(arrays.scale_to_unit_range(found.load(), window), channels)
 
 
-def decode(encoded: bytes, *, exif: bool | None = False) -> Image.Image:
+def decode_image(encoded: bytes, *, exif: bool | None = False) -> Image.Image:
     """RGB image, by the levels that the file states (`special`), alpha laid on white;
     of several frames the first. It is turned upright as its EXIF tag says unless `exif` is False.
 
     Raises ValueError that says why for anything that is no complete image, or none that fits
     `check_size`. Waits while other threads decode MOST_PIXELS.
     """
-    image = opened(encoded)
-    check_size(*image.size)
-    with _budget.of(image.width * image.height):
-        return rgb(image, exif=exif)
+    image = open_image(encoded)
+    check_image_size(*image.size)
+    with _budget.reserve(image.width * image.height):
+        return decode_opened_image(image, exif=exif)
 
 
-def rgb(image: Image.Image, *, exif: bool | None = None) -> Image.Image:
+def decode_opened_image(image: Image.Image, *, exif: bool | None = None) -> Image.Image:
     """What `decode` gives of the file that an opened image is of, its size unchecked."""
     try:
-        read = special(image)
+        read = choose_special_converter(image)
         image.load()
         image = image if exif is False else _turned(image)
-        return plain(image) if read is None else read(image)
+        return convert_to_rgb(image) if read is None else read(image)
     except Exception as error:  # damaged files make the decoders raise errors of every kind
         raise ValueError(f"image cannot be decoded: {error}") from None
 
 
-def opened_as(image: Image.Image, channels: int) -> Image.Image | np.ndarray:
+def read_opened_image(image: Image.Image, channels: int) -> Image.Image | np.ndarray:
     """What `read` gives of the file that an opened image is of, its size unchecked."""
     if channels in (1, 3):
-        return rgb(image)
-    return foreign.fitted(foreign.shares(_numbers(image, channels, None), None), channels)
+        return decode_opened_image(image)
+    return arrays.convert_channels(
+        arrays.scale_to_unit_range(_numbers(image, channels, None), None), channels
+    )
 
 
 def _numbers(
@@ -180,9 +184,9 @@ def _numbers(
 ) -> np.ndarray:
     """What a photograph says to a model of so many channels, or within a window."""
     try:
-        numbers = exact(image, channels, windowed=windowed)
+        numbers = choose_exact_reader(image, channels, windowed=windowed)
         if numbers is None:
-            return np.asarray(rgb(image, exif=exif))
+            return np.asarray(decode_opened_image(image, exif=exif))
         image.load()
         return numbers(image if exif is False else _turned(image))
     except ValueError:
@@ -191,34 +195,34 @@ def _numbers(
         raise ValueError(f"image cannot be decoded: {error}") from None
 
 
-def opened(encoded: bytes) -> Image.Image:
+def open_image(encoded: bytes) -> Image.Image:
     """An image of which only the header is read. Raises ValueError that says why for none."""
     try:
-        return Image.open(io.BytesIO(encoded), formats=FORMATS)
+        return Image.open(io.BytesIO(encoded), formats=DECODED_FORMATS)
     except UnidentifiedImageError:
-        raise ValueError(foreign.said_of(encoded)) from None
+        raise ValueError(arrays.describe_unreadable_file(encoded)) from None
     except Exception as error:
         raise ValueError(f"image cannot be decoded: {error}") from None
 
 
-def reading(encoded: bytes, *, exif: bool | None) -> str:
+def describe_decoding(encoded: bytes, *, exif: bool | None) -> str:
     """How an image is read where that differs from what it was when the first rows were made, ""
     where it does not: rows stand on it as on the image's bytes."""
     try:
-        image = opened(encoded)
+        image = open_image(encoded)
     except ValueError:
         return ""
     turn = _orientation(image, encoded) if exif is None else 1
     try:
-        own = special(image) is not None
+        own = choose_special_converter(image) is not None
     except Exception:  # it is refused, or damaged
         own = True
     return "levels " * own + f"turned {turn}" * (turn > 1)
 
 
-def upright(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
+def orient_label_map(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
     """A map of whole numbers, of 31 bits, over the stored pixels of an image, turned with it."""
-    turn = 1 if _array(encoded, 3) else _orientation(opened(encoded), encoded)
+    turn = 1 if _array(encoded, 3) else _orientation(open_image(encoded), encoded)
     if turn == 1:
         return map_HW
     picture = Image.fromarray(map_HW.astype(np.int32))
@@ -226,15 +230,15 @@ def upright(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
     return np.asarray(ImageOps.exif_transpose(picture)).astype(map_HW.dtype)
 
 
-def _array(encoded: bytes, channels: int) -> foreign.Stored | None:
+def _array(encoded: bytes, channels: int) -> arrays.LazyArray | None:
     """Numbers that `read` does not leave to Pillow, or that it cannot open, None for others."""
-    if encoded.startswith(foreign.TIFFS) and channels in (1, 3):
+    if encoded.startswith(arrays.TIFF_SIGNATURES) and channels in (1, 3):
         try:
-            opened(encoded)
+            open_image(encoded)
             return None
         except ValueError:
             pass
-    return foreign.stored(encoded, channels)
+    return arrays.open_array(encoded, channels)
 
 
 def _orientation(image: Image.Image, encoded: bytes) -> int:
@@ -261,7 +265,7 @@ def _turned(image: Image.Image) -> Image.Image:
         return image
 
 
-def plain(image: Image.Image) -> Image.Image:
+def convert_to_rgb(image: Image.Image) -> Image.Image:
     """RGB where white is the largest level of the mode; what is transparent lies on white."""
     if image.mode.startswith("I"):
         return _grey(image)
@@ -274,7 +278,7 @@ def plain(image: Image.Image) -> Image.Image:
     return image.convert("RGB")
 
 
-def special(image: Image.Image) -> Read | None:
+def choose_special_converter(image: Image.Image) -> Read | None:
     """How to read a kind that `plain` gets wrong, None for all others. To be asked before the image
     is loaded, which forgets some of it. Raises ValueError for a kind that cannot be read."""
     if image.format == "TIFF":
@@ -290,7 +294,7 @@ def special(image: Image.Image) -> Read | None:
     return None
 
 
-def exact(
+def choose_exact_reader(
     image: Image.Image, channels: int, *, windowed: bool
 ) -> Callable[[Image.Image], np.ndarray] | None:
     """How to read what 8-bit RGB leaves out, None where it says all: grey of 16 bits, and alpha for
@@ -318,11 +322,17 @@ def _tiff(image: Image.Image) -> Read | None:
     inverted = tags.get(_PHOTOMETRIC) == 0
     compressed = image.info.get("compression") != "raw"
     if kind == _SIGNED or (bits > 16 and kind != _FLOAT):
-        raise ValueError(f"{tiff(tags)} does not state which level is white; {FIX}")
+        raise ValueError(
+            f"{describe_tiff(tags)} does not state which level is white; {SAVE_AS_PNG_ADVICE}"
+        )
     if kind == _FLOAT and tags.prefix == b"MM" and compressed:
-        raise ValueError(f"{tiff(tags)}, big-endian and compressed, cannot be read; {FIX}")
+        raise ValueError(
+            f"{describe_tiff(tags)}, big-endian and compressed, cannot be read; {SAVE_AS_PNG_ADVICE}"
+        )
     if bits > 8 and tags.get(_PLANES) == 2 and not compressed:
-        raise ValueError(f"{tiff(tags)}, a plane a channel, cannot be read; {FIX}")
+        raise ValueError(
+            f"{describe_tiff(tags)}, a plane a channel, cannot be read; {SAVE_AS_PNG_ADVICE}"
+        )
     if kind == _FLOAT:
         return partial(_shares, inverted=inverted)
     if image.mode.startswith("I") and (bits < 16 or inverted):
@@ -360,7 +370,9 @@ def _check_jpeg2000(image: Image.Image) -> None:
     signed, bits = start[at + 42] >> 7, (start[at + 42] & 127) + 1
     if signed or (bits > 8 and not image.mode.startswith("I")):
         said = "signed " if signed else ""
-        raise ValueError(f"a JPEG 2000 of {said}{bits}-bit colours cannot be read; {FIX}")
+        raise ValueError(
+            f"a JPEG 2000 of {said}{bits}-bit colours cannot be read; {SAVE_AS_PNG_ADVICE}"
+        )
 
 
 def _grey(
@@ -383,7 +395,7 @@ def _whole_numbers(image: Image.Image) -> Image.Image:
     if low < 0 or high > 65535 or 0 < high < 256:
         raise ValueError(
             f"whole numbers of 32 bits, here from {low} to {high}, do not state which level is "
-            f"white; {FIX}"
+            f"white; {SAVE_AS_PNG_ADVICE}"
         )
     return _grey(image)
 
@@ -396,7 +408,7 @@ def _shares(image: Image.Image, *, inverted: bool = False) -> Image.Image:
         more = ", some no number," if np.isnan(levels_HW).any() else ""
         raise ValueError(
             f"floating-point levels from {low:g} to {high:g}{more} do not state which is white; "
-            f"scale them to 0 to 1, or {FIX}"
+            f"scale them to 0 to 1, or {SAVE_AS_PNG_ADVICE}"
         )
     grey_HW = (levels_HW * 255).round().astype(np.uint8)
     return Image.fromarray(255 - grey_HW if inverted else grey_HW).convert("RGB")
@@ -405,11 +417,11 @@ def _shares(image: Image.Image, *, inverted: bool = False) -> Image.Image:
 def _cleared(image: Image.Image, *, clear: int | tuple[int, ...]) -> Image.Image:
     image = image.copy()
     image.info["transparency"] = clear
-    return plain(image)
+    return convert_to_rgb(image)
 
 
 def _coloured(image: Image.Image, *, colours: tuple[int, ...]) -> Image.Image:
     """A palette in 8 bits where 16 are due: all red, all green, all blue."""
     image = image.copy()
     image.putpalette(np.array(colours, np.uint8).reshape(3, -1).T.tobytes())
-    return plain(image)
+    return convert_to_rgb(image)

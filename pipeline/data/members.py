@@ -19,21 +19,22 @@ import fsspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pipeline.data import SampleRef, Unreadable
-from pipeline.data.urls import local_path
+from pipeline.data import SampleRef, StorageUnavailableError
+from pipeline.data.shard_listing import to_local_path
 from pipeline.errors import UsageError
-from pipeline.system.failures import one_line, retried
+from pipeline.system.error_messages import format_one_line
+from pipeline.system.retry import call_with_retries
 
 Result = TypeVar("Result")
-PAUSES_S: tuple[float, ...] = (0.5, 1, 2, 4, 8, 15)
+RETRY_DELAYS_S: tuple[float, ...] = (0.5, 1, 2, 4, 8, 15)
 """Seconds between tries, some 30 in all: a remount, a renamed file, a busy store come back."""
-GAP = 4096
+MAX_MERGED_GAP_BYTES = 4096
 """Bytes between two members, headers and padding, that cost less than another request."""
-AHEAD = 1536
+READ_AHEAD_BYTES = 1536
 """Bytes read at a header: it, the data of a small member, the next header."""
-KEPT = 6
+MAX_CACHED_ROW_GROUPS = 6
 """Row groups of a column that a process keeps: neighbours are read one after the other."""
-SUFFIXES = (".parquet", ".arrow")
+TABLE_SUFFIXES = (".parquet", ".arrow")
 _LASTING = (ValueError, PermissionError, IsADirectoryError, NotADirectoryError)
 _STAMPS = ("ETag", "etag", "md5Hash", "LastModified", "Last-Modified", "last_modified", "mtime")
 _STAMPS += ("blob_id", "xet_hash")  # of hf://
@@ -45,7 +46,7 @@ class WholeFile(NamedTuple):
     url: str
 
 
-class Cell(NamedTuple):
+class TableCell(NamedTuple):
     """A value in a table: a member with the bytes of an image, or, of several columns, their values
     as JSON."""
 
@@ -55,11 +56,11 @@ class Cell(NamedTuple):
     columns: tuple[str, ...]
 
 
-Place = tuple[int, int] | WholeFile | Cell | bytes
+MemberLocation = tuple[int, int] | WholeFile | TableCell | bytes
 """Offset and size in the sample's tar, a file, a cell of a table, or the content itself."""
 
 
-def contents(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes]:
+def read_sample_members(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes]:
     """The bytes of those of a sample's members that it has.
 
     Raises Unreadable where the storage fails for longer than some 30 seconds, ValueError where a
@@ -67,20 +68,25 @@ def contents(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes]:
     """
     places = {name: ref.members[name] for name in dict.fromkeys(names) if name in ref.members}
     spans = {name: place for name, place in places.items() if type(place) is tuple}
-    found = dict(zip(spans, read_members(ref.url, list(spans.values())), strict=True))
-    return {name: found[name] if name in found else cell(place) for name, place in places.items()}
+    found = dict(zip(spans, read_tar_members(ref.url, list(spans.values())), strict=True))
+    return {
+        name: found[name] if name in found else read_external_member(place)
+        for name, place in places.items()
+    }
 
 
-def read_members(url: str, places: list[tuple[int, int]]) -> list[bytes]:
+def read_tar_members(url: str, places: list[tuple[int, int]]) -> list[bytes]:
     """Members of a tar by (offset, size): just their bytes, neighbours in one request."""
     spans: list[list[int]] = []
     for offset, size in sorted(places):
-        if spans and offset - spans[-1][1] <= GAP:
+        if spans and offset - spans[-1][1] <= MAX_MERGED_GAP_BYTES:
             spans[-1][1] = max(spans[-1][1], offset + size)
         else:
             spans.append([offset, offset + size])
     fetched = {
-        span[0]: patiently(lambda of=span: read_range(*fsspec.core.url_to_fs(url), *of), url)
+        span[0]: read_with_retries(
+            lambda of=span: read_range(*fsspec.core.url_to_fs(url), *of), url
+        )
         for span in spans
     }
     starts = [max(start for start in fetched if start <= offset) for offset, _ in places]
@@ -102,14 +108,14 @@ def read_range(fs: fsspec.AbstractFileSystem, path: str, start: int, end: int) -
     return content
 
 
-def cell(place: WholeFile | Cell | bytes) -> bytes:
+def read_external_member(place: WholeFile | TableCell | bytes) -> bytes:
     """What is not in the sample's tar."""
     if isinstance(place, bytes):
         return place
     if isinstance(place, WholeFile):
-        return patiently(lambda: _whole(place.url), place.url)
+        return read_with_retries(lambda: _whole(place.url), place.url)
     table = _group(place.url, place.group, place.columns).read()
-    if len(place.columns) > 1 or not is_bytes(table.schema.field(0).type):
+    if len(place.columns) > 1 or not is_binary_type(table.schema.field(0).type):
         return json.dumps(table.slice(place.row, 1).to_pylist()[0], default=str).encode()
     found = table.column(0)[place.row].as_py()
     if found is None:
@@ -123,23 +129,25 @@ def _whole(url: str) -> bytes:
     return content
 
 
-def patiently(action: Callable[[], Result], url: str) -> Result:
+def read_with_retries(action: Callable[[], Result], url: str) -> Result:
     """Do it, again after each of PAUSES_S where the storage fails.
 
     Raises Unreadable when it still fails; ValueError, which is said of the bytes, passes at once.
     """
-    lasting = (*_LASTING, *(() if local_path(url) else (FileNotFoundError,)))
+    lasting = (*_LASTING, *(() if to_local_path(url) else (FileNotFoundError,)))
     try:
-        return retried(action, pauses_s=PAUSES_S, passes=lambda e: not isinstance(e, lasting))
+        return call_with_retries(
+            action, delays_s=RETRY_DELAYS_S, is_transient=lambda e: not isinstance(e, lasting)
+        )
     except ValueError:
         raise
     except Exception as error:  # stores' clients have errors of their own
-        said = f"{type(error).__name__}: {one_line(error)}"
-        raise Unreadable(f"{url} cannot be read now: {said}") from error
+        said = f"{type(error).__name__}: {format_one_line(error)}"
+        raise StorageUnavailableError(f"{url} cannot be read now: {said}") from error
 
 
 @dataclass
-class Ranges:
+class RangeReader:
     """A file of `size` bytes read in pieces; `stamp` changes when the file does, None if unknown.
 
     `fetch(start, end)` reads bytes; `stride`: how much to read at once where all is read.
@@ -152,12 +160,12 @@ class Ranges:
     _start: int = field(default=0, init=False)
     _held: bytes = field(default=b"", init=False)
 
-    def at(self, place: int, length: int) -> bytes:
+    def read(self, place: int, length: int) -> bytes:
         """Up to `length` bytes from `place`, fewer at the file's end."""
         length = max(0, min(length, self.size - place))
         first = place - self._start
         if first < 0 or first + length > len(self._held):
-            end = min(place + max(length, AHEAD), self.size)
+            end = min(place + max(length, READ_AHEAD_BYTES), self.size)
             self._start, first = place, 0
             self._held = self.fetch(place, end) if end > place else b""
             if len(self._held) < length:
@@ -166,9 +174,9 @@ class Ranges:
 
 
 @contextmanager
-def ranges(url: str) -> Iterator[Ranges]:
+def open_range_reader(url: str) -> Iterator[RangeReader]:
     """Open a shard; raises whatever its storage does, UsageError where it is no regular file."""
-    path = local_path(url)
+    path = to_local_path(url)
     if path is None:
         fs, name = fsspec.core.url_to_fs(url)
         info = fs.info(name)
@@ -178,9 +186,9 @@ def ranges(url: str) -> Iterator[Ranges]:
             raise UsageError(f"dataset.shards: {url} does not tell its size; copy it to a disk")
 
         def from_store(start: int, end: int) -> bytes:
-            return patiently(lambda: read_range(fs, name, start, end), url)
+            return read_with_retries(lambda: read_range(fs, name, start, end), url)
 
-        yield Ranges(info["size"], stamp_of(info), from_store, 4 << 20)
+        yield RangeReader(info["size"], get_file_stamp(info), from_store, 4 << 20)
         return
     mode = os.stat(path).st_mode
     if not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):  # opening a FIFO would block
@@ -189,12 +197,12 @@ def ranges(url: str) -> Iterator[Ranges]:
         handle = file.fileno()
         found = os.fstat(handle)
         stamp = f"{found.st_size}-{found.st_mtime_ns}"
-        yield Ranges(
+        yield RangeReader(
             found.st_size, stamp, lambda start, end: os.pread(handle, end - start, start), 1 << 20
         )
 
 
-def stamp_of(info: Mapping[str, Any]) -> str | None:
+def get_file_stamp(info: Mapping[str, Any]) -> str | None:
     """What changes when a store's file does, by its listing; None where that does not tell."""
     known = [info[name] for name in _STAMPS if info.get(name)]
     if not known and isinstance(info.get("created"), datetime.datetime):
@@ -202,12 +210,12 @@ def stamp_of(info: Mapping[str, Any]) -> str | None:
     return "-".join(map(str, [info["size"], *known])) if known else None
 
 
-def is_bytes(kind: pa.DataType) -> bool:
+def is_binary_type(kind: pa.DataType) -> bool:
     """Whether values are strings of bytes, as encoded images are."""
     return pa.types.is_binary(kind) or pa.types.is_large_binary(kind)
 
 
-def is_text(kind: pa.DataType) -> bool:
+def is_string_type(kind: pa.DataType) -> bool:
     """Whether values are text, also where each is kept once."""
     if pa.types.is_dictionary(kind):
         kind = kind.value_type
@@ -222,13 +230,13 @@ class TableFile:
         if url.endswith(".arrow"):
             batches = self._batches()
             self.schema: pa.Schema = batches[0].schema
-            self.rows: Sequence[int] = [len(batch) for batch in batches]
+            self.group_sizes: Sequence[int] = [len(batch) for batch in batches]
         else:
             meta = _metadata(url)
             self.schema = meta.schema.to_arrow_schema()
-            self.rows = [meta.row_group(i).num_rows for i in range(meta.num_row_groups)]
+            self.group_sizes = [meta.row_group(i).num_rows for i in range(meta.num_row_groups)]
 
-    def read(self, group: int, columns: Sequence[str]) -> pa.Table:
+    def read_group(self, group: int, columns: Sequence[str]) -> pa.Table:
         """Columns, or fields such as image.bytes, of a row group, flat."""
         if self.url.endswith(".arrow"):
             table = pa.Table.from_batches([self._batches()[group]])
@@ -240,7 +248,7 @@ class TableFile:
 
     def _batches(self) -> list[pa.RecordBatch]:
         """Of a stream, as `datasets` writes it, or of a file."""
-        path = local_path(self.url)
+        path = to_local_path(self.url)
         if path is None:
             with fsspec.open(self.url, "rb") as file:
                 source = pa.py_buffer(file.read())  # type: ignore[union-attr]
@@ -268,7 +276,7 @@ def _metadata(url: str) -> pq.FileMetaData:
         with fsspec.open(url, "rb") as file:
             return pq.read_metadata(file)
 
-    return patiently(read, url)
+    return read_with_retries(read, url)
 
 
 class _Group:
@@ -286,11 +294,13 @@ class _Group:
             found = self._found = self._found or Future()
         if mine:
             try:
-                found.set_result(patiently(lambda: TableFile(url).read(group, columns), url))
+                found.set_result(
+                    read_with_retries(lambda: TableFile(url).read_group(group, columns), url)
+                )
             except BaseException as error:
                 self._found = None
                 found.set_exception(error)
         return found.result()
 
 
-_group = lru_cache(maxsize=KEPT)(_Group)
+_group = lru_cache(maxsize=MAX_CACHED_ROW_GROUPS)(_Group)

@@ -11,19 +11,19 @@ from pathlib import PurePosixPath
 import numpy as np
 
 from pipeline.data import IMAGE_EXTENSIONS
-from pipeline.data.index import ShardIndex
-from pipeline.data.packers import key_of
-from pipeline.data.text import composed, unquoted
+from pipeline.data.labels import compose_accents, strip_quotes
+from pipeline.data.packers import derive_key
+from pipeline.data.tar_index import ShardIndex
 from pipeline.errors import UsageError
 
-Chosen = tuple[ShardIndex, np.ndarray]
-Labels = Callable[[ShardIndex, np.ndarray], np.ndarray]
+ShardSelection = tuple[ShardIndex, np.ndarray]
+LabelReader = Callable[[ShardIndex, np.ndarray], np.ndarray]
 """Class indices of the samples at some places of a shard, -1 where there is none."""
 
 
-def per_class(
-    found: Iterable[Chosen], count: int, labels: Labels, seed: int | None
-) -> Iterator[Chosen]:
+def select_per_class(
+    found: Iterable[ShardSelection], count: int, labels: LabelReader, seed: int | None
+) -> Iterator[ShardSelection]:
     """So many of each class, the first or, with `seed`, any; samples without a label are left."""
     taken: Counter[int] = Counter()
 
@@ -45,7 +45,9 @@ def per_class(
     yield from _split(every, held_n)
 
 
-def drawn(found: Iterable[Chosen], count: int, seed: int) -> Iterator[Chosen]:
+def select_random(
+    found: Iterable[ShardSelection], count: int, seed: int
+) -> Iterator[ShardSelection]:
     """So many, any."""
     every = list(found)
     total = sum(len(places) for _, places in every)
@@ -54,7 +56,7 @@ def drawn(found: Iterable[Chosen], count: int, seed: int) -> Iterator[Chosen]:
     yield from _split(every, held_n)
 
 
-def first(found: Iterable[Chosen], count: int) -> Iterator[Chosen]:
+def select_first(found: Iterable[ShardSelection], count: int) -> Iterator[ShardSelection]:
     """So many, the first; what follows is not looked at."""
     left = count
     for index, places in found:
@@ -64,7 +66,7 @@ def first(found: Iterable[Chosen], count: int) -> Iterator[Chosen]:
             return
 
 
-def sliced(found: Iterable[Chosen], part: int, of: int) -> Iterator[Chosen]:
+def select_slice(found: Iterable[ShardSelection], part: int, of: int) -> Iterator[ShardSelection]:
     """Every `of`-th sample from the one numbered `part`: parts differ by one sample at the most."""
     before = 0
     for index, places in found:
@@ -72,7 +74,7 @@ def sliced(found: Iterable[Chosen], part: int, of: int) -> Iterator[Chosen]:
         before += len(places)
 
 
-def parsed(text: str) -> tuple[int, int]:
+def parse_slice(text: str) -> tuple[int, int]:
     """`i/n` as (i, n), i from 0 to n - 1. Raises UsageError."""
     said = re.fullmatch(r"([0-9]{1,9})/([0-9]{1,9})", text)
     if not said or int(said[1]) >= int(said[2]):
@@ -80,7 +82,7 @@ def parsed(text: str) -> tuple[int, int]:
     return int(said[1]), int(said[2])
 
 
-def _split(every: list[Chosen], held_n: np.ndarray) -> Iterator[Chosen]:
+def _split(every: list[ShardSelection], held_n: np.ndarray) -> Iterator[ShardSelection]:
     begin = 0
     for index, places in every:
         yield index, places[held_n[begin : begin + len(places)]]
@@ -93,12 +95,12 @@ _TAR = re.compile(r"(\S.*?\.tar\"?)[ \t,;|]+(\S.*)")
 _LABELLED = re.compile(r"(.*[^\s,;|])[\s,;|]+\"?-?[0-9]+(?:[.,]0)?\"?")
 
 
-def lines(places: Iterable[tuple[str, str]]) -> str:
+def format_key_list(places: Iterable[tuple[str, str]]) -> str:
     """The text of a list, of samples by shard and key."""
     return "".join(f"{shard} {key}\n" for shard, key in places)
 
 
-class ListedSamples:
+class KeyList:
     """The samples that the text of a list names, of a data set's `shards`, by their names.
 
     A line is `<shard> <key>`, as jobs.select writes it, or a path with or without a label behind
@@ -117,12 +119,12 @@ class ListedSamples:
         self._met: dict[str, str] = {}
         known = set(shards)
         for line in text.split("\n"):
-            line = composed(unquoted(line.strip(_AROUND)))
+            line = compose_accents(strip_quotes(line.strip(_AROUND)))
             if not line:
                 continue
             shard, key = _placed(line, known)
             if shard:
-                called = unquoted(key)
+                called = strip_quotes(key)
                 self._left.setdefault(shard, set()).add(called)
                 self._keys.setdefault(shard, {}).update(dict.fromkeys((called, key), called))
                 continue
@@ -130,16 +132,16 @@ class ListedSamples:
             for path in (first, *others):
                 self._paths.setdefault(path.rpartition("/")[2], []).append((path, first))
 
-    def names(self, shard: str) -> bool:
+    def may_include_shard(self, shard: str) -> bool:
         """Whether samples of a shard may be listed."""
         return bool(self._paths) or shard in self._keys
 
-    def places(self, index: ShardIndex) -> np.ndarray:
+    def find_positions(self, index: ShardIndex) -> np.ndarray:
         """Places of a shard's samples that are listed, int64, ascending."""
         keys, left = self._keys.get(index.shard, {}), self._left.get(index.shard, set())
         held = []
         for place, key in enumerate(index.keys.to_pylist()):
-            said = composed(key)
+            said = compose_accents(key)
             listed = keys.get(said.strip(_AROUND))
             if listed is not None:
                 left.discard(listed)
@@ -147,7 +149,7 @@ class ListedSamples:
                 held.append(place)
         return np.array(held, dtype=np.int64)
 
-    def missing(self) -> Iterator[str]:
+    def iter_unmatched(self) -> Iterator[str]:
         """Paths and keys that fitted no sample so far."""
         for of_name in self._paths.values():
             yield from (path for path, called in of_name if path == called not in self._met)
@@ -171,17 +173,17 @@ class ListedSamples:
 def _placed(line: str, shards: set[str]) -> tuple[str, str]:
     """Shard and key of a line, empty where it names no shard. Both may hold blanks."""
     for between in _BETWEEN.finditer(line):
-        shard = unquoted(line[: between.start()])
+        shard = strip_quotes(line[: between.start()])
         if shard in shards:
             return shard, line[between.end() :].strip(_AROUND)
     elsewhere = _TAR.fullmatch(line)
-    return (unquoted(elsewhere[1]), elsewhere[2]) if elsewhere else ("", "")
+    return (strip_quotes(elsewhere[1]), elsewhere[2]) if elsewhere else ("", "")
 
 
 def _paths(line: str) -> list[str]:
     """What a line may mean as keys, the likely one first: no label, no extension."""
     labelled = _LABELLED.fullmatch(line)
-    said = [unquoted(labelled[1])] if labelled else []
+    said = [strip_quotes(labelled[1])] if labelled else []
     if not said or not _of_image(said[0]):
         said.append(line)  # a name that ends with a number
     found = [_key(path) for path in said]
@@ -189,7 +191,7 @@ def _paths(line: str) -> list[str]:
 
 
 def _key(path: str) -> str:
-    return key_of(path).removeprefix("/") if _of_image(path) else str(PurePosixPath(path))
+    return derive_key(path).removeprefix("/") if _of_image(path) else str(PurePosixPath(path))
 
 
 def _of_image(path: str) -> bool:

@@ -18,52 +18,52 @@ import numpy as np
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
 from pipeline.data import IMAGE_EXTENSIONS, Sample, SampleRef, selection
-from pipeline.data.class_numbers import imagenet
-from pipeline.data.foreign import check_window
-from pipeline.data.images import reading
-from pipeline.data.index import ShardIndex, load
-from pipeline.data.members import contents
-from pipeline.data.names import FIX, listed_names, names_in
-from pipeline.data.paths import path_says_split, says_split
-from pipeline.data.selection import Chosen, ListedSamples
-from pipeline.data.text import of_json, parse_label
-from pipeline.data.urls import (
-    NAMES,
-    braces,
-    is_folder,
-    local_path,
-    matches,
-    read_text,
-    shard_names,
-    small_text,
-    tars,
-    tars_below,
+from pipeline.data.arrays import check_window
+from pipeline.data.class_matching import load_imagenet_spellings
+from pipeline.data.class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
+from pipeline.data.images import describe_decoding
+from pipeline.data.labels import parse_label, parse_label_value
+from pipeline.data.members import read_sample_members
+from pipeline.data.path_conventions import match_split_in_name, match_split_in_path
+from pipeline.data.selection import KeyList, ShardSelection
+from pipeline.data.shard_listing import (
+    CLASS_NAMES_FILE,
+    derive_shard_names,
+    expand_braces,
+    expand_glob,
+    find_tars_below,
+    is_directory,
+    list_declared_tars,
+    read_optional_text,
+    read_required_text,
+    to_local_path,
 )
+from pipeline.data.tar_index import ShardIndex, load_tar_index
 from pipeline.errors import UsageError
 
 logger = logging.getLogger(__name__)
 
-READ_AS = "+"
+STAMP_SEPARATOR = "+"
 """Between the stamp of a shard's file and how its images are read."""
 THREADS_LOCAL, THREADS_REMOTE = 8, 32
 """Shards indexed at once: a disk keeps few requests busy, a store answers many."""
 
 
-class FoundShard(NamedTuple):
+class ShardLocation(NamedTuple):
     """Where a shard is, what rows call it, and whether it is known to hold samples of the wanted
     split alone."""
 
     url: str
     name: str
-    of_split: bool
+    is_within_split: bool
 
 
 @dataclass(frozen=True, kw_only=True)
 class Shards:
     """A data set made of WebDataset tars.
 
-    `split`: a folder's manifest says it (`pipeline.data.urls`), or each json, or else the tars'
-    names and folders (`pipeline.data.paths`). `keys`: see `ListedSamples`. Of what these leave,
+    `split`: a folder's manifest says it (`pipeline.data.shard_listing`), or each json, or else the tars'
+    names and folders (`pipeline.data.path_conventions`). `keys`: see `ListedSamples`. Of what these leave,
     `per_class` chooses first, then `limit`, then `slice`. `exif`: None turns boxes and label
     maps of the stored pixels with the images; True takes these to be upright already; False turns
     nothing, as published results have it.
@@ -91,7 +91,7 @@ class Shards:
     """Names of classes that a model has told."""
 
     def __post_init__(self):
-        limits.check(self, "dataset")
+        limits.check_limits(self, "dataset")
         if self.window is not None:
             check_window(self.window)
         if self.seed is not None and self.limit is None and self.per_class is None:
@@ -100,53 +100,55 @@ class Shards:
                 "dataset.per_class, its size"
             )
         if self.slice is not None:
-            selection.parsed(self.slice)
+            selection.parse_slice(self.slice)
         if self.label != "cls" and not self.label.startswith("json."):
             raise UsageError(f"dataset.label={self.label!r}: use 'cls' or 'json.<field>'")
 
     def urls(self) -> list[str]:
         """Every shard, patterns expanded, in the order given."""
-        return [shard.url for shard in self._shards()]
+        return [shard.url for shard in self._list_shards()]
 
     def shard_names(self) -> list[str]:
         """What rows call every shard, in the order given."""
-        return [shard.name for shard in self._shards()]
+        return [shard.name for shard in self._list_shards()]
 
-    def stamps(self, names: Collection[str]) -> dict[str, str]:
+    def get_stamps(self, names: Collection[str]) -> dict[str, str]:
         """Of these shards, what changes when their files do, or how their images are read."""
-        indexes = self._indexes([shard for shard in self._shards() if shard.name in names])
+        indexes = self._load_indexes(
+            [shard for shard in self._list_shards() if shard.name in names]
+        )
         return {index.shard: self._as_read(index) for index in indexes}
 
-    def _shards(self) -> list[FoundShard]:
+    def _list_shards(self) -> list[ShardLocation]:
         """Every shard, in the order given."""
         found: dict[str, bool] = {}  # whether it is known to hold samples of `split` alone
         urls: list[str] = []
         for pattern in [self.shards] if isinstance(self.shards, str) else self.shards:
-            for part in braces(pattern):
+            for part in expand_braces(pattern):
                 folder, of_split = part.rstrip("/"), True
-                if not is_folder(part):
-                    some, of_split = matches(part), self.split is None
-                elif not (some := tars(folder, self.split)):
-                    some, of_split = tars_below(folder, self.split)
+                if not is_directory(part):
+                    some, of_split = expand_glob(part), self.split is None
+                elif not (some := list_declared_tars(folder, self.split)):
+                    some, of_split = find_tars_below(folder, self.split)
                 urls += some
                 found |= dict.fromkeys(some, of_split)
         if not urls:
             raise UsageError("dataset.shards is empty: name at least one tar, glob or URL")
-        named = zip(urls, shard_names(urls), strict=True)
-        return [FoundShard(url, name, found[url]) for url, name in named]
+        named = zip(urls, derive_shard_names(urls), strict=True)
+        return [ShardLocation(url, name, found[url]) for url, name in named]
 
-    def _indexes(self, shards: Sequence[FoundShard]) -> Iterator[ShardIndex]:
+    def _load_indexes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
         """Where the samples of each lie, in order; ever more ahead, up to one a thread, so that
         whoever needs few shards does not begin many."""
         if not shards:
             return
-        threads = THREADS_REMOTE if local_path(shards[0].url) is None else THREADS_LOCAL
+        threads = THREADS_REMOTE if to_local_path(shards[0].url) is None else THREADS_LOCAL
         pool = ThreadPoolExecutor(threads, thread_name_prefix="index")
         ahead: deque[Future[ShardIndex]] = deque()
         most = 1
         try:
             for shard in shards:
-                ahead.append(pool.submit(load, shard.url, shard.name))
+                ahead.append(pool.submit(load_tar_index, shard.url, shard.name))
                 if len(ahead) >= most:
                     yield ahead.popleft().result()
                     most = min(2 * most, threads)
@@ -155,7 +157,7 @@ class Shards:
         finally:  # whoever has seen enough does not wait for what was begun ahead
             pool.shutdown(wait=False, cancel_futures=True)
 
-    def indexed(self) -> Iterator[Chosen]:
+    def select_samples(self) -> Iterator[ShardSelection]:
         """Every shard in order with the places of its chosen samples (int64, ascending).
 
         Shards are indexed ahead, a bounded number of them; those that `keys` does not name are
@@ -163,37 +165,37 @@ class Shards:
         """
         found = self._listed_in()
         if self.per_class is not None:
-            found = selection.per_class(found, self.per_class, self._labels, self.seed)
+            found = selection.select_per_class(found, self.per_class, self._labels, self.seed)
         if self.limit is not None and self.seed is not None:
-            found = selection.drawn(found, self.limit, self.seed)
+            found = selection.select_random(found, self.limit, self.seed)
         elif self.limit is not None:
-            found = selection.first(found, self.limit)
+            found = selection.select_first(found, self.limit)
         if self.slice is not None:
-            found = selection.sliced(found, *selection.parsed(self.slice))
+            found = selection.select_slice(found, *selection.parse_slice(self.slice))
         return found
 
     def index(self) -> Iterator[SampleRef]:
         """Locate the samples, shard by shard, in tar order."""
-        for index, places in self.indexed():
-            yield from index.refs(places)
+        for index, places in self.select_samples():
+            yield from index.iter_refs(places)
 
-    def _listed_in(self) -> Iterator[Chosen]:
+    def _listed_in(self) -> Iterator[ShardSelection]:
         """Every shard that `keys` names, with the places of its samples there and in `split`."""
-        shards, listed = self._shards(), None
+        shards, listed = self._list_shards(), None
         if self.keys is not None:
-            text = read_text("dataset.keys", self.keys, "pixel-quorum select writes one")
-            listed = ListedSamples(text, [shard.name for shard in shards], self.keys)
-        wanted = [one for one in shards if listed is None or listed.names(one.name)]
+            text = read_required_text("dataset.keys", self.keys, "pixel-quorum select writes one")
+            listed = KeyList(text, [shard.name for shard in shards], self.keys)
+        wanted = [one for one in shards if listed is None or listed.may_include_shard(one.name)]
         told, of_split = set[str](), False
-        above = _shared([self._place(shard.url) for shard in shards]) if self.split else 0
-        for shard, index in zip(wanted, self._indexes(wanted), strict=True):
-            places = np.arange(len(index)) if listed is None else listed.places(index)
-            if not shard.of_split:
+        above = _shared([self._get_split_path(shard.url) for shard in shards]) if self.split else 0
+        for shard, index in zip(wanted, self._load_indexes(wanted), strict=True):
+            places = np.arange(len(index)) if listed is None else listed.find_positions(index)
+            if not shard.is_within_split:
                 places = places[self._in_split(index, places, above)]
             of_split |= len(places) > 0
             others = set(index.extensions) & set(IMAGE_EXTENSIONS)
             others = _others(index) if len(others) > 1 and not self.image else ""
-            for what, said in (("left out", index.left_out), ("others", others)):
+            for what, said in (("left out", index.skipped_files_warning), ("others", others)):
                 if said and what not in told:  # of files that are not taken, once a data set
                     told.add(what)
                     logger.warning("%s: %s", index.shard, said)
@@ -203,7 +205,7 @@ class Shards:
                 f"dataset.split={self.split}: no manifest, no field split and no name of a file or "
                 "folder says that a sample is of it; dataset.split=null takes all"
             )
-        if listed is not None and (missing := list(listed.missing())):
+        if listed is not None and (missing := list(listed.iter_unmatched())):
             said = "dataset.keys=%s: %d of its paths are no samples here, the first: %s"
             logger.warning(said, self.keys, len(missing), missing[0])
 
@@ -211,14 +213,16 @@ class Shards:
         """Which samples are of `split`, as bools: by their json, or else by the shard's path, of
         which so many parts are all shards'."""
         split = str(self.split)
-        by_path = path_says_split(self._place(index.url), split, shared) or False
+        by_path = match_split_in_path(self._get_split_path(index.url), split, shared) or False
         said = _fields(index, places, "split")
-        of_split = [says_split(str(one), split) or one == split if one else by_path for one in said]
+        of_split = [
+            match_split_in_name(str(one), split) or one == split if one else by_path for one in said
+        ]
         return np.array(of_split, dtype=bool)
 
-    def _place(self, url: str) -> str:
+    def _get_split_path(self, url: str) -> str:
         """The path of a shard, whose names may say its split."""
-        return local_path(url) or url.partition("?")[0]
+        return to_local_path(url) or url.partition("?")[0]
 
     def _labels(self, index: ShardIndex, places: np.ndarray) -> np.ndarray:
         """Class indices, -1 where there is none."""
@@ -228,7 +232,7 @@ class Shards:
         found = _fields(index, places, self.label.partition(".")[2])
         return np.array([_label(value, names) for value in found], dtype=np.int64)
 
-    def calling(self, names: Sequence[str]) -> Self:
+    def with_model_class_names(self, names: Sequence[str]) -> Self:
         """The same data set, of whose classes only a model has told the names."""
         named = copy(self)
         named.__dict__["_called"] = list(names)
@@ -249,10 +253,10 @@ class Shards:
         how = "upright" if self.exif is None else "levels" if kinds - {"jpg", "jpeg"} else ""
         if self.class_names != "imagenet" and self._class_names:
             how += " named"
-        return f"{index.stamp}{READ_AS}{how}" if index.stamp and how else index.stamp
+        return f"{index.stamp}{STAMP_SEPARATOR}{how}" if index.stamp and how else index.stamp
 
     def read(
-        self, ref: SampleRef, members: Sequence[str] = (), beside: Sequence[str] = ()
+        self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()
     ) -> Sample:
         """Bytes and label of one sample, and those of `members` (extensions) that it has; those of
         `beside` too, but they are not part of the sample's `content`.
@@ -262,17 +266,17 @@ class Shards:
         """
         if ref.error:
             raise ValueError(ref.error)
-        image = self._image(ref, {*members, *beside})
+        image = self._choose_image_member(ref, {*members, *unhashed_members})
         member = self.label.partition(".")[0]
-        found = contents(ref, (image, member, *members, *beside))
+        found = read_sample_members(ref, (image, member, *members, *unhashed_members))
         encoded, raw = found[image], found.get(member)
         label = (
             -1 if raw is None else parse_label(raw, self.label, self._called or self._class_names)
         )
         content = hashlib.blake2b(len(encoded).to_bytes(8, "big"), digest_size=8)
-        for part in (encoded, raw or b"", reading(encoded, exif=self.exif).encode()):
+        for part in (encoded, raw or b"", describe_decoding(encoded, exif=self.exif).encode()):
             content.update(part)
-        others = {name: found[name] for name in (*members, *beside) if name in found}
+        others = {name: found[name] for name in (*members, *unhashed_members) if name in found}
         for name in dict.fromkeys(members):
             if name in others:
                 content.update(f"{name} {len(others[name])} ".encode() + others[name])
@@ -287,7 +291,7 @@ class Shards:
             window=self.window,
         )
 
-    def _image(self, ref: SampleRef, others: Collection[str]) -> str:
+    def _choose_image_member(self, ref: SampleRef, others: Collection[str]) -> str:
         """The member that is the image, none of `others`. Raises ValueError where there is none."""
         if self.image is not None:
             if self.image.lower() not in ref.members:
@@ -302,14 +306,18 @@ class Shards:
         """Class names by index, where known."""
         if self.class_names is None:
             folder = self.shards
-            if not isinstance(folder, str) or braces(folder) != [folder] or not is_folder(folder):
+            if (
+                not isinstance(folder, str)
+                or expand_braces(folder) != [folder]
+                or not is_directory(folder)
+            ):
                 return None
-            place = f"{folder.rstrip('/')}/{NAMES}"  # which jobs.pack has left beside its tars
-            text = small_text(place)
-            return listed_names(text, place, is_json=False) if text else None
+            place = f"{folder.rstrip('/')}/{CLASS_NAMES_FILE}"  # which jobs.pack has left beside its tars
+            text = read_optional_text(place)
+            return parse_class_names(text, place, is_json=False) if text else None
         if self.class_names == "imagenet":
-            return [same[0] for same in imagenet()]
-        return names_in("dataset.class_names", self.class_names, FIX)
+            return [same[0] for same in load_imagenet_spellings()]
+        return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
 
 
 def _shared(places: Sequence[str]) -> int:
@@ -322,7 +330,7 @@ def _shared(places: Sequence[str]) -> int:
 def _label(value: Any, names: Sequence[str]) -> int:
     """The class index that a json states, -1 where there is none: whoever reads it is told why."""
     try:
-        return of_json(value, names=names)
+        return parse_label_value(value, names=names)
     except ValueError:
         return -1
 
@@ -336,7 +344,7 @@ def _others(index: ShardIndex) -> str:
     several = np.flatnonzero(np.bincount(sample, of_image) > 1)
     if not len(several):
         return ""
-    ref = index.ref(int(several[0]))
+    ref = index.get_ref(int(several[0]))
     first, other, *_ = (kind for kind in IMAGE_EXTENSIONS if kind in ref.members)
     return (
         f"{ref.key} has the images .{first} and .{other}: .{first} is taken, with others like it; "
@@ -365,11 +373,11 @@ def _fields(index: ShardIndex, places: np.ndarray, field: str) -> list[Any]:
         if "json" not in ref.members:
             return None
         try:
-            held = json.loads(contents(ref, ["json"])["json"])
+            held = json.loads(read_sample_members(ref, ["json"])["json"])
         except (ValueError, RecursionError):  # whoever reads the sample is told
             return None
         return held.get(field) if isinstance(held, dict) else None
 
-    threads = THREADS_REMOTE if local_path(index.url) is None else THREADS_LOCAL
+    threads = THREADS_REMOTE if to_local_path(index.url) is None else THREADS_LOCAL
     with ThreadPoolExecutor(threads, thread_name_prefix="json") as pool:
-        return list(pool.map(read, index.refs(places)))
+        return list(pool.map(read, index.iter_refs(places)))

@@ -15,20 +15,32 @@ import fsspec
 import numpy as np
 
 from pipeline.data import Sample, SampleRef
-from pipeline.data.class_numbers import Places, places, renumbered, spelled
-from pipeline.data.index import ShardIndex, placed
-from pipeline.data.members import SUFFIXES, WholeFile
-from pipeline.data.packers import Entry, Reader, looked_at, lost
+from pipeline.data.class_matching import (
+    ClassMapping,
+    expand_class_spellings,
+    match_class_names,
+    remap_sample_label,
+)
+from pipeline.data.image_tables import ImageTables, is_path_list
+from pipeline.data.members import TABLE_SUFFIXES, WholeFile
+from pipeline.data.packers import Entry, Reader, format_missing_images, inspect_entries
 from pipeline.data.packers.csv_file import CsvFile
-from pipeline.data.packers.listed import Listed
-from pipeline.data.packers.table import LISTS
-from pipeline.data.paths import folder_split
-from pipeline.data.shards import FoundShard, Shards
-from pipeline.data.table_index import ImageTables, is_list
-from pipeline.data.urls import braces, is_pattern, literal, local_path, shard_names, told
+from pipeline.data.packers.image_files import ImageFiles
+from pipeline.data.packers.table import LIST_SUFFIXES
+from pipeline.data.path_conventions import find_split_directory
+from pipeline.data.shard_listing import (
+    derive_shard_names,
+    escape_existing_prefix,
+    expand_braces,
+    is_glob_pattern,
+    to_local_path,
+    translate_storage_errors,
+)
+from pipeline.data.shards import ShardLocation, Shards
+from pipeline.data.tar_index import ShardIndex, build_index_from_locations
 from pipeline.errors import UsageError
 
-METADATA = ("metadata.csv", "metadata.jsonl", "metadata.parquet", "images.csv")
+METADATA_FILE_NAMES = ("metadata.csv", "metadata.jsonl", "metadata.parquet", "images.csv")
 """Lists beside images in a folder, or in those of splits: as `datasets` has them, and as
 `jobs.pack` does."""
 
@@ -57,36 +69,38 @@ class Images(Shards):
         return self._own_names or None
 
     def read(
-        self, ref: SampleRef, members: Sequence[str] = (), beside: Sequence[str] = ()
+        self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()
     ) -> Sample:
         """As `Shards.read`; classes count as in `class_names`, where that lists them."""
-        sample = super().read(ref, members, beside)
-        return sample if self._places is None else renumbered(sample, self._places)
+        sample = super().read(ref, members, unhashed_members)
+        return sample if self._places is None else remap_sample_label(sample, self._places)
 
     @cached_property
-    def _places(self) -> Places | None:
+    def _places(self) -> ClassMapping | None:
         """Places in `class_names` of the names that the images bring, None where it only calls
         them otherwise."""
         own = self._own_names if self.class_names is not None else []
-        found = places(own, spelled(super().names() or [])) if own else []
+        found = match_class_names(own, expand_class_spellings(super().names() or [])) if own else []
         return dict(enumerate(found)) if any(found) else None
 
     @property
     def _own_names(self) -> list[str]:
         """Those that the images bring."""
-        return list(self._tables.names if self._tables else self._reader.class_names())
+        return list(self._tables.class_names if self._tables else self._reader.class_names())
 
-    def _shards(self) -> list[FoundShard]:
+    def _list_shards(self) -> list[ShardLocation]:
         if self._tables is None:
-            return [FoundShard(self._paths[0], self.name, self.split is None)]
+            return [ShardLocation(self._paths[0], self.name, self.split is None)]
         urls, of_split = self._tables.urls, self.split is None
-        return [FoundShard(*of, of_split) for of in zip(urls, shard_names(urls), strict=True)]
+        return [
+            ShardLocation(*of, of_split) for of in zip(urls, derive_shard_names(urls), strict=True)
+        ]
 
-    def _indexes(self, shards: Sequence[FoundShard]) -> Iterator[ShardIndex]:
+    def _load_indexes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
         for shard in shards:
-            yield self._tables.index(shard.url, shard.name) if self._tables else self._files
+            yield self._tables.build_index(shard.url, shard.name) if self._tables else self._files
 
-    def _image(self, ref: SampleRef, others: Collection[str]) -> str:
+    def _choose_image_member(self, ref: SampleRef, others: Collection[str]) -> str:
         return next(iter(ref.members))
 
     @cached_property
@@ -94,7 +108,7 @@ class Images(Shards):
         given = [self.path] if isinstance(self.path, str) else list(self.path)
         if not given or not all(given):
             raise UsageError("dataset.path is empty: give a folder, a pattern, a list or tables")
-        return [one.rstrip("/") or "/" for path in given for one in braces(path)]
+        return [one.rstrip("/") or "/" for path in given for one in expand_braces(path)]
 
     @cached_property
     def _tables(self) -> ImageTables | None:
@@ -104,23 +118,23 @@ class Images(Shards):
 
     @cached_property
     def _reader(self) -> Reader:
-        place = local_path(self._paths[0]) or ""
+        place = to_local_path(self._paths[0]) or ""
         folder, _, name = place.rpartition("/")
-        if name.lower().endswith((*LISTS, ".parquet")) and not os.path.isdir(place):
+        if name.lower().endswith((*LIST_SUFFIXES, ".parquet")) and not os.path.isdir(place):
             if len(self._paths) > 1:
                 raise UsageError("dataset.path: give one list of images, or join them")
             return self._list(folder or "/", name)
         if len(self._paths) == 1 and (lists := _lists_in(place)):
             readers = {below: self._list(f"{place}/{below}", name) for below, name in lists}
             return readers[""] if "" in readers else _Lists(readers=readers)
-        return Listed(patterns=self._paths, labels=self.labels)
+        return ImageFiles(patterns=self._paths, labels=self.labels)
 
     def _list(self, root: str, name: str) -> CsvFile:
         return _ListAnywhere(root=root, file=name, labels=self.labels, encoding=self.encoding)
 
-    def _place(self, url: str) -> str:
+    def _get_split_path(self, url: str) -> str:
         """With the split that `datasets` has noted beside a table that it saved."""
-        place = super()._place(url)
+        place = super()._get_split_path(url)
         folder, _, name = place.rpartition("/")
         try:
             noted = json.loads(Path(folder, "state.json").read_bytes())["_split"]
@@ -133,7 +147,7 @@ class Images(Shards):
         """The one shard of images in files of their own."""
         names, digest = self._reader.class_names(), hashlib.blake2b(digest_size=16)
         found, missing, errors = list[tuple](), list[Entry](), dict[int, str]()
-        for one in looked_at(self._reader, names, in_place=True):
+        for one in inspect_entries(self._reader, names, in_place=True):
             entry = one if isinstance(one, Entry) else one.entry
             held: dict[str, Any] = {entry.extension: WholeFile(str(entry.image))}
             if isinstance(one, Entry):
@@ -146,12 +160,14 @@ class Images(Shards):
             label = -1 if entry.label is None else entry.label
             found.append((entry.key, label, entry.extension, held))
         if len(missing) == len(found):
-            said = lost(missing) if missing else f"{self.path} holds no images"
+            said = format_missing_images(missing) if missing else f"{self.path} holds no images"
             raise UsageError(f"dataset.path: {said}")
         keys, labels, kinds, members = zip(*found, strict=True)
         label_n, held_at = np.array(labels, dtype=np.int64), members.__getitem__
         url, stamp = self._paths[0], digest.hexdigest()
-        return placed(self.name, url, stamp, keys, label_n, kinds, held_at, errors)
+        return build_index_from_locations(
+            self.name, url, stamp, keys, label_n, kinds, held_at, errors
+        )
 
 
 class _ListAnywhere(CsvFile):
@@ -175,7 +191,7 @@ class _Lists:
                         f"{one.origin}: a class's number, where other lists have names"
                     )
                 label = place[names[one.label]] if names and one.label is not None else one.label
-                split = one.split or folder_split(PurePosixPath(folder, "image"))
+                split = one.split or find_split_directory(PurePosixPath(folder, "image"))
                 yield replace(one, key=f"{folder}/{one.key}", label=label, split=split)
 
     def class_names(self) -> list[str]:
@@ -190,7 +206,7 @@ class _Lists:
 def _lists_in(folder: str) -> list[tuple[str, str]]:
     """Folders below one, itself among them as "", with a list of images in each."""
     found: dict[str, str] = {}
-    for depth, name in product(("", "*/", "*/*/"), METADATA):
+    for depth, name in product(("", "*/", "*/*/"), METADATA_FILE_NAMES):
         for path in sorted(glob(f"{escape(folder)}/{depth}{name}")) if folder else ():
             found.setdefault(os.path.relpath(os.path.dirname(path), folder), name)
     return [("" if below == "." else below, name) for below, name in found.items()]
@@ -198,18 +214,20 @@ def _lists_in(folder: str) -> list[tuple[str, str]]:
 
 def _tables_of(path: str) -> list[str]:
     """Tables that a path names: itself, those of a pattern, or all below a folder."""
-    place, is_named = local_path(path), path.lower().endswith(SUFFIXES)
-    if is_pattern(path):
+    place, is_named = to_local_path(path), path.lower().endswith(TABLE_SUFFIXES)
+    if is_glob_pattern(path):
         if not is_named:
             return []
         pattern = path
     elif os.path.isdir(place) if place is not None else not is_named:
         pattern = f"{path}/**"
     else:
-        return [path] if is_named and not is_list(path) else []
-    with told("dataset.path", path):
-        inside = local_path(pattern)
-        fs, inside = fsspec.core.url_to_fs(pattern if inside is None else literal(inside))
+        return [path] if is_named and not is_path_list(path) else []
+    with translate_storage_errors("dataset.path", path):
+        inside = to_local_path(pattern)
+        fs, inside = fsspec.core.url_to_fs(
+            pattern if inside is None else escape_existing_prefix(inside)
+        )
         held: Any = fs.glob(inside, detail=True)  # Spark calls folders of tables as a table
         files = (str(name) for name, info in held.items() if info.get("type") != "directory")
         found = sorted(filter(_is_table, files))
@@ -221,4 +239,8 @@ def _tables_of(path: str) -> list[str]:
 def _is_table(path: str) -> bool:
     """Whether a file may hold images: no list of them, and nothing that `datasets` keeps beside."""
     name = path.rpartition("/")[2]
-    return name.endswith(SUFFIXES) and name not in METADATA and not name.startswith("cache-")
+    return (
+        name.endswith(TABLE_SUFFIXES)
+        and name not in METADATA_FILE_NAMES
+        and not name.startswith("cache-")
+    )

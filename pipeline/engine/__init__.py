@@ -19,29 +19,29 @@ from torch.utils.flop_counter import FlopCounterMode
 from pipeline.counters import Counters
 from pipeline.engine.device import (
     TokenBudget,
+    interpolate_flops,
     keep_freed_memory,
-    moment,
-    quadratic,
-    seconds_between,
+    measure_elapsed_seconds,
+    record_timestamp,
 )
 from pipeline.models import Model
-from pipeline.models.loading import COUNTED
+from pipeline.models.loading import FUSED_FLOP_FORMULAS
 
-Spent = Callable[[int], None]
+ForwardCounter = Callable[[int], None]
 """Told of forwards as they are done."""
 
 
 __all__ = [
-    "Around",
     "BatchRows",
     "Counters",
     "Engine",
+    "ForwardCounter",
     "ObjectRows",
-    "PerRow",
+    "PerRowProgram",
     "Program",
+    "ProgramWrapper",
     "Reply",
     "Request",
-    "Spent",
     "Task",
 ]
 
@@ -65,7 +65,7 @@ class Program(Protocol):
         share a batch. On the host."""
         ...
 
-    def launch(self, model: Model, pieces: list[Any], spent: Spent) -> Any:
+    def launch(self, model: Model, pieces: list[Any], spent: ForwardCounter) -> Any:
         """Compute all rows of all pieces; on a GPU without waiting for it. Returns what has landed,
         or will have, once the device gets here (`pipeline.engine.device.to_host`)."""
         ...
@@ -80,7 +80,7 @@ class Program(Protocol):
 
 
 @dataclass(frozen=True)
-class Around:
+class ProgramWrapper:
     """A program that runs another one in other circumstances, which a subclass sets in `launch`."""
 
     program: Program
@@ -106,7 +106,7 @@ class ObjectRows(tuple):
         return ObjectRows(self[i] for i in places.tolist())
 
 
-class PerRow:
+class PerRowProgram:
     """What programs share whose rows are `ObjectRows` and whose answers are lists, an item a row.
 
     A subclass gives `lengths` and `launch`, which returns a sequence of items.
@@ -132,7 +132,7 @@ class Request:
     sets = 0
 
     def at(self, context: Any) -> "Request":
-        """Itself, whichever game's coroutine asks (see `pipeline.game.Ask`)."""
+        """Itself, whichever game's coroutine asks (see `pipeline.game.Query`)."""
         return self
 
 
@@ -198,7 +198,9 @@ class Engine:
         self.tokens_per_batch = tokens_per_batch or (2352 if on_cpu else 32768)
         most = 4 * self.tokens_per_batch if on_cpu else None  # a CPU does not say what fits
         self._budgets: defaultdict[Program, TokenBudget] = defaultdict(
-            lambda: TokenBudget(self.tokens_per_batch, growing=tokens_per_batch is None, most=most)
+            lambda: TokenBudget(
+                self.tokens_per_batch, growing=tokens_per_batch is None, max_tokens=most
+            )
         )
         self.counters = Counters()
         self._pools: defaultdict[tuple[Program, int], deque[QueuedRows]] = defaultdict(deque)
@@ -212,7 +214,7 @@ class Engine:
         if on_cpu:
             keep_freed_memory()
 
-    def window(self, rows_per_request: int, tokens_per_row: int) -> int:
+    def choose_images_in_flight(self, rows_per_request: int, tokens_per_row: int) -> int:
         """Images to keep in flight so that two batches are always pooled, at least 2."""
         pooled = max(1, rows_per_request * tokens_per_row)
         return max(2, min(256, -(-2 * self.tokens_per_batch // pooled)))
@@ -300,10 +302,10 @@ class Engine:
             room -= len(places)
         if not pool:
             del self._pools[self._current]
-        start, before = moment(self.model.device), self.counters.forwards
+        start, before = record_timestamp(self.model.device), self.counters.forwards
         counted, size = self._flops_per_row[program], sum(map(len, pieces))
         new = length not in counted and len(counted) < 3  # counting slows a batch down
-        flops = FlopCounterMode(display=False, custom_mapping=COUNTED) if new else None
+        flops = FlopCounterMode(display=False, custom_mapping=FUSED_FLOP_FORMULAS) if new else None
         try:  # a program finds gradients on, whatever the caller has around it
             with torch.inference_mode(False), torch.enable_grad(), flops or nullcontext():
                 landed = program.launch(self.model, pieces, self._spent)
@@ -312,9 +314,9 @@ class Engine:
             return
         if flops is not None:
             counted[length] = flops.get_total_flops() / size
-        per_row = counted[length] if length in counted else quadratic(counted, length)
+        per_row = counted[length] if length in counted else interpolate_flops(counted, length)
         self.counters.flops += round(size * per_row)
-        end, spent = moment(self.model.device), self.counters.forwards - before
+        end, spent = record_timestamp(self.model.device), self.counters.forwards - before
         self._launched.append(
             _Batch(program, length, entries, pieces, landed, start, end, forwards=spent)
         )
@@ -323,13 +325,13 @@ class Engine:
         self.counters.forwards += forwards
 
     def _settle(self, batch: _Batch) -> None:
-        seconds = seconds_between(batch.start, batch.end)
+        seconds = measure_elapsed_seconds(batch.start, batch.end)
         sizes = [len(entry.places) for entry in batch.entries]
         rows, counters = sum(sizes), self.counters
         counters.batches += 1
         counters.tokens += rows * batch.length if batch.forwards else 0
         counters.seconds += seconds
-        self._budgets[batch.program].settled(rows * batch.length, seconds)
+        self._budgets[batch.program].record_batch(rows * batch.length, seconds)
         try:
             answers = batch.program.answer(batch.landed, batch.pieces)
         except Exception as error:
@@ -382,7 +384,7 @@ class Engine:
 T = TypeVar("T")
 
 
-def asking(
+def map_requests(
     coroutine: Generator[Any, Any, T], change: Callable[[Any], Any]
 ) -> Generator[Any, Any, T]:
     """Coroutine: the same, but it asks what `change` makes of each question. It is told of what

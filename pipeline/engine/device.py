@@ -28,7 +28,7 @@ def to_host(tensor: Tensor) -> Tensor:
     return host.copy_(tensor, non_blocking=True)
 
 
-def moment(device: torch.device) -> Any:
+def record_timestamp(device: torch.device) -> Any:
     """Now, as the device counts time: when it gets this far."""
     if device.type != "cuda":
         return time.perf_counter()
@@ -37,7 +37,7 @@ def moment(device: torch.device) -> Any:
     return event
 
 
-def seconds_between(start: Any, end: Any) -> float:
+def measure_elapsed_seconds(start: Any, end: Any) -> float:
     """Seconds from one moment to another, for which it waits."""
     if isinstance(start, float):
         return end - start
@@ -45,7 +45,7 @@ def seconds_between(start: Any, end: Any) -> float:
     return start.elapsed_time(end) / 1e3
 
 
-class Peak:
+class PeakMemory:
     """Bytes in use at the highest since construction, beyond those in use then.
 
     On a GPU those of tensors. On a CPU the process's resident memory, tensors and all: freed blocks
@@ -66,7 +66,7 @@ class Peak:
             Path("/proc/self/clear_refs").write_bytes(b"5")
         self._before = _resident()
 
-    def bytes(self) -> int:
+    def measure_bytes(self) -> int:
         """Waits for the device."""
         if self._device.type == "cuda":
             torch.cuda.synchronize(self._device)
@@ -94,7 +94,7 @@ def keep_freed_memory() -> None:
         pass
 
 
-TRIES = 3
+TIMED_BATCHES_PER_SIZE = 3
 """Full batches of a size whose best says how fast it is: others may keep the machine busy."""
 
 
@@ -105,23 +105,23 @@ class TokenBudget:
 
     tokens: int
     growing: bool
-    most: int | None = None
+    max_tokens: int | None = None
     best_rate: float = 0.0
     rates: list[float] = field(default_factory=list)
 
-    def settled(self, tokens: int, seconds: float) -> None:
+    def record_batch(self, tokens: int, seconds: float) -> None:
         """Double for as long as full batches are at least 5 % faster per token than those of half
         the size, and go back to the last that were."""
         if not self.growing or tokens <= 0.9 * self.tokens:
             return
         self.rates.append(tokens / seconds)
-        if len(self.rates) < TRIES:
+        if len(self.rates) < TIMED_BATCHES_PER_SIZE:
             return
         rate, self.rates = max(self.rates), []
         if rate <= 1.05 * self.best_rate:
             self.tokens //= 2
             self.growing = False
-        elif self.most is not None and 2 * self.tokens > self.most:
+        elif self.max_tokens is not None and 2 * self.tokens > self.max_tokens:
             self.growing = False
         else:
             self.best_rate = rate
@@ -133,7 +133,7 @@ class TokenBudget:
         self.growing = False
 
 
-def quadratic(counted: Mapping[int, float], length: int) -> float:
+def interpolate_flops(counted: Mapping[int, float], length: int) -> float:
     """FLOPs of a row, a quadratic in its length (attention is), through three counted lengths."""
     if length in counted:
         return counted[length]

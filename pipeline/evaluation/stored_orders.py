@@ -13,14 +13,14 @@ from typing import Any, NamedTuple
 
 import pyarrow.compute as pc
 
-from pipeline.components import component, content
-from pipeline.data import addressed, dataset
+from pipeline.components import build_component, describe_component
+from pipeline.data import build_dataset, get_dataset_fingerprint_settings
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
-from pipeline.evaluation.transfer import GEOMETRY
+from pipeline.evaluation.transfer import GEOMETRY_KEYS
 from pipeline.storage import RunDir
-from pipeline.studies.work import target
+from pipeline.studies.work import resolve_target_setting
 
 CHOICE = ("run", "model", "weights", "fingerprints")
 """What says which orders are meant, where a run holds several."""
@@ -28,7 +28,7 @@ FOUND = ("preprocessing",)
 COLUMNS = ("fingerprint", "order_fingerprint", "model", "weights", "order_model", "order_weights")
 
 
-class Origin(NamedTuple):
+class SourceModel(NamedTuple):
     """The model that orders are of; `geometry`: what it sees of an image, as JSON."""
 
     model: str
@@ -40,14 +40,14 @@ class Origin(NamedTuple):
         return f"{self.model} ({self.weights}, input {size})"
 
 
-class Order(NamedTuple):
+class StoredOrder(NamedTuple):
     """The address of a method's orders, and whose they are."""
 
     fingerprint: str
-    origin: Origin
+    origin: SourceModel
 
 
-class Way(NamedTuple):
+class RunVariant(NamedTuple):
     """One way that some parts were made, by their metadata; what its orders depend on besides the
     model: in common, and by method."""
 
@@ -59,14 +59,14 @@ class Way(NamedTuple):
     @classmethod
     def of(
         cls, made: Mapping[str, Any], parts: list[str], data: Shards, plugins: Sequence[str]
-    ) -> "Way":
+    ) -> "RunVariant":
         """Classes are named, on `data`, as those of ours are."""
         settings = made["config"]
         asked = str(settings.get("target"))
         with suppress(UsageError):
-            asked = target({"target": asked}, data.names() or [])
+            asked = resolve_target_setting({"target": asked}, data.names() or [])
         common = {
-            "dataset": addressed(settings["dataset"]),
+            "dataset": get_dataset_fingerprint_settings(settings["dataset"]),
             "target": asked,
             "players": _content(settings.get("players"), plugins),
             "masking": _content(settings.get("masking"), plugins),
@@ -75,7 +75,7 @@ class Way(NamedTuple):
         return cls(made, parts, common, {n: _content(methods[n], plugins) for n in methods})
 
 
-def located(settings: Mapping[str, Any]) -> dict[str, Any]:
+def resolve_stored_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Settings whose `orders`, a run directory, is a mapping of all that there is to know: the run,
     the model that its orders are of, GEOMETRY of that, and the orders' addresses by method. Such a
     mapping, or one of CHOICE, is looked up again.
@@ -92,8 +92,8 @@ def located(settings: Mapping[str, Any]) -> dict[str, Any]:
             "it holds orders of several models"
         )
     plugins = settings.get("plugins", ())
-    data, run = dataset(settings), RunDir(asked["run"], CURVES)
-    mine, ways = Way.of({"config": settings}, [], data, plugins), _ways(run, data, plugins)
+    data, run = build_dataset(settings), RunDir(asked["run"], CURVES)
+    mine, ways = RunVariant.of({"config": settings}, [], data, plugins), _ways(run, data, plugins)
     orders = {name: _orders(name, mine, ways, run, asked) for name in settings["methods"]}
     origins = {origin for found in orders.values() for _, origin in found}
     if len(origins) > 1:
@@ -119,24 +119,28 @@ def located(settings: Mapping[str, Any]) -> dict[str, Any]:
     return dict(settings) | {"orders": known}
 
 
-def _ways(run: RunDir, data: Shards, plugins: Sequence[str]) -> list[Way]:
+def _ways(run: RunDir, data: Shards, plugins: Sequence[str]) -> list[RunVariant]:
     """How a run's parts were made, each way once. Reads footers."""
-    names = run.sealed()
+    names = run.list_parts()
     ways: dict[str, tuple[Mapping[str, Any], list[str]]] = {}
-    found = run.look(run.made, names)
+    found = run.map_part_paths(run.read_part_metadata, names)
     for name, made in zip(names, found, strict=True):
         if made.get("config") and made.get("fingerprints"):
             ways.setdefault(json.dumps(made, sort_keys=True), (made, []))[1].append(name)
     if not ways:
         raise UsageError(f"orders={run.out}: no results there; run {CURVES.job} first")
-    return [Way.of(made, names, data, plugins) for made, names in ways.values()]
+    return [RunVariant.of(made, names, data, plugins) for made, names in ways.values()]
 
 
 def _orders(
-    name: str, mine: Way, ways: Sequence[Way], run: RunDir, asked: Mapping[str, Any]
-) -> list[Order]:
+    name: str, mine: RunVariant, ways: Sequence[RunVariant], run: RunDir, asked: Mapping[str, Any]
+) -> list[StoredOrder]:
     """A method's orders that fit, of the model that is asked for."""
-    fitting, differing, named = defaultdict[str, list[Way]](list), list[list[str]](), set[str]()
+    fitting, differing, named = (
+        defaultdict[str, list[RunVariant]](list),
+        list[list[str]](),
+        set[str](),
+    )
     for way in ways:
         common = list(_differences("", way.common, mine.common))
         for other, fingerprint in way.made["fingerprints"].items():
@@ -172,14 +176,14 @@ def _orders(
     return fits
 
 
-def _order(run: RunDir, ways: Sequence[Way], fingerprint: str) -> Order | None:
+def _order(run: RunDir, ways: Sequence[RunVariant], fingerprint: str) -> StoredOrder | None:
     """The order of rows with a fingerprint; None where they do not say. A way may name rows that
     none of its parts holds, so parts of all are looked at in turn."""
     for names in zip_longest(*(way.parts for way in ways)):
         for way, name in zip(ways, names, strict=True):
             if name is None:
                 continue
-            (table,) = run.each(COLUMNS, lambda _, table: table, [name])
+            (table,) = run.map_part_tables(COLUMNS, lambda _, table: table, [name])
             mine = table.filter(pc.equal(table["fingerprint"], fingerprint)).slice(0, 1)
             for row in mine.to_pylist():
                 if row["order_fingerprint"] is None:
@@ -187,9 +191,9 @@ def _order(run: RunDir, ways: Sequence[Way], fingerprint: str) -> Order | None:
                 # rows that were judged on another model themselves say whose order it is
                 lent = way.made["config"].get("orders") or {}
                 seen = lent.get("preprocessing") or way.made["preprocessing"]
-                geometry = json.dumps({key: seen.get(key) for key in GEOMETRY}, sort_keys=True)
+                geometry = json.dumps({key: seen.get(key) for key in GEOMETRY_KEYS}, sort_keys=True)
                 model, weights = (str(row[f"order_{c}"] or row[c]) for c in ("model", "weights"))
-                return Order(row["order_fingerprint"], Origin(model, weights, geometry))
+                return StoredOrder(row["order_fingerprint"], SourceModel(model, weights, geometry))
     return None
 
 
@@ -209,7 +213,7 @@ def _differences(name: str, there: Any, here: Any) -> Iterator[str]:
 def _content(node: Any, plugins: Sequence[str]) -> Any:
     """What a component is; its settings where it can be built no more."""
     try:
-        return content(component(node, allowed=plugins))
+        return describe_component(build_component(node, allowed=plugins))
     except UsageError:
         return node
 

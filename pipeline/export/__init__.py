@@ -18,13 +18,13 @@ from importlib.util import find_spec
 
 import numpy as np
 
-from pipeline.components.limits import FORMATS, SIZES
+from pipeline.components.limits import EXPORT_FORMATS, EXPORT_SIZES
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
-from pipeline.export.chosen import Chosen, choose
-from pipeline.export.drawing import COLUMNS, Drawing
-from pipeline.export.index import Index
-from pipeline.export.writing import Arrays, Files, Told, Writing
+from pipeline.export.drawing import REQUIRED_COLUMNS, MapRenderer
+from pipeline.export.index import MapIndex
+from pipeline.export.selection import RowSelection, select_rows
+from pipeline.export.writing import FileSink, MapWriter, ProgressCallback, ZarrSink
 from pipeline.storage import RunDir, Storage
 
 logger = logging.getLogger(__name__)
@@ -59,7 +59,7 @@ class Exported:
     problems: Sequence[str]
 
 
-def _silent(maps: int) -> AbstractContextManager[Told]:
+def _silent(maps: int) -> AbstractContextManager[ProgressCallback]:
     return nullcontext(lambda more: None)
 
 
@@ -93,7 +93,7 @@ def export(
     size: str = "input",
     workers: int = 4,
     plugins: Sequence[str] = (),
-    progress: Callable[[int], AbstractContextManager[Told]] = _silent,
+    progress: Callable[[int], AbstractContextManager[ProgressCallback]] = _silent,
 ) -> Exported:
     """Write the maps that are not there yet, and an index of all; arguments as `maps` has them.
 
@@ -108,11 +108,11 @@ def export(
     made = {"what": what, "format": format, "size": size}
     if to is not None:  # else it may be moved with the run
         made["out"] = chosen.run.path()
-    index = Index(place, made)
-    sink = Arrays(place, what, index) if format == "zarr" else Files(place, format)
-    writing = Writing(drawing, index, sink)
+    index = MapIndex(place, made)
+    sink = ZarrSink(place, what, index) if format == "zarr" else FileSink(place, format)
+    writing = MapWriter(drawing, index, sink)
     with progress(chosen.maps) as told:
-        writing.run(chosen.images(COLUMNS), workers, told)
+        writing.run(chosen.images(REQUIRED_COLUMNS), workers, told)
     return Exported(
         to=place.out,
         maps=writing.there + writing.written,
@@ -125,12 +125,12 @@ def export(
 
 def _fitting(what: str, format: str | None, size: str) -> str:
     """The format. Raises UsageError for words that are none, or do not fit together."""
-    for name, word, known in (("what", what, FORMATS), ("size", size, SIZES)):
+    for name, word, known in (("what", what, EXPORT_FORMATS), ("size", size, EXPORT_SIZES)):
         if word not in known:
             raise UsageError(f"{name}={word}: give one of {', '.join(known)}")
-    format = format or FORMATS[what][0]
-    if format not in FORMATS[what]:
-        fits = " or ".join(FORMATS[what])
+    format = format or EXPORT_FORMATS[what][0]
+    if format not in EXPORT_FORMATS[what]:
+        fits = " or ".join(EXPORT_FORMATS[what])
         raise UsageError(f"format={format} does not fit what={what}: give format={fits}")
     if format == "zarr" and find_spec("zarr") is None:
         raise UsageError("format=zarr needs Zarr: pip install 'pixel-quorum[zarr]'")
@@ -139,16 +139,16 @@ def _fitting(what: str, format: str | None, size: str) -> str:
 
 def _opened(
     out: str, what: str, only: Sequence[str], size: str, plugins: Sequence[str]
-) -> tuple[Chosen, Drawing]:
+) -> tuple[RowSelection, MapRenderer]:
     run = RunDir(out, CURVES)
-    provenance = run.metadata()
-    chosen = choose(run, provenance, only, judged=what == "overlay")
-    return chosen, Drawing(provenance, what, size, plugins)
+    provenance = run.read_all_metadata()
+    chosen = select_rows(run, provenance, only, judged=what == "overlay")
+    return chosen, MapRenderer(provenance, what, size, plugins)
 
 
-def _drawn(chosen: Chosen, drawing: Drawing) -> Iterator[Map]:
+def _drawn(chosen: RowSelection, drawing: MapRenderer) -> Iterator[Map]:
     said = [field.name for field in fields(Map) if field.name != "values"]
-    for rows in chosen.images(COLUMNS):
+    for rows in chosen.images(REQUIRED_COLUMNS):
         for row, found in drawing.image([row for row in rows if row["status"] == "ok"]):
             if isinstance(found, np.ndarray):
                 yield Map(**{name: row[name] for name in said}, values=found)

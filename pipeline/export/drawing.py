@@ -16,15 +16,15 @@ from timm.data.transforms import CenterCropOrPad, ResizeKeepRatio
 from torchvision.transforms import CenterCrop, Compose, Grayscale, Resize, ToTensor
 
 from pipeline import players
-from pipeline.components import component
-from pipeline.data.images import of_sample, size
+from pipeline.components import build_component
+from pipeline.data.images import read_image_size, read_sample_image
 from pipeline.errors import UsageError
-from pipeline.models import transform
-from pipeline.players import blank
-from pipeline.players.png import unpacked
-from pipeline.report.gallery import Photographs, Record
+from pipeline.models import ImagePreprocessor
+from pipeline.players import build_blank_view
+from pipeline.players.png import decode_regions
+from pipeline.report.gallery import GalleryRow, RunImageReader
 
-COLUMNS = [
+REQUIRED_COLUMNS = [
     *("dataset", "shard", "key", "method", "objective", "model", "fingerprint", "content"),
     *("status", "prediction", "target", "n_players", "order", "details", "regions", "heat"),
 ]
@@ -33,17 +33,21 @@ PHOTOGRAPH = 0.5
 """Its share in an overlay."""
 
 
-class Drawing:
+class MapRenderer:
     """Draws `what` of rows, `sized` as the model's `input` or as the `image`; `provenance`: their
     run's metadata. Several threads may call it."""
 
-    def __init__(self, provenance: Sequence[Record], what: str, sized: str, plugins: Sequence[str]):
+    def __init__(
+        self, provenance: Sequence[GalleryRow], what: str, sized: str, plugins: Sequence[str]
+    ):
         self._made = {f: entry for entry in provenance for f in entry["fingerprints"].values()}
         self._what, self._own_size, self._plugins = what, sized == "image", plugins
         self._kept = dict[str, Any]()
         self._lock = threading.Lock()
 
-    def image(self, rows: Sequence[Record]) -> Iterator[tuple[Record, np.ndarray | ValueError]]:
+    def image(
+        self, rows: Sequence[GalleryRow]
+    ) -> Iterator[tuple[GalleryRow, np.ndarray | ValueError]]:
         """Maps of one image's rows, or why there is none. Raises UsageError where that is so for
         all images."""
         seen = dict[str, Any]()
@@ -56,7 +60,7 @@ class Drawing:
                 found = ValueError(f"{row['shard']}, {row['key']}: {error}")
             yield row, found
 
-    def _draw(self, row: Record, seen: dict[str, Any]) -> np.ndarray:
+    def _draw(self, row: GalleryRow, seen: dict[str, Any]) -> np.ndarray:
         """Heat, (H, W), NaN where the model saw nothing; places in the order, int32, -1 for none;
         or smooth heat over the photograph, (H, W, 3) in 0..1, (H, W, 4) at its own size."""
         what, smooth, empty = self._what, False, np.nan
@@ -67,9 +71,12 @@ class Drawing:
             map_HW = place_N[self._regions(row, seen)]
         elif row["heat"] is not None:
             input_hw = self._made[row["fingerprint"]]["preprocessing"]["input_size"][1:]
-            map_HW, smooth = players.fine(players.unpacked(row["heat"]), input_hw).numpy(), True
+            map_HW, smooth = (
+                players.upsample_heatmap(players.decode_heatmap(row["heat"]), input_hw).numpy(),
+                True,
+            )
         else:
-            map_HW = heat_of_order(row)[self._regions(row, seen)]
+            map_HW = convert_order_to_heat(row)[self._regions(row, seen)]
         if what == "overlay":
             side = (map_HW.size / row["n_players"]) ** 0.5
             map_HW = gaussian_filter(map_HW.astype(np.float32), 0.4 * side, mode="nearest")
@@ -77,18 +84,20 @@ class Drawing:
             return map_HW
         if not self._own_size:
             return _over(photographs.pixels_HWC, map_HW)
-        smooth, own_hw = smooth or what == "overlay", own_size(photographs)
-        found_HW, seen_HW = laid_back(map_HW, photographs.preprocessing, own_hw, smooth=smooth)
+        smooth, own_hw = smooth or what == "overlay", get_original_size(photographs)
+        found_HW, seen_HW = project_to_original(
+            map_HW, photographs.preprocessing, own_hw, smooth=smooth
+        )
         if what == "overlay":
             return np.dstack([_over(_own_pixels(photographs), np.nan_to_num(found_HW)), seen_HW])
         found_HW[~seen_HW] = empty
         return found_HW
 
-    def _regions(self, row: Record, seen: dict[str, Any]) -> np.ndarray:
+    def _regions(self, row: GalleryRow, seen: dict[str, Any]) -> np.ndarray:
         """The player of each pixel (H, W); the photograph is read only where it has been cut by
         what it shows."""
         if row["regions"] is not None:
-            return unpacked(row["regions"]).numpy()
+            return decode_regions(row["regions"]).numpy()
         made = self._made[row["fingerprint"]]
         players, seen_as = made["config"]["players"], made["preprocessing"]["input_size"]
         found = self._once([players, seen_as], lambda: self._alike(made))
@@ -97,22 +106,22 @@ class Drawing:
         photographs = self._photograph(row, seen)
         name = f"{id(photographs)} {json.dumps(players, sort_keys=True)}"
         if name not in seen:  # cut once for all methods
-            seen[name] = photographs.regions(row)
+            seen[name] = photographs.compute_regions(row)
         return seen[name]
 
     def _alike(self, made: Mapping[str, Any]) -> np.ndarray | None:
         """Regions of players that cut all images alike, None for others."""
-        players = component(made["config"]["players"], "players", self._plugins)
+        players = build_component(made["config"]["players"], "players", self._plugins)
         alike = getattr(players, "alike", False)
-        return players(blank(made["preprocessing"])).numpy() if alike else None
+        return players(build_blank_view(made["preprocessing"])).numpy() if alike else None
 
-    def _photograph(self, row: Record, seen: dict[str, Any]) -> Photographs:
+    def _photograph(self, row: GalleryRow, seen: dict[str, Any]) -> RunImageReader:
         """The row's photograph, read once for all that see it alike."""
         made = self._made[row["fingerprint"]]
         place = json.dumps([made["config"]["dataset"], made["preprocessing"]], sort_keys=True)
         if place not in seen:
             every = self._once(
-                place, lambda: Photographs(row["fingerprint"], self._made, self._plugins)
+                place, lambda: RunImageReader(row["fingerprint"], self._made, self._plugins)
             )
             if every.trouble:
                 raise UsageError(f"the photographs are needed, but {every.trouble}")
@@ -136,23 +145,23 @@ def _over(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
     return PHOTOGRAPH * pixels_HWC + (1 - PHOTOGRAPH) * HEAT(level_HW)[..., :3]
 
 
-def own_size(photographs: Photographs) -> tuple[int, int]:
+def get_original_size(photographs: RunImageReader) -> tuple[int, int]:
     """Height and width of the photograph last read, before it was prepared."""
     sample, channels = photographs.view.sample, photographs.preprocessing["input_size"][0]
     assert sample is not None
-    return size(sample.encoded, exif=sample.exif, channels=channels)
+    return read_image_size(sample.encoded, exif=sample.exif, channels=channels)
 
 
-def _own_pixels(photographs: Photographs) -> np.ndarray:
+def _own_pixels(photographs: RunImageReader) -> np.ndarray:
     """The photograph last read, (H, W, 3) in 0..1; of many channels the first three."""
     assert photographs.view.sample is not None
-    found = of_sample(photographs.view.sample, photographs.preprocessing["input_size"][0])
+    found = read_sample_image(photographs.view.sample, photographs.preprocessing["input_size"][0])
     if not isinstance(found, np.ndarray):
         return np.asarray(found) / 255
     return found[..., :3] if found.shape[2] > 2 else found[..., [0, 0, 0]]
 
 
-def heat_of_order(row: Record) -> np.ndarray:
+def convert_order_to_heat(row: GalleryRow) -> np.ndarray:
     """Rank of each player as heat, float32 (N,): 1 for the first pick, less by 1 / (N - 1) for each
     further one, 0 for the last and for players that were never picked. Of a class-targeted order,
     those count that carry the class."""
@@ -163,12 +172,12 @@ def heat_of_order(row: Record) -> np.ndarray:
     return heat_N
 
 
-def laid_back(
+def project_to_original(
     map_hw: np.ndarray, preprocessing: Mapping[str, Any], size: tuple[int, int], *, smooth: bool
 ) -> tuple[np.ndarray, np.ndarray]:
     """A map (h, w) of the input at each pixel of a photograph of `size`, (H, W), and which of these
     pixels the model saw, (H, W). `smooth`: bilinear, else the nearest value."""
-    seen_at = places(json.dumps(preprocessing, sort_keys=True), *size)
+    seen_at = compute_input_coordinates(json.dumps(preprocessing, sort_keys=True), *size)
     found = map_hw
     for axis, place_P in enumerate(seen_at):
         found = _along(found, place_P, axis, smooth=smooth)
@@ -179,12 +188,14 @@ def laid_back(
 
 
 @lru_cache(64)
-def places(preprocessing: str, height: int, width: int) -> tuple[np.ndarray, np.ndarray]:
+def compute_input_coordinates(
+    preprocessing: str, height: int, width: int
+) -> tuple[np.ndarray, np.ndarray]:
     """Where the centre of each row (H,) and column (W,) of a photograph lies in the input, in
     pixels from its edge; `preprocessing` as JSON."""
     made = json.loads(preprocessing)
     picture: Any = Image.new("1", (width, height))  # of which Pillow resizes next to nothing
-    for step in _steps([transform(made)]):
+    for step in _steps([ImagePreprocessor(made)]):
         if isinstance(step, Resize | ResizeKeepRatio):
             picture = step(picture)
         elif isinstance(step, CenterCrop | CenterCropOrPad | ToTensor):

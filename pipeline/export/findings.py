@@ -21,12 +21,12 @@ from scipy import ndimage
 from pipeline import statistics
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.members import WholeFile
-from pipeline.data.urls import local_path
-from pipeline.export.drawing import laid_back, own_size
-from pipeline.export.index import of_key, of_shard
-from pipeline.findings.image import map_of, region_of
-from pipeline.findings.study import opened
-from pipeline.report.gallery import Photographs
+from pipeline.data.shard_listing import to_local_path
+from pipeline.export.drawing import get_original_size, project_to_original
+from pipeline.export.index import key_to_path, shard_to_name
+from pipeline.findings.evidence import upsample_cells, upsample_cells_to_mask
+from pipeline.findings.study import load_findings
+from pipeline.report.gallery import RunImageReader
 from pipeline.storage import RunDir, Storage
 
 SIDES = ("x", "y", "width", "height")
@@ -34,16 +34,16 @@ HEAT = 256
 """Pixels of a heat map's longer side, at most; FiftyOne stretches it over its image."""
 
 
-def export(run: RunDir, settings: Mapping[str, Any]) -> str:
+def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     """Write those of a run into settings["to"]; says what there is."""
-    _, findings, evidence, _, photographs = opened(run, settings)
+    _, findings, evidence, _, photographs = load_findings(run, settings)
     rows, samples = list[dict[str, Any]](), dict[str, dict[str, Any]]()
     to, lost = Storage(settings["to"]), list[str]()
     places = zip(evidence["shard"].to_pylist(), evidence["key"].to_pylist(), strict=True)
     numbers = {place: number for number, place in enumerate(places)}
     for one in findings:
         assert photographs is not None
-        finding = {"finding": one.group["name"], "what": one.what}
+        finding = {"finding": one.group["name"], "what": one.description}
         finding |= {name: one.summary[name] for name in ("put", "put_low", "put_high")}
         for image in one.images:
             shard, key = image["shard"], image["key"]
@@ -58,7 +58,7 @@ def export(run: RunDir, settings: Mapping[str, Any]) -> str:
             sides = dict(zip(SIDES, frame, strict=True))
             rows.append({name: image[name] for name in columns} | finding | sides)
             samples[f"{shard}/{key}"] = _sample(own, finding, frame, photographs, to)
-    statistics.save(to, "findings", rows)
+    statistics.save_summary(to, "findings", rows)
     labels, files = dict[str, Any](), dict[str, str]()
     for name, sample in samples.items():
         file, (cue,) = sample["filepath"], sample["finding"]["detections"]
@@ -77,24 +77,24 @@ def _sample(
     evidence: Mapping[str, Any],
     finding: Mapping[str, Any],
     frame: list[float],
-    photographs: Photographs,
+    photographs: RunImageReader,
     to: Storage,
 ) -> dict[str, Any]:
     """The image last read as FiftyOne stores one, given its row of `evidence`."""
     shard, key, tags = evidence["shard"], evidence["key"], [f"finding {finding['finding']}"]
-    called = photographs.class_name(evidence["prediction"])
+    called = photographs.format_class(evidence["prediction"])
 
     def detections(frames: list[list[float]], **more: Any) -> dict[str, Any]:
         said = {"_cls": "Detection", "label": called, **more}
         return {"_cls": "Detections", "detections": [said | {"bounding_box": f} for f in frames]}
 
     heat_HW = _on_photograph(
-        map_of(evidence["heat"], photographs.pixels_HWC.shape[:2]), photographs
+        upsample_cells(evidence["heat"], photographs.pixels_HWC.shape[:2]), photographs
     )
     heat, png = Image.fromarray((255 * heat_HW).astype(np.uint8)), io.BytesIO()
     heat.thumbnail((HEAT, HEAT))
     heat.save(png, "PNG")
-    file = f"fields/heat/{of_shard(shard)}/{of_key(key)}.png"
+    file = f"fields/heat/{shard_to_name(shard)}/{key_to_path(key)}.png"
     to.write(to.path(file), png.getvalue())
     return {
         "filepath": _file(photographs, shard, key, to),
@@ -103,23 +103,23 @@ def _sample(
         "evidence": detections(_frames(evidence["cells"], photographs, apart=True)),
         "heat": {"_cls": "Heatmap", "map_path": file, "range": [0, 255]},
         **{
-            name: {"_cls": "Classification", "label": photographs.class_name(evidence[column])}
+            name: {"_cls": "Classification", "label": photographs.format_class(evidence[column])}
             for name, column in (("prediction", "prediction"), ("ground_truth", "label"))
             if evidence[column] is not None
         },
     }
 
 
-def _on_photograph(map_hw: np.ndarray, photographs: Photographs) -> np.ndarray:
+def _on_photograph(map_hw: np.ndarray, photographs: RunImageReader) -> np.ndarray:
     """A map of the model's input at each pixel of the image last read, 0 where that is cropped."""
-    size = own_size(photographs)
-    own_HW, seen_HW = laid_back(map_hw, photographs.preprocessing, size, smooth=False)
+    size = get_original_size(photographs)
+    own_HW, seen_HW = project_to_original(map_hw, photographs.preprocessing, size, smooth=False)
     return own_HW * seen_HW
 
 
-def _frames(cells_P: Any, photographs: Photographs, *, apart: bool = False) -> list[list[float]]:
+def _frames(cells_P: Any, photographs: RunImageReader, *, apart: bool = False) -> list[list[float]]:
     """SIDES of a region of the image last read, or of each of its parts that lie `apart`."""
-    region_hw = region_of(cells_P, photographs.pixels_HWC.shape[:2])
+    region_hw = upsample_cells_to_mask(cells_P, photographs.pixels_HWC.shape[:2])
     parts_hw = region_hw.astype(np.int16)
     if apart:
         ndimage.label(region_hw, output=parts_hw)
@@ -131,14 +131,14 @@ def _frames(cells_P: Any, photographs: Photographs, *, apart: bool = False) -> l
     ]
 
 
-def _file(photographs: Photographs, shard: str, key: str, to: Storage) -> str:
+def _file(photographs: RunImageReader, shard: str, key: str, to: Storage) -> str:
     """Where the image last read lies, a copy beside the labels unless it is a file by itself."""
-    ref, sample = photographs.ref(shard, key), photographs.view.sample
+    ref, sample = photographs.find_sample(shard, key), photographs.view.sample
     assert ref is not None and sample is not None
     member = photographs.data.image or next(e for e in IMAGE_EXTENSIONS if e in ref.members)
     place = ref.members[member.lower()]
-    if isinstance(place, WholeFile) and (own := local_path(place.url)):
+    if isinstance(place, WholeFile) and (own := to_local_path(place.url)):
         return own
-    copy = f"images/{of_shard(shard)}/{of_key(key)}.{member}"
+    copy = f"images/{shard_to_name(shard)}/{key_to_path(key)}.{member}"
     to.write(to.path(copy), sample.encoded)
     return copy

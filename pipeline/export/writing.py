@@ -16,20 +16,29 @@ import numpy as np
 from PIL import Image
 
 from pipeline.errors import UsageError
-from pipeline.export.chosen import Record
-from pipeline.export.drawing import Drawing
-from pipeline.export.index import ANOTHER, Entry, Index, of_key, of_shard, safe, write, writing
+from pipeline.export.drawing import MapRenderer
+from pipeline.export.index import (
+    OTHER_DESTINATION_HINT,
+    IndexEntry,
+    MapIndex,
+    escape_name,
+    key_to_path,
+    shard_to_name,
+    wrap_write_errors,
+    write_file,
+)
+from pipeline.export.selection import Row
 from pipeline.storage import Storage
 
 CHUNK_BYTES = 4_000_000
 """Of a chunk of an array, which holds at least one map."""
 IMAGE = ("shard", "key")
-Told = Callable[[int], None]
+ProgressCallback = Callable[[int], None]
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 
-class Files:
+class FileSink:
     """Writes each map at once, from any thread; `form`: npy or png."""
 
     def __init__(self, to: Storage, form: str):
@@ -37,23 +46,27 @@ class Files:
 
     def path(self, row: Mapping[str, Any]) -> str:
         """Where a row's map lies below the folder."""
-        return f"{row['folder']}/{of_shard(row['shard'])}/{of_key(row['key'])}.{self._form}"
+        return (
+            f"{row['folder']}/{shard_to_name(row['shard'])}/{key_to_path(row['key'])}.{self._form}"
+        )
 
     def earlier(self, row: Mapping[str, Any]) -> str:
         """Where earlier releases have put it."""
-        return f"{row['folder']}/{of_shard(row['shard'])}/{safe(row['key'])}.{self._form}"
+        return (
+            f"{row['folder']}/{shard_to_name(row['shard'])}/{escape_name(row['key'])}.{self._form}"
+        )
 
-    def put(self, entry: Entry, values: np.ndarray) -> list[Entry]:
+    def put(self, entry: IndexEntry, values: np.ndarray) -> list[IndexEntry]:
         """Write a map; the entries of all that are safe now."""
         content = _encoded(values, self._form)
-        write(self._to, self._to.path(entry.path), content)
+        write_file(self._to, self._to.path(entry.path), content)
         return [entry._replace(size=len(content))]
 
-    def remove(self, entry: Entry) -> None:
+    def remove(self, entry: IndexEntry) -> None:
         """Take a map away."""
         self._to.remove(self._to.path(entry.path))
 
-    def rest(self) -> list[Entry]:
+    def flush(self) -> list[IndexEntry]:
         """Nothing waits."""
         return []
 
@@ -75,22 +88,22 @@ def _encoded(values: np.ndarray, form: str) -> bytes:
     return buffer.getvalue()
 
 
-class Arrays:
+class ZarrSink:
     """<to>/<folder>.zarr, a group with the array `what`; a map keeps its place in it. Written a
     chunk at a time. What a killed export has written beyond the index is written over."""
 
-    def __init__(self, to: Storage, what: str, index: Index):
+    def __init__(self, to: Storage, what: str, index: MapIndex):
         self._to, self._what = to, what
         self._taken = index.taken()
         self._groups = dict[str, Any]()
-        self._waiting = defaultdict[str, list[tuple[Entry, np.ndarray]]](list)
+        self._waiting = defaultdict[str, list[tuple[IndexEntry, np.ndarray]]](list)
         self._lock = threading.Lock()
 
     def path(self, row: Mapping[str, Any]) -> str:
         """The array of a row's map, below the folder."""
         return f"{row['folder']}.zarr"
 
-    def put(self, entry: Entry, values: np.ndarray) -> list[Entry]:
+    def put(self, entry: IndexEntry, values: np.ndarray) -> list[IndexEntry]:
         """Take a map; the entries of all that are safe now."""
         entry = entry._replace(size=values.nbytes)
         with self._lock:
@@ -101,7 +114,7 @@ class Arrays:
             waiting.append((entry, values))
             return self._written(entry.path) if len(waiting) >= _together(values) else []
 
-    def remove(self, entry: Entry) -> None:
+    def remove(self, entry: IndexEntry) -> None:
         """Leave an empty place, of no image."""
         with self._lock:  # others write maps of the same chunk, and whoever is last writes it whole
             group = self._group(entry.path)
@@ -109,7 +122,7 @@ class Arrays:
             for name in IMAGE:
                 group[name][entry.place] = ""
 
-    def rest(self) -> list[Entry]:
+    def flush(self) -> list[IndexEntry]:
         """Write what waits."""
         with self._lock:
             return [entry for path in [*self._waiting] for entry in self._written(path)]
@@ -121,10 +134,10 @@ class Arrays:
                 array = group[name]
                 array.resize((self._taken[path], *array.shape[1:]))
 
-    def _written(self, path: str) -> list[Entry]:
+    def _written(self, path: str) -> list[IndexEntry]:
         """Write what waits for an array."""
         waiting = sorted(self._waiting.pop(path), key=lambda one: one[0].place or 0)
-        with writing(self._to, path):
+        with wrap_write_errors(self._to, path):
             group = self._group(path, waiting[0][1])
             fits = group[self._what].shape[1:]
             for entry, values in waiting:
@@ -132,7 +145,7 @@ class Arrays:
                     there, here = ("x".join(map(str, shape)) for shape in (fits, values.shape))
                     raise UsageError(
                         f"format=zarr: {path} holds maps of {there}, {entry.key} of {entry.shard} "
-                        f"has {here}; use format=npy or size=input, or {ANOTHER}"
+                        f"has {here}; use format=npy or size=input, or {OTHER_DESTINATION_HINT}"
                     )
             places = np.array([entry.place for entry, _ in waiting])
             columns = {self._what: np.stack([values for _, values in waiting])}
@@ -175,16 +188,16 @@ def _together(like: np.ndarray) -> int:
     return max(1, CHUNK_BYTES // like.nbytes)
 
 
-class Writing:
+class MapWriter:
     """Counts `there`, maps that were there before, `written` ones, the `size` of both in bytes, and
     `problems`: why others could not be drawn."""
 
-    def __init__(self, drawing: Drawing, index: Index, sink: Files | Arrays):
+    def __init__(self, drawing: MapRenderer, index: MapIndex, sink: FileSink | ZarrSink):
         self._drawing, self._index, self._sink = drawing, index, sink
         self.there = self.written = self.size = 0
         self.problems: list[str] = []
 
-    def run(self, images: Iterable[list[Record]], workers: int, told: Told) -> None:
+    def run(self, images: Iterable[list[Row]], workers: int, told: ProgressCallback) -> None:
         """Write the maps of images, given by their rows, on so many threads."""
         with ThreadPoolExecutor(workers, thread_name_prefix="export") as pool:
             try:
@@ -194,21 +207,21 @@ class Writing:
                     for rows, entries in _ahead(pool, self._drawn, missing, 2 * workers):
                         self._add(entries)
                         told(rows)
-                    self._add(self._sink.rest())
+                    self._add(self._sink.flush())
             finally:
                 self._index.save()
         self._sink.finish()
 
-    def _missing(self, images: Iterable[list[Record]], told: Told) -> Iterator[list[Record]]:
+    def _missing(self, images: Iterable[list[Row]], told: ProgressCallback) -> Iterator[list[Row]]:
         """Rows whose map is not there, or is of an earlier row, with the `entry` it will have."""
         for rows in images:
             new, failed = [], 0
             for row in rows:
                 path = self._sink.path(row)
-                if isinstance(self._sink, Files):
+                if isinstance(self._sink, FileSink):
                     before = self._sink.earlier(row)
                     path = before if self._index.known(before, row["key"]) else path
-                said = {name: row[name] for name in Entry._fields if name in row}
+                said = {name: row[name] for name in IndexEntry._fields if name in row}
                 known = self._index.known(path, row["key"])
                 if row["status"] != "ok":
                     failed += 1
@@ -217,7 +230,7 @@ class Writing:
                         self._index.remove(known)
                     continue
                 place, size = (None, 0) if known is None else (known.place, known.size)
-                entry = Entry(**said, path=path, place=place, size=size)
+                entry = IndexEntry(**said, path=path, place=place, size=size)
                 if known == entry:
                     self.there, self.size = self.there + 1, self.size + size
                 else:
@@ -226,9 +239,9 @@ class Writing:
             if new:
                 yield new
 
-    def _drawn(self, rows: list[Record]) -> tuple[int, list[Entry]]:
+    def _drawn(self, rows: list[Row]) -> tuple[int, list[IndexEntry]]:
         """Draw and write an image's maps: how many were wanted, and entries of what is safe now."""
-        entries = list[Entry]()
+        entries = list[IndexEntry]()
         for row, found in self._drawing.image(rows):
             if isinstance(found, np.ndarray):
                 entries += self._sink.put(row["entry"], found)
@@ -236,7 +249,7 @@ class Writing:
                 self.problems.append(str(found))
         return len(rows), entries
 
-    def _add(self, entries: Iterable[Entry]) -> None:
+    def _add(self, entries: Iterable[IndexEntry]) -> None:
         for entry in entries:
             self._index.add(entry)
             self.written, self.size = self.written + 1, self.size + entry.size

@@ -5,13 +5,13 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any
 
-from pipeline.components import fingerprint
-from pipeline.data import dataset
+from pipeline.components import compute_fingerprint
+from pipeline.data import build_dataset
 from pipeline.errors import UsageError
-from pipeline.evaluation.build import build as build_curves
-from pipeline.findings.image import Cures, EvidenceWork
-from pipeline.findings.rows import EVIDENCE, VERSION
-from pipeline.findings.trials import Album, Census, Trials
+from pipeline.evaluation.build import build_curves_work as build_curves
+from pipeline.findings.evidence import CureWork, EvidenceWork
+from pipeline.findings.rows import EVIDENCE, ROWS_VERSION
+from pipeline.findings.trials import CensusWork, TrialImageLoader, TrialWork
 from pipeline.metrics.boxes import Boxes
 from pipeline.models import Model
 from pipeline.storage import RunDir
@@ -36,11 +36,11 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         known["judge"] = Boxes(**boxes)
 
     def addressed(**content: Any) -> dict[str, Any]:
-        return known | {"fingerprints": {name: fingerprint(content | {"order": order})}}
+        return known | {"fingerprints": {name: compute_fingerprint(content | {"order": order})}}
 
     if settings.get("cures"):
-        return Cures(**addressed(cures=VERSION))
-    evidence = EvidenceWork(**addressed(evidence=VERSION, boxes=boxes))
+        return CureWork(**addressed(cures=ROWS_VERSION))
+    evidence = EvidenceWork(**addressed(evidence=ROWS_VERSION, boxes=boxes))
     if not (file := settings.get("trials") or settings.get("census")):
         return evidence
     run = RunDir(settings["out"], EVIDENCE)
@@ -48,15 +48,17 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         noted = json.loads(run.fs.cat_file(run.path(file)))
     except (FileNotFoundError, ValueError) as error:
         raise UsageError(f"out={run.out}: {file} is gone; run {EVIDENCE.job} again") from error
-    listed = settings["dataset"] | {"keys": run.place(noted["images"])}
-    refs = {(ref.shard, ref.key): ref for ref in dataset({**settings, "dataset": listed}).index()}
-    album = Album(evidence, refs, noted["others"])
-    given = addressed(trials=VERSION, boxes=boxes, file=file)  # which is named by its content
+    listed = settings["dataset"] | {"keys": run.location(noted["images"])}
+    refs = {
+        (ref.shard, ref.key): ref for ref in build_dataset({**settings, "dataset": listed}).index()
+    }
+    album = TrialImageLoader(evidence, refs, noted["others"])
+    given = addressed(trials=ROWS_VERSION, boxes=boxes, file=file)  # which is named by its content
     if settings.get("census"):
-        return Census(**given, groups=noted["groups"], album=album)
-    return Trials(
+        return CensusWork(**given, groups=noted["groups"], image_loader=album)
+    return TrialWork(
         **{one: given[one] for one in ("data", "model", "target", "classes", "fingerprints")},
         groups={tuple(group["tried"][0][:2]): group for group in noted["groups"]},
-        album=album,
-        names={one: curves.names[one] for one in ("model", "weights")},
+        image_loader=album,
+        constant_columns={one: curves.names[one] for one in ("model", "weights")},
     )

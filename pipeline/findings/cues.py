@@ -30,144 +30,149 @@ KNOWN = ("focus_B1HW", "object_B1HW", "ground_BC11", "tones_B2C", "painted_B1HW"
 
 
 @dataclass(frozen=True)
-class Pictures:
+class ImageBatch:
     """Normalised pictures, and the share of each cell that their evidence covers."""
 
     pixels_BCHW: Tensor
-    cells_Bcc: Tensor
+    evidence_Bcc: Tensor
 
     def __len__(self) -> int:
         return len(self.pixels_BCHW)
 
-    def __getitem__(self, some: Any) -> "Pictures":
+    def __getitem__(self, some: Any) -> "ImageBatch":
         """With what is known of each: all groups are tried on the same photographs."""
-        part = Pictures(self.pixels_BCHW[some], self.cells_Bcc[some])
+        part = ImageBatch(self.pixels_BCHW[some], self.evidence_Bcc[some])
         vars(part).update({name: getattr(self, name)[some] for name in KNOWN})
         return part
 
     @cached_property
-    def ground_BC11(self) -> Tensor:
+    def background_BC11(self) -> Tensor:
         """The median colour of each."""
-        return ground(self.pixels_BCHW)
+        return compute_background_colour(self.pixels_BCHW)
 
     @cached_property
-    def near_B1HW(self) -> Tensor:
+    def near_evidence_B1HW(self) -> Tensor:
         """1 in the evidence, fading around it, as players cut through things; 1 everywhere where a
         blank picture is enough."""
-        cells_B1cc = (self.cells_Bcc + (self.cells_Bcc.sum((1, 2), keepdim=True) == 0))[:, None]
+        cells_B1cc = (self.evidence_Bcc + (self.evidence_Bcc.sum((1, 2), keepdim=True) == 0))[
+            :, None
+        ]
         region_B1HW = interpolate(cells_B1cc, self.pixels_BCHW.shape[2:], mode="nearest-exact")
         return (2 * _blurred(region_B1HW, 0.1)).clamp(max=1)
 
     @cached_property
-    def focus_B1HW(self) -> Tensor:
+    def saliency_B1HW(self) -> Tensor:
         """What is striking, in the evidence above all, which is but a part of an object; 0..1."""
         edges_BCHW = _edges(_blurred(self.pixels_BCHW, GRAIN))
         seen_B1HW = _blurred(edges_BCHW.square().mean(1, keepdim=True), 0.06)
-        return _up_to_1((seen_B1HW - ground(seen_B1HW)).clamp(min=0) * (1 + self.near_B1HW))
+        return _up_to_1(
+            (seen_B1HW - compute_background_colour(seen_B1HW)).clamp(min=0)
+            * (1 + self.near_evidence_B1HW)
+        )
 
     @cached_property
     def object_B1HW(self) -> Tensor:
         """1 where the object may be, fading around it."""
-        return (2 * _blurred((self.focus_B1HW > 0.2).float(), 0.06)).clamp(max=1)
+        return (2 * _blurred((self.saliency_B1HW > 0.2).float(), 0.06)).clamp(max=1)
 
     @cached_property
     def tones_B2C(self) -> Tensor:
         """Level and contrast of each channel."""
         contrast_BC = self.pixels_BCHW.amax((2, 3)) - self.pixels_BCHW.amin((2, 3)) + EVEN
-        return torch.stack([self.ground_BC11.flatten(1), contrast_BC], 1)
+        return torch.stack([self.background_BC11.flatten(1), contrast_BC], 1)
 
     @cached_property
-    def painted_B1HW(self) -> Tensor:
+    def foreground_B1HW(self) -> Tensor:
         """How much the object's pixels stand out, 0..1."""
-        apart_B1HW = (self.pixels_BCHW - self.ground_BC11).abs().mean(1, keepdim=True)
+        apart_B1HW = (self.pixels_BCHW - self.background_BC11).abs().mean(1, keepdim=True)
         return _up_to_1(apart_B1HW * self.object_B1HW)
 
     @cached_property
-    def paint_BC(self) -> Tensor:
+    def object_colour_BC(self) -> Tensor:
         """The colour of those that do most."""
-        weight_B1HW = self.painted_B1HW**4 + 1e-9
+        weight_B1HW = self.foreground_B1HW**4 + 1e-9
         return (weight_B1HW * self.pixels_BCHW).sum((2, 3)) / weight_B1HW.sum((2, 3))
 
 
 class Cue(ABC):
     """Something that can be given to pictures, taken from them and looked for in them."""
 
-    words: ClassVar[str]
-    control_words: ClassVar[str] = "what unrelated images have in common"
-    weight: ClassVar[float] = 1.0
+    description: ClassVar[str]
+    control_description: ClassVar[str] = "what unrelated images have in common"
+    ranking_weight: ClassVar[float] = 1.0
     """Less for kinds that can stand in for simpler ones, which are told if they do as much."""
-    of_objects: ClassVar[bool] = False
+    occurs_in_objects: ClassVar[bool] = False
     """Whether objects have some of it, so that it has to outdo that of most other classes."""
-    distinct: ClassVar[float] = 0.5
+    min_distinctness: ClassVar[float] = 0.5
     """Standard deviations by which the group has to have more of it than others."""
-    fewest: ClassVar[int] = 2
+    min_images: ClassVar[int] = 2
     """Pictures that it can be learnt from."""
 
     @classmethod
     @abstractmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self | None:
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
         """What a group has of this kind and others have not; None if there is nothing to try."""
 
     @abstractmethod
-    def on(self, pictures: Pictures) -> Tensor:
+    def add_to(self, pictures: ImageBatch) -> Tensor:
         """Pictures (B, C, H, W) that have it, too."""
 
     @abstractmethod
-    def off(self, pictures: Pictures) -> Tensor:
+    def remove_from(self, pictures: ImageBatch) -> Tensor:
         """Pictures (B, C, H, W) that have it no longer."""
 
     @abstractmethod
-    def likeness(self, pictures: Pictures) -> Tensor:
+    def measure_presence(self, pictures: ImageBatch) -> Tensor:
         """How much of it each has, (B,), in any unit."""
 
     @abstractmethod
-    def region(self, pictures: Pictures) -> Tensor:
+    def locate(self, pictures: ImageBatch) -> Tensor:
         """Where it lies in each, bool (B, H, W)."""
 
-    def alone(self, group: Pictures) -> Tensor:
+    def render_alone(self, group: ImageBatch) -> Tensor:
         """A picture (1, C, H, W) of little else."""
         return group.pixels_BCHW.median(0, keepdim=True).values
 
-    def control(self, group: Pictures, unrelated: Pictures, others: Pictures) -> "Cue":
+    def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> "Cue":
         """A like change that should do nothing: what `unrelated` pictures have in common."""
-        made = self.of(unrelated, others)
+        made = self.fit(unrelated, others)
         assert made is not None
         return made
 
-    def elsewhere(self) -> "Cue | None":
+    def build_displaced_cue(self) -> "Cue | None":
         """The same in another part of the picture, if that means anything."""
         return None
 
-    def off_control(self, pictures: Pictures, control: "Cue") -> Tensor:
+    def remove_control_from(self, pictures: ImageBatch, control: "Cue") -> Tensor:
         """Pictures that still have it, after a change like `off`."""
-        return control.off(pictures)
+        return control.remove_from(pictures)
 
-    def beside(self, pictures: Pictures) -> Tensor | None:
+    def erase_with_margin(self, pictures: ImageBatch) -> Tensor | None:
         """Pictures without its region and what is next to that, if it could be their object."""
         return None
 
 
 @dataclass(frozen=True)
-class Mark(Cue):
+class FixedMark(Cue):
     """The very same pixels in the same place: a logo, a frame, a backdrop. `shifts_I2`: from where
     it is kept to where each of the group's pictures has it."""
 
-    words = "a mark {where}"
-    control_words = "an equally large other region"
+    description = "a mark {where}"
+    control_description = "an equally large other region"
     pixels_CHW: Tensor
-    same_HW: Tensor
+    mask_HW: Tensor
     shifts_I2: Tensor
 
     @classmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self | None:
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
         return cls._at(torch.zeros(len(group), 2, dtype=torch.long), group, others)
 
     @classmethod
-    def _at(cls, shifts_I2: Tensor, group: Pictures, others: Pictures) -> Self | None:
+    def _at(cls, shifts_I2: Tensor, group: ImageBatch, others: ImageBatch) -> Self | None:
         aligned_ICHW, others_OCHW = _rolled(group.pixels_BCHW, -shifts_I2), others.pixels_BCHW
         pixels_CHW = aligned_ICHW.median(0).values
         off_HW = _distance(aligned_ICHW, pixels_CHW, MOST)
-        grounds_OC1 = others.ground_BC11[..., 0]
+        grounds_OC1 = others.background_BC11[..., 0]
         furthest_HW = pixels_CHW.abs().mean(0) + grounds_OC1.abs().mean(1).max()
         maybe_HW = off_HW + EVEN < SAME * furthest_HW  # of most groups next to no pixel
 
@@ -186,51 +191,51 @@ class Mark(Cue):
         same_HW &= max_pool2d(dense_1HW.float(), 5, 1, 2)[0] > 0
         return cls(pixels_CHW, same_HW, shifts_I2) if same_HW.any() else None
 
-    def on(self, pictures: Pictures) -> Tensor:
+    def add_to(self, pictures: ImageBatch) -> Tensor:
         shifts_B2 = self.shifts_I2[torch.arange(len(pictures)) % len(self.shifts_I2)]
         under_BCHW = _rolled(pictures.pixels_BCHW, -shifts_B2)
-        return _rolled(torch.where(self.same_HW, self.pixels_CHW, under_BCHW), shifts_B2)
+        return _rolled(torch.where(self.mask_HW, self.pixels_CHW, under_BCHW), shifts_B2)
 
-    def alone(self, group: Pictures) -> Tensor:
-        return _rolled((self.pixels_CHW * self.same_HW)[None], self.shifts_I2[:1])
+    def render_alone(self, group: ImageBatch) -> Tensor:
+        return _rolled((self.pixels_CHW * self.mask_HW)[None], self.shifts_I2[:1])
 
-    def off(self, pictures: Pictures) -> Tensor:
-        return _emptied(pictures, self.region(pictures))
+    def remove_from(self, pictures: ImageBatch) -> Tensor:
+        return _emptied(pictures, self.locate(pictures))
 
-    def off_control(self, pictures: Pictures, control: Cue) -> Tensor:
-        return _emptied(pictures, _across(self.region(pictures)))
+    def remove_control_from(self, pictures: ImageBatch, control: Cue) -> Tensor:
+        return _emptied(pictures, _across(self.locate(pictures)))
 
-    def beside(self, pictures: Pictures) -> Tensor:
-        return _emptied(pictures, _widened(self.region(pictures)))
+    def erase_with_margin(self, pictures: ImageBatch) -> Tensor:
+        return _emptied(pictures, _widened(self.locate(pictures)))
 
-    def likeness(self, pictures: Pictures) -> Tensor:
+    def measure_presence(self, pictures: ImageBatch) -> Tensor:
         aligned_BCHW = _rolled(pictures.pixels_BCHW, -self._shifts(pictures))
-        return -(aligned_BCHW - self.pixels_CHW)[:, :, self.same_HW].abs().mean((1, 2))
+        return -(aligned_BCHW - self.pixels_CHW)[:, :, self.mask_HW].abs().mean((1, 2))
 
-    def region(self, pictures: Pictures) -> Tensor:
-        return _rolled(self.same_HW.expand(len(pictures), -1, -1), self._shifts(pictures))
+    def locate(self, pictures: ImageBatch) -> Tensor:
+        return _rolled(self.mask_HW.expand(len(pictures), -1, -1), self._shifts(pictures))
 
-    def control(self, group: Pictures, unrelated: Pictures, others: Pictures) -> Cue:
+    def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> Cue:
         """As large a region in the same place, of what the group has elsewhere."""
-        aligned_ICHW = _rolled(self.off(group), -self.shifts_I2)
+        aligned_ICHW = _rolled(self.remove_from(group), -self.shifts_I2)
         return replace(self, pixels_CHW=_across(aligned_ICHW.median(0).values))
 
-    def elsewhere(self) -> Cue:
-        return replace(self, pixels_CHW=_across(self.pixels_CHW), same_HW=_across(self.same_HW))
+    def build_displaced_cue(self) -> Cue:
+        return replace(self, pixels_CHW=_across(self.pixels_CHW), mask_HW=_across(self.mask_HW))
 
-    def _shifts(self, pictures: Pictures) -> Tensor:
+    def _shifts(self, pictures: ImageBatch) -> Tensor:
         return torch.zeros(len(pictures), 2, dtype=torch.long)
 
 
-class MovingMark(Mark):
+class MovingMark(FixedMark):
     """The very same pixels, wherever the evidence of each picture has them."""
 
-    words = "a mark in any place"
-    weight = 0.95
+    description = "a mark in any place"
+    ranking_weight = 0.95
 
     @classmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self | None:
-        edges_ICHW = _edges(group.pixels_BCHW) * group.near_B1HW
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
+        edges_ICHW = _edges(group.pixels_BCHW) * group.near_evidence_B1HW
         edges_ICHW = normalize(edges_ICHW.flatten(1)).view_as(edges_ICHW)
         fits = (_fit(edges_ICHW, first_CHW) for first_CHW in edges_ICHW[:4])
         shifts_I2 = _peaks(max(fits, key=lambda fit_IHW: float(fit_IHW.amax((1, 2)).sum())))
@@ -239,26 +244,26 @@ class MovingMark(Mark):
         stays = shifts_I2.unique(dim=0, return_counts=True)[1].max() >= MOST * len(group)
         return None if stays else cls._at(shifts_I2, group, others)
 
-    def _shifts(self, pictures: Pictures) -> Tensor:
+    def _shifts(self, pictures: ImageBatch) -> Tensor:
         """Of least squares."""
-        pixels_BCHW, same_1HW = pictures.pixels_BCHW, self.same_HW[None].float()
+        pixels_BCHW, same_1HW = pictures.pixels_BCHW, self.mask_HW[None].float()
         fit_BHW = _fit(pixels_BCHW, self.pixels_CHW * same_1HW)
         return _peaks(2 * fit_BHW - _fit(pixels_BCHW.square(), same_1HW))
 
 
 @dataclass(frozen=True)
-class Colour(Cue):
+class ColourCast(Cue):
     """A tint or a light over the whole picture: each channel's level and contrast, (2, C), of the
     group and of others."""
 
-    words = "the colour of the whole picture"
-    distinct = 2.0  # some of any class's pictures are bluer than the rest
+    description = "the colour of the whole picture"
+    min_distinctness = 2.0  # some of any class's pictures are bluer than the rest
     own_2C: Tensor
     usual_2C: Tensor
     direction_C: Tensor
 
     @classmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self:
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
         own_I2C, usual_O2C = group.tones_B2C, others.tones_B2C
         own_2C, usual_2C = own_I2C.mean(0), usual_O2C.mean(0)
         # Fisher's: photographs differ more in brightness than in hue
@@ -266,90 +271,92 @@ class Colour(Cue):
         varies_CC = varies_CC + EVEN**2 * torch.eye(own_2C.shape[1])
         return cls(own_2C, usual_2C, torch.linalg.solve(varies_CC, (own_2C - usual_2C)[0]))
 
-    def on(self, pictures: Pictures) -> Tensor:
+    def add_to(self, pictures: ImageBatch) -> Tensor:
         (level, contrast), (usual, usual_contrast) = (
             tones_2C[..., None, None] for tones_2C in (self.own_2C, self.usual_2C)
         )
         # one for all channels, else the objects' own colour would come along
         return level + (pictures.pixels_BCHW - usual) * (contrast.max() / usual_contrast.max())
 
-    def off(self, pictures: Pictures) -> Tensor:
-        return replace(self, own_2C=self.usual_2C, usual_2C=self.own_2C).on(pictures)
+    def remove_from(self, pictures: ImageBatch) -> Tensor:
+        return replace(self, own_2C=self.usual_2C, usual_2C=self.own_2C).add_to(pictures)
 
-    def likeness(self, pictures: Pictures) -> Tensor:
+    def measure_presence(self, pictures: ImageBatch) -> Tensor:
         return pictures.tones_B2C[:, 0] @ self.direction_C
 
-    def region(self, pictures: Pictures) -> Tensor:
+    def locate(self, pictures: ImageBatch) -> Tensor:
         return torch.ones_like(pictures.pixels_BCHW[:, 0], dtype=torch.bool)
 
 
 @dataclass(frozen=True)
-class Paint(Cue):
+class ObjectColour(Cue):
     """The colour of what stands out from the ground, whatever its shape."""
 
-    words = "the colour of objects"
-    weight, of_objects = 0.75, True
+    description = "the colour of objects"
+    ranking_weight, occurs_in_objects = 0.75, True
     own_C: Tensor
     usual_C: Tensor
 
     @classmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self:
-        return cls(*(some.paint_BC.median(0).values for some in (group, others)))
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
+        return cls(*(some.object_colour_BC.median(0).values for some in (group, others)))
 
-    def on(self, pictures: Pictures) -> Tensor:
-        painted_B1HW, paint_BC = pictures.painted_B1HW, pictures.paint_BC
+    def add_to(self, pictures: ImageBatch) -> Tensor:
+        painted_B1HW, paint_BC = pictures.foreground_B1HW, pictures.object_colour_BC
         return pictures.pixels_BCHW + painted_B1HW * (self.own_C - paint_BC)[..., None, None]
 
-    def off(self, pictures: Pictures) -> Tensor:
-        return Paint(self.usual_C, self.own_C).on(pictures)
+    def remove_from(self, pictures: ImageBatch) -> Tensor:
+        return ObjectColour(self.usual_C, self.own_C).add_to(pictures)
 
-    def alone(self, group: Pictures) -> Tensor:
+    def render_alone(self, group: ImageBatch) -> Tensor:
         return self.own_C[:, None, None].expand_as(group.pixels_BCHW[:1])
 
-    def likeness(self, pictures: Pictures) -> Tensor:
-        return -(pictures.paint_BC - self.own_C).norm(dim=1)
+    def measure_presence(self, pictures: ImageBatch) -> Tensor:
+        return -(pictures.object_colour_BC - self.own_C).norm(dim=1)
 
-    def region(self, pictures: Pictures) -> Tensor:
-        return pictures.painted_B1HW[:, 0] > 0.5
+    def locate(self, pictures: ImageBatch) -> Tensor:
+        return pictures.foreground_B1HW[:, 0] > 0.5
 
 
 @dataclass(frozen=True)
-class Place(Cue):
+class ObjectPosition(Cue):
     """Where the evidence stands, that of the group and that of others. Pictures are shifted, around
     their edges, so that they keep every pixel."""
 
-    words = "things standing {where}"
-    control_words = "a shift the other way"
+    description = "things standing {where}"
+    control_description = "a shift the other way"
     own_1HW: Tensor
     usual_1HW: Tensor
     way: int = -1
 
     @classmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self:
-        return cls(group.focus_B1HW.mean(0), others.focus_B1HW.mean(0))
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
+        return cls(group.saliency_B1HW.mean(0), others.saliency_B1HW.mean(0))
 
-    def on(self, pictures: Pictures) -> Tensor:
-        shifts_B2 = _peaks(_fit(pictures.focus_B1HW, self.own_1HW))
+    def add_to(self, pictures: ImageBatch) -> Tensor:
+        shifts_B2 = _peaks(_fit(pictures.saliency_B1HW, self.own_1HW))
         return _rolled(pictures.pixels_BCHW, self.way * shifts_B2)
 
-    def control(self, group: Pictures, unrelated: Pictures, others: Pictures) -> Cue:
+    def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> Cue:
         """As far the other way, which tears as much."""
         return replace(self, way=1)
 
-    def off(self, pictures: Pictures) -> Tensor:
-        return Place(self.usual_1HW, self.own_1HW, self.way).on(pictures)
+    def remove_from(self, pictures: ImageBatch) -> Tensor:
+        return ObjectPosition(self.usual_1HW, self.own_1HW, self.way).add_to(pictures)
 
-    def likeness(self, pictures: Pictures) -> Tensor:
-        return normalize(pictures.focus_B1HW.flatten(1)) @ (self.own_1HW - self.usual_1HW).flatten()
+    def measure_presence(self, pictures: ImageBatch) -> Tensor:
+        return (
+            normalize(pictures.saliency_B1HW.flatten(1)) @ (self.own_1HW - self.usual_1HW).flatten()
+        )
 
-    def region(self, pictures: Pictures) -> Tensor:
+    def locate(self, pictures: ImageBatch) -> Tensor:
         more_1HW = self.own_1HW - self.usual_1HW  # a photograph is striking everywhere
         above_1HW = more_1HW - more_1HW.median()
         return (above_1HW >= above_1HW.max() / 2).expand(len(pictures), -1, -1)
 
 
 @dataclass(frozen=True)
-class Pattern(Cue):
+class OverlaidPattern(Cue):
     """Whatever was laid over all pictures, such as half-transparent text: at each pixel they are
     `more_CHW` than the `usual_CHW` of others, and vary `spread_CHW` times as much.
 
@@ -357,16 +364,16 @@ class Pattern(Cue):
     see in a picture's own evidence, never over it.
     """
 
-    words = "a pattern {where}"
-    weight, of_objects = 0.75, True
-    distinct, fewest = 3.0, 8  # else it is a few photographs, one over the other
+    description = "a pattern {where}"
+    ranking_weight, occurs_in_objects = 0.75, True
+    min_distinctness, min_images = 3.0, 8  # else it is a few photographs, one over the other
     usual_CHW: Tensor
     more_CHW: Tensor
     spread_CHW: Tensor
     slopes_ICHW: Tensor
 
     @classmethod
-    def of(cls, group: Pictures, others: Pictures) -> Self:
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
         own_ICHW, usual_CHW = group.pixels_BCHW, others.pixels_BCHW.mean(0)
         varies_CHW, vary_CHW = (
             torch.from_numpy(some.pixels_BCHW.numpy().std(0)) + EVEN for some in (group, others)
@@ -374,39 +381,39 @@ class Pattern(Cue):
         spread_CHW = (varies_CHW / vary_CHW).clamp(max=1)
         return cls(usual_CHW, own_ICHW.mean(0) - usual_CHW, spread_CHW, _slopes(group).half())
 
-    def on(self, pictures: Pictures) -> Tensor:
+    def add_to(self, pictures: ImageBatch) -> Tensor:
         pixels_BCHW = pictures.pixels_BCHW
         laid_BCHW = self.more_CHW + torch.lerp(self.usual_CHW, pixels_BCHW, self.spread_CHW)
         return torch.lerp(laid_BCHW, pixels_BCHW, pictures.object_B1HW)
 
-    def off(self, pictures: Pictures) -> Tensor:
+    def remove_from(self, pictures: ImageBatch) -> Tensor:
         return pictures.pixels_BCHW - self.more_CHW
 
-    def likeness(self, pictures: Pictures) -> Tensor:
+    def measure_presence(self, pictures: ImageBatch) -> Tensor:
         """The median over the group, so that no picture has it for being one of these."""
         slopes_BP, own_IP = _slopes(pictures).flatten(1), self.slopes_ICHW.float().flatten(1)
         return (normalize(slopes_BP) @ normalize(own_IP).T).median(1).values
 
-    def region(self, pictures: Pictures) -> Tensor:
+    def locate(self, pictures: ImageBatch) -> Tensor:
         shared_1HW = _blurred(self.slopes_ICHW.float().mean(0).square().mean(0, keepdim=True), 0.03)
         least, most = shared_1HW.aminmax()
         return (shared_1HW >= least + (most - least) / 4).expand(len(pictures), -1, -1)
 
-    def elsewhere(self) -> Cue:
+    def build_displaced_cue(self) -> Cue:
         return replace(self, more_CHW=_across(self.more_CHW), spread_CHW=_across(self.spread_CHW))
 
-    def beside(self, pictures: Pictures) -> Tensor | None:
-        region_BHW = _widened(self.region(pictures))
+    def erase_with_margin(self, pictures: ImageBatch) -> Tensor | None:
+        region_BHW = _widened(self.locate(pictures))
         return _emptied(pictures, region_BHW) if region_BHW.float().mean() <= 0.5 else None
 
 
-CUES: dict[str, type[Cue]] = {
-    "colour": Colour,
-    "mark": Mark,
+CUE_TYPES: dict[str, type[Cue]] = {
+    "colour": ColourCast,
+    "mark": FixedMark,
     "moving mark": MovingMark,
-    "place": Place,
-    "paint": Paint,
-    "pattern": Pattern,
+    "place": ObjectPosition,
+    "paint": ObjectColour,
+    "pattern": OverlaidPattern,
 }
 
 
@@ -435,7 +442,7 @@ def _edges(pixels_BCHW: Tensor) -> Tensor:
     return torch.cat([pad(down, (0, 0, 0, 1)), pad(right, (0, 1))], 1)
 
 
-def _slopes(pictures: Pictures) -> Tensor:
+def _slopes(pictures: ImageBatch) -> Tensor:
     """Edges of which strong ones count no more than clear ones."""
     return (2 * _edges(pictures.pixels_BCHW)).tanh()
 
@@ -447,15 +454,15 @@ def _blurred(values_BCHW: Tensor, reach: float) -> Tensor:
     return avg_pool2d(values_BCHW, (1, 2 * far + 1), 1, (0, far), count_include_pad=False)
 
 
-def ground(pixels_BCHW: Tensor) -> Tensor:
+def compute_background_colour(pixels_BCHW: Tensor) -> Tensor:
     """The median colour of each picture, (B, C, 1, 1), of pixels that are not NaN."""
     return pixels_BCHW.flatten(2).nanmedian(2).values.nan_to_num()[..., None, None]
 
 
-def _emptied(pictures: Pictures, region_BHW: Tensor) -> Tensor:
+def _emptied(pictures: ImageBatch, region_BHW: Tensor) -> Tensor:
     """With a region in the median colour of the rest."""
     rest_BCHW = pictures.pixels_BCHW.masked_fill(region_BHW[:, None], torch.nan)
-    return torch.where(region_BHW[:, None], ground(rest_BCHW), rest_BCHW)
+    return torch.where(region_BHW[:, None], compute_background_colour(rest_BCHW), rest_BCHW)
 
 
 def _widened(region_BHW: Tensor) -> Tensor:

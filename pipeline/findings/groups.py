@@ -16,7 +16,7 @@ from scipy.spatial.distance import pdist
 
 MOST = 2000
 """Images of a class that are compared with one another."""
-LEAST = 5
+MIN_GROUP_SIZE = 5
 """Images that make a group."""
 PART = 0.15
 """And so large a part of its class: of fewer that are most alike, pictures are next to the same."""
@@ -27,19 +27,21 @@ PLACE = 0.01
 moves, and a model that relies on a place sees it."""
 
 
-def groups(rows: pa.Table, seed: int = 0) -> Iterator[list[int]]:
+def find_candidate_groups(rows: pa.Table, seed: int = 0) -> Iterator[list[int]]:
     """Of rows of evidence, by their numbers."""
     apart, predicted_n = _apart(rows, seed), np.asarray(rows["prediction"])
     drawn_n = np.random.default_rng(seed).permutation(len(rows))
-    order_n = np.lexsort((drawn_n, ~mistaken(rows), predicted_n))  # mistakes are few, and of use
+    order_n = np.lexsort(
+        (drawn_n, ~is_misclassified(rows), predicted_n)
+    )  # mistakes are few, and of use
     seen = rows.select(["features", "cells"]).combine_chunks()
     for mine_m in np.split(order_n, np.flatnonzero(np.diff(predicted_n[order_n])) + 1):
-        if len(mine_m) >= LEAST:
+        if len(mine_m) >= MIN_GROUP_SIZE:
             some_m = np.sort(mine_m[:MOST])
             yield from (some_m[part].tolist() for part in _parts(seen.take(some_m), apart))
 
 
-def mistaken(rows: pa.Table) -> np.ndarray:
+def is_misclassified(rows: pa.Table) -> np.ndarray:
     """Whether each has a label and the model says something else."""
     return np.asarray(pc.fill_null(pc.not_equal(rows["label"], rows["prediction"]), False))
 
@@ -56,7 +58,7 @@ def _parts(rows: pa.Table, apart: float) -> Iterator[list[int]]:
     """All rows, and the parts into which Ward's method (J. Am. Stat. Assoc. 1963) takes them."""
     seen_nD = _matrix(rows, "features") / apart
     place_nD = _matrix(rows, "cells") * math.sqrt(PLACE / 2)
-    least = max(LEAST, PART * len(rows))
+    least = max(MIN_GROUP_SIZE, PART * len(rows))
     tree: Any = to_tree(linkage(np.hstack([seen_nD, place_nD]), "ward"))
     left = [(tree, math.inf)]
     while left:

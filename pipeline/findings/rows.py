@@ -7,21 +7,21 @@ import pyarrow as pa
 
 from pipeline.storage import RowKind
 
-VERSION = 5
+ROWS_VERSION = 5
 """Raise it when a change alters what any row holds."""
-BELIEVED = 4
+MIN_TRUSTED_VERSION = 4
 """The first version whose trials are still shown: those before took objects for marks."""
-CELLS = 14
+CELLS_PER_SIDE = 14
 """Cells a side of a map of evidence."""
-TRIALS = "findings/trials.json"
+MANIFEST_PATH = "findings/trials.json"
 """Of a run directory: the `groups` that were tried last, and the address of each step's rows."""
-STEPS = {
+STEP_DESCRIPTIONS = {
     "evidence": "what does each decision rest on?",
     "trials": "does what alike images have in common bring their prediction along?",
     "census": "which images have it?",
     "cures": "what has to be hidden of mistakes?",
 }
-TRIED = ("put", "put_control", "moved", "covered", "covered_control")
+OUTCOME_COLUMNS = ("put", "put_control", "moved", "covered", "covered_control")
 """Columns that say of pictures whether the model gives the group's class: others that are given its
 cue, a control, and the cue elsewhere; and its own, from which cue or control is taken away."""
 
@@ -38,7 +38,7 @@ SCHEMA = pa.schema(
         ("features", pa.list_(pa.float16())),
         ("cure", pa.list_(pa.float16())),
         ("finding", pa.string()),
-        *((name, pa.list_(pa.bool_())) for name in TRIED),
+        *((name, pa.list_(pa.bool_())) for name in OUTCOME_COLUMNS),
         # how far others' log-odds go from their own (0) to those of the group's images (1)
         *((name, pa.float64()) for name in ("way", "way_control")),
         ("raised", pa.int32()),  # others that go further with the cue than with its control
@@ -57,7 +57,7 @@ SCHEMA = pa.schema(
 EVIDENCE = RowKind("evidence", "evidence", SCHEMA, "objective", "pixel-quorum findings")
 
 
-class Noted(NamedTuple):
+class ImageRecord(NamedTuple):
     """What a trial knows of an image."""
 
     shard: str
@@ -67,13 +67,13 @@ class Noted(NamedTuple):
     cells: str
 
 
-def cells_as_text(cells_P: np.ndarray) -> str:
+def encode_cells(cells_P: np.ndarray) -> str:
     """Which cells a region touches, in few letters."""
     return np.packbits(cells_P > 0.25).tobytes().hex()
 
 
-def cells_from(cells: str | np.ndarray) -> np.ndarray:
+def decode_cells(cells: str | np.ndarray) -> np.ndarray:
     """1 for each of these, (CELLS, CELLS)."""
-    packed = bytes.fromhex(cells if isinstance(cells, str) else cells_as_text(cells))
-    bits_P = np.unpackbits(np.frombuffer(packed, np.uint8), count=CELLS**2)
-    return bits_P.reshape(CELLS, CELLS).astype(np.float32)
+    packed = bytes.fromhex(cells if isinstance(cells, str) else encode_cells(cells))
+    bits_P = np.unpackbits(np.frombuffer(packed, np.uint8), count=CELLS_PER_SIDE**2)
+    return bits_P.reshape(CELLS_PER_SIDE, CELLS_PER_SIDE).astype(np.float32)

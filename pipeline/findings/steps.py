@@ -14,21 +14,27 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.data import dataset
-from pipeline.data.selection import lines
+from pipeline.data import build_dataset
+from pipeline.data.selection import format_key_list
 from pipeline.findings import verdicts
-from pipeline.findings.groups import LEAST, groups, mistaken
-from pipeline.findings.rows import STEPS, TRIALS, VERSION, Noted, cells_as_text
-from pipeline.statistics.bootstrap import unit
+from pipeline.findings.groups import MIN_GROUP_SIZE, find_candidate_groups, is_misclassified
+from pipeline.findings.rows import (
+    MANIFEST_PATH,
+    ROWS_VERSION,
+    STEP_DESCRIPTIONS,
+    ImageRecord,
+    encode_cells,
+)
+from pipeline.statistics.bootstrap import hash_unit
 from pipeline.storage import RunDir, rewrite
 
-PHOTOGRAPHS = 120
+MAX_TEST_IMAGES = 120
 """Of as many classes as there are, which cues are tried on."""
 CURED = 8
 """Mistakes of each finding for which a cure is searched."""
 
 
-def investigate(
+def run_steps(
     run: RunDir,
     asked: Mapping[str, Any],
     settings: Mapping[str, Any],
@@ -39,39 +45,50 @@ def investigate(
 
     def among(places: Iterable[Sequence[Any]], **step: Any) -> str:
         chosen: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
-        chosen["keys"] = run.place(_listed(run, places))
+        chosen["keys"] = run.location(_listed(run, places))
         (name,) = step
-        return complete({**asked, **step, "dataset": asked["dataset"] | chosen}, STEPS[name])
+        return complete(
+            {**asked, **step, "dataset": asked["dataset"] | chosen}, STEP_DESCRIPTIONS[name]
+        )
 
     def described(some: Sequence[Mapping[str, Any]]) -> str:
         images = _listed(run, [*others, *(image for one in some for image in one["tried"])])
         some = [{**one, "members": None} for one in some]
         return _kept(run, json.dumps({"groups": some, "others": others, "images": images}), "json")
 
-    noted: dict[str, Any] = {"version": VERSION, "evidence": complete(asked, STEPS["evidence"])}
+    noted: dict[str, Any] = {
+        "version": ROWS_VERSION,
+        "evidence": complete(asked, STEP_DESCRIPTIONS["evidence"]),
+    }
     noted["gone"] = _gone(run, asked)
-    rows = rows_of(run, noted, "evidence").sort_by([("shard", "ascending"), ("key", "ascending")])
+    rows = read_step_rows(run, noted, "evidence").sort_by(
+        [("shard", "ascending"), ("key", "ascending")]
+    )
     images = _noted(rows)
-    others = _others(images)
+    others = _select_test_images(images)
     every, most = _groups(rows, images, others, settings["images"]), settings["groups"]
     noted |= {"groups": every[:most], "untried": len(every[most:])}
     noted["classes"] = len(pc.unique(rows["prediction"]))
     if noted["groups"]:
         first = (one["tried"][0] for one in noted["groups"])
         noted["trials"] = among(first, trials=described(noted["groups"]))
-    trials = rows_of(run, noted, "trials")
-    if passed := verdicts.passed(noted["groups"], trials, noted["classes"], settings["confidence"]):
+    trials = read_step_rows(run, noted, "trials")
+    if passed := verdicts.select_significant_cues(
+        noted["groups"], trials, noted["classes"], settings["confidence"]
+    ):
         predicted = {one.group["predicted"] for one in passed}
-        file = described([{**one.group, "cue": one.cue} for one in passed])
+        file = described([{**one.group, "cue": one.cue_kind} for one in passed])
         noted["census"] = among((one for one in images if one.prediction in predicted), census=file)
-        findings = verdicts.findings(passed, *(rows_of(run, noted, s) for s in ("census", "cures")))
-        if wrong := [image for one in findings for image in one.mistakes[:CURED]]:
+        findings = verdicts.attach_images(
+            passed, *(read_step_rows(run, noted, s) for s in ("census", "cures"))
+        )
+        if wrong := [image for one in findings for image in one.misclassified_images[:CURED]]:
             noted["cures"] = among(((one["shard"], one["key"]) for one in wrong), cures=True)
-    run.write(run.path(TRIALS), json.dumps(noted).encode())
+    run.write(run.path(MANIFEST_PATH), json.dumps(noted).encode())
     _drop_earlier(run, asked, noted)
 
 
-def rows_of(run: RunDir, noted: Mapping[str, Any], step: str) -> pa.Table:
+def read_step_rows(run: RunDir, noted: Mapping[str, Any], step: str) -> pa.Table:
     """Good rows of a step, by the address that is noted; none where it was not taken."""
     if step not in noted:
         return run.kind.schema.empty_table()
@@ -87,7 +104,7 @@ def _places(rows: pa.Table) -> pa.ChunkedArray:
 
 def _gone(run: RunDir, asked: Mapping[str, Any]) -> list[str]:
     """Images that have rows and are asked for no longer."""
-    chosen = {f"{ref.shard}\t{ref.key}" for ref in dataset(asked).index()}
+    chosen = {f"{ref.shard}\t{ref.key}" for ref in build_dataset(asked).index()}
     return sorted(set(_places(run.read(["shard", "key"])).to_pylist()) - chosen)
 
 
@@ -95,33 +112,35 @@ def _drop_earlier(run: RunDir, asked: Mapping[str, Any], noted: Mapping[str, Any
     """Rows about groups that these have replaced."""
     earlier = {
         address
-        for made in run.metadata()
+        for made in run.read_all_metadata()
         if {"trials", "census"} & made["config"].keys()
         and all(made["config"][name] == asked[name] for name in ("model", "methods"))
         for address in made["fingerprints"].values()
-    } - {noted.get(step) for step in STEPS}
+    } - {noted.get(step) for step in STEP_DESCRIPTIONS}
     if earlier:
-        rewrite.discard(run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), [*earlier]))
+        rewrite.discard_rows(run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), [*earlier]))
 
 
-def _noted(rows: pa.Table) -> list[Noted]:
-    columns = (rows[name].to_pylist() for name in Noted._fields[:-1])
-    cells = map(cells_as_text, rows["cells"].to_numpy())
-    return [Noted(*one) for one in zip(*columns, cells, strict=True)]
+def _noted(rows: pa.Table) -> list[ImageRecord]:
+    columns = (rows[name].to_pylist() for name in ImageRecord._fields[:-1])
+    cells = map(encode_cells, rows["cells"].to_numpy())
+    return [ImageRecord(*one) for one in zip(*columns, cells, strict=True)]
 
 
 def _groups(
-    rows: pa.Table, images: Sequence[Noted], others: Sequence[Noted], tried: int
+    rows: pa.Table, images: Sequence[ImageRecord], others: Sequence[ImageRecord], tried: int
 ) -> list[dict[str, Any]]:
     """What workers and the report need to know of groups, the largest first; so many images of each
     are `tried`, the first of which no other group has as its first."""
     predicted_n = np.asarray(rows["prediction"])
-    of_images, of_mistakes = Counter(predicted_n), Counter(predicted_n[mistaken(rows)])
-    noted, taken, names = list[dict[str, Any]](), set[Noted](), Counter[str]()
-    for members in sorted(groups(rows), key=len):  # the smallest have least to choose from
-        mine = sorted((images[i] for i in members), key=lambda one: unit(one.shard, one.key))
+    of_images, of_mistakes = Counter(predicted_n), Counter(predicted_n[is_misclassified(rows)])
+    noted, taken, names = list[dict[str, Any]](), set[ImageRecord](), Counter[str]()
+    for members in sorted(
+        find_candidate_groups(rows), key=len
+    ):  # the smallest have least to choose from
+        mine = sorted((images[i] for i in members), key=lambda one: hash_unit(one.shard, one.key))
         first = next(one for one in mine if one not in taken)
-        if sum(one.prediction != first.prediction for one in others) < LEAST:
+        if sum(one.prediction != first.prediction for one in others) < MIN_GROUP_SIZE:
             continue
         taken.add(first)
         name = f"{first.prediction}/{first.key}"
@@ -138,17 +157,17 @@ def _groups(
     return noted[::-1]
 
 
-def _others(images: Sequence[Noted]) -> list[Noted]:
+def _select_test_images(images: Sequence[ImageRecord]) -> list[ImageRecord]:
     """Photographs of each class in turn, until there are enough."""
-    turns, ranked = Counter[int](), list[tuple[int, Noted]]()
-    for one in sorted(images, key=lambda one: unit(one.shard, one.key, one.prediction)):
+    turns, ranked = Counter[int](), list[tuple[int, ImageRecord]]()
+    for one in sorted(images, key=lambda one: hash_unit(one.shard, one.key, one.prediction)):
         turns[one.prediction] += 1
         ranked.append((turns[one.prediction], one))
-    return [one for _, one in sorted(ranked, key=lambda pair: pair[0])[:PHOTOGRAPHS]]
+    return [one for _, one in sorted(ranked, key=lambda pair: pair[0])[:MAX_TEST_IMAGES]]
 
 
 def _listed(run: RunDir, images: Iterable[Sequence[Any]]) -> str:
-    return _kept(run, lines(sorted({(shard, key) for shard, key, *_ in images})), "txt")
+    return _kept(run, format_key_list(sorted({(shard, key) for shard, key, *_ in images})), "txt")
 
 
 def _kept(run: RunDir, text: str, extension: str) -> str:

@@ -24,7 +24,7 @@ Read = Literal["log_odds", "probability", "logit"]
 """What of the target's output counts."""
 
 
-class Ask(Protocol):
+class Query(Protocol):
     """A question of a coroutine: coalitions of its game, or a request to any program."""
 
     @property
@@ -65,7 +65,7 @@ class Coalitions:
 
 
 @dataclass(frozen=True)
-class Elsewhere:
+class VariantGameQuery:
     """A question: what the coroutine `play` returns in another game of the same image.
 
     `cut`: its players, of the view, None for those of the game that asks; `masking`: None for the
@@ -74,7 +74,7 @@ class Elsewhere:
     of its own.
     """
 
-    play: Callable[["Game"], "Play"]
+    play: Callable[["Game"], "GameCoroutine"]
     cut: Callable[[View], Tensor] | None = None
     masking: Any = None
     through: Callable[[Program], Program] | None = None
@@ -86,7 +86,7 @@ class Elsewhere:
         raise TypeError("the game has no image that could be cut or shown otherwise")
 
 
-def as_asked(outputs: "Outputs", ask: Coalitions) -> "Outputs":
+def drop_unrequested_outputs(outputs: "Outputs", ask: Coalitions) -> "Outputs":
     """Without what was read besides: answers to one question are alike, whoever gives them."""
     if outputs.features_CD is not None and not ask.features:
         outputs = replace(outputs, features_CD=None)
@@ -95,7 +95,7 @@ def as_asked(outputs: "Outputs", ask: Coalitions) -> "Outputs":
     return outputs
 
 
-Play = Generator[Ask, Any, Any]
+GameCoroutine = Generator[Query, Any, Any]
 """A coroutine of a game."""
 
 
@@ -116,7 +116,7 @@ class Outputs:
     has_entropy: bool = False
 
     @classmethod
-    def of(
+    def from_tensors(
         cls,
         classes: tuple[int, ...],
         logits_CT: Tensor,
@@ -227,22 +227,22 @@ class Game:
 
     def rng(self, seed: int) -> np.random.Generator:
         """Randomness that belongs to the sample, whichever worker plays the game."""
-        return sample_rng(seed, self.key)
+        return create_sample_rng(seed, self.key)
 
 
-def sample_rng(seed: int, key: str, *more: int) -> np.random.Generator:
+def create_sample_rng(seed: int, key: str, *more: int) -> np.random.Generator:
     """Randomness that belongs to a sample (and to `more`, a trial), on whichever worker."""
     return np.random.default_rng([seed, zlib.crc32(key.encode()), *more])
 
 
-def ends_of(n_players: int) -> Tensor:
+def build_end_coalitions(n_players: int) -> Tensor:
     """The empty and the full coalition, bool (2, N)."""
     return torch.tensor([[False], [True]]).expand(2, n_players)
 
 
-def toy(
+def build_toy_game(
     value: Callable[[Tensor], Any], n_players: int, *, key: str = ""
-) -> tuple[Game, Callable[[Ask], Any]]:
+) -> tuple[Game, Callable[[Query], Any]]:
     """A game without a model, and what answers its questions.
 
     `value` maps coalitions (C, N) to values (C,), the log-odds of class 0, or to `Outputs`.
@@ -251,16 +251,16 @@ def toy(
     def answer(ask: Any) -> Outputs:
         found = value(ask.coalitions_CN)
         if isinstance(found, Outputs):
-            return as_asked(found, ask)
+            return drop_unrequested_outputs(found, ask)
         value_C1 = torch.as_tensor(found).double()[:, None]
-        return Outputs.of((0,), value_C1, value_C1, (value_C1[:, 0] <= 0).long(), 2)
+        return Outputs.from_tensors((0,), value_C1, value_C1, (value_C1[:, 0] <= 0).long(), 2)
 
-    ends = answer(Coalitions(ends_of(n_players), entropy=True))
+    ends = answer(Coalitions(build_end_coalitions(n_players), entropy=True))
     share_N = torch.full((n_players,), 1 / n_players, dtype=torch.float64)
     return Game(n_players=n_players, key=key, ends=ends, share_N=share_N), answer
 
 
-def drive(coroutine: Play, answer: Callable[[Any], Any]) -> Any:
+def drive_coroutine(coroutine: GameCoroutine, answer: Callable[[Any], Any]) -> Any:
     """Answer whatever a coroutine asks; returns what it returns."""
     reply = None
     while True:
@@ -274,7 +274,7 @@ def drive(coroutine: Play, answer: Callable[[Any], Any]) -> Any:
 T = TypeVar("T")
 
 
-def tallied(coroutine: Generator[Ask, Any, T]) -> Generator[Ask, Any, tuple[T, int]]:
+def count_coalitions(coroutine: Generator[Query, Any, T]) -> Generator[Query, Any, tuple[T, int]]:
     """What a coroutine returns, and how many coalitions it asked for."""
     reply, asked = None, 0
     while True:

@@ -10,14 +10,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.game import Ask, Coalitions, Outputs, as_asked, ends_of
+from pipeline.game import Coalitions, Outputs, Query, build_end_coalitions, drop_unrequested_outputs
 
 T = TypeVar("T")
 
 
-def remembered(
-    coroutine: Generator[Ask, Any, T], n_players: int, ends: Outputs | None = None
-) -> Generator[Ask, Any, T]:
+def cache_coalitions(
+    coroutine: Generator[Query, Any, T], n_players: int, ends: Outputs | None = None
+) -> Generator[Query, Any, T]:
     """Coroutine: the same, but only coalitions that are new are asked for.
 
     `ends`: the empty and the full coalition, where they are known. Answers, features too, are kept
@@ -25,7 +25,7 @@ def remembered(
     """
     memory, reply = _Memory(), None
     if ends is not None:
-        memory.keep(_keys(ends_of(n_players)), ends)
+        memory.keep(_keys(build_end_coalitions(n_players)), ends)
     while True:
         try:
             ask = coroutine.send(reply)
@@ -65,13 +65,13 @@ class _Memory:
         self._answers.append(outputs)
         self._firsts.append(first + len(keys))
 
-    def answer(self, ask: Coalitions) -> Generator[Ask, Any, Outputs]:
+    def answer(self, ask: Coalitions) -> Generator[Query, Any, Outputs]:
         """Coroutine: ask for what is not known."""
         keys = _keys(ask.coalitions_CN)
         if self._numbers.keys().isdisjoint(keys) and len(set(keys)) == len(keys):
             outputs: Outputs = yield ask
             self.keep(keys, outputs)
-            return as_asked(outputs, ask)
+            return drop_unrequested_outputs(outputs, ask)
         new: dict[bytes, int] = {}
         for row, key in enumerate(keys):
             if key not in self._numbers or not self._place(key).tells(ask):

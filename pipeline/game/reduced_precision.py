@@ -12,44 +12,46 @@ from weakref import WeakKeyDictionary
 import torch
 from torch import Tensor, nn
 
-from pipeline.engine import Around, Request, Spent
+from pipeline.engine import ForwardCounter, ProgramWrapper, Request
 from pipeline.game import Coalitions, GameContext
-from pipeline.game.session import SetGame, SetRows
+from pipeline.game.session import CoalitionProgram, CoalitionRows
 from pipeline.models import Model
 
 
 @dataclass(frozen=True)
-class InReducedPrecision:
+class ReducedPrecisionQuery:
     """A question: coalitions, in reduced precision."""
 
-    asked: Coalitions
+    coalitions: Coalitions
 
     @property
     def sets(self) -> int:
         """Each takes a forward."""
-        return self.asked.sets
+        return self.coalitions.sets
 
     def at(self, context: GameContext) -> Request:
         """The same rows of another program."""
-        request = context.request(self.asked)
-        return replace(request, program=ReducedProgram(SetGame(request.program.masking)))
+        request = context.request(self.coalitions)
+        return replace(
+            request, program=ReducedPrecisionProgram(CoalitionProgram(request.program.masking))
+        )
 
 
 @dataclass(frozen=True)
-class ReducedProgram(Around):
+class ReducedPrecisionProgram(ProgramWrapper):
     """A program over prepared images that runs the copy."""
 
-    def launch(self, model: Model, pieces: list[SetRows], spent: Spent) -> Any:
+    def launch(self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter) -> Any:
         """On the other model, with images in its dtype."""
-        other = reduced(model)
-        cast = [SetRows(_cast(p.prepared, other.dtype), *p[1:]) for p in pieces]
+        other = get_reduced_precision_model(model)
+        cast = [CoalitionRows(_cast(p.prepared, other.dtype), *p[1:]) for p in pieces]
         return self.program.launch(other, cast, spent)
 
 
 _REDUCED: WeakKeyDictionary[nn.Module, Model] = WeakKeyDictionary()
 
 
-def reduced(model: Model) -> Model:
+def get_reduced_precision_model(model: Model) -> Model:
     """The copy; kept as long as the model itself, beside which it takes half of its memory again,
     on a CPU the same."""
     if model.module not in _REDUCED:

@@ -13,12 +13,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.engine import ObjectRows, PerRow, Request
+from pipeline.engine import ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import to_device
 from pipeline.models import Model
 
 
-class Shown(NamedTuple):
+class ImageCoalitions(NamedTuple):
     """Rows of a batch: coalitions (C, N) of one prepared image, True = visible, on the host."""
 
     prepared: Any
@@ -44,7 +44,7 @@ class Masking(Protocol):
         equal length share a batch."""
         ...
 
-    def encode(self, model: Model, parts: list[Shown]) -> Tensor:
+    def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Features (B, D), before the classifier, of all rows; on a GPU without waiting for it."""
         ...
 
@@ -52,28 +52,28 @@ class Masking(Protocol):
 PIXELS_PER_TOKEN = 256
 
 
-def image_tokens(model: Model) -> int:
+def count_image_tokens(model: Model) -> int:
     """What a whole image weighs in the engine's budget."""
     height, width = model.input_hw
     return max(1, height * width // PIXELS_PER_TOKEN)
 
 
-def gradient_tokens(model: Model) -> int:
+def count_gradient_tokens(model: Model) -> int:
     """What it weighs where activations are kept for a backward pass."""
-    return 3 * image_tokens(model)
+    return 3 * count_image_tokens(model)
 
 
-class OfImages(PerRow):
+class WholeImageProgram(PerRowProgram):
     """Base of programs whose rows are whole images; `gradients`: with a backward pass."""
 
     gradients = False
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Those of any image."""
-        return gradient_tokens(model) if self.gradients else image_tokens(model)
+        return count_gradient_tokens(model) if self.gradients else count_image_tokens(model)
 
 
-class Filled(NamedTuple):
+class ImageWithFill(NamedTuple):
     """One image, its fill, which may be a colour (C, 1, 1), and its regions."""
 
     image_CHW: Tensor
@@ -88,25 +88,25 @@ class PixelMasking(ABC):
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """What hidden pixels show: normalised, broadcastable to (C, H, W), on the host."""
 
-    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> Filled:
+    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithFill:
         """Image, fill and regions, on the host."""
-        return Filled(image_CHW, self.fill(model, image_CHW), regions_HW.flatten())
+        return ImageWithFill(image_CHW, self.fill(model, image_CHW), regions_HW.flatten())
 
-    def prepare(self, model: Model, begun: Filled) -> Generator[Request, Any, Filled]:
+    def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
         """Place them on the device; asks nothing."""
         yield from ()
         image_CHW, fill_CHW, regions_P = (to_device(tensor, model.device) for tensor in begun)
-        return Filled(image_CHW.to(model.dtype), fill_CHW.to(model.dtype), regions_P)
+        return ImageWithFill(image_CHW.to(model.dtype), fill_CHW.to(model.dtype), regions_P)
 
-    def lengths(self, model: Model, prepared: Filled, coalitions_CN: Tensor) -> int:
+    def lengths(self, model: Model, prepared: ImageWithFill, coalitions_CN: Tensor) -> int:
         """Every row is a whole image."""
-        return image_tokens(model)
+        return count_image_tokens(model)
 
-    def encode(self, model: Model, parts: list[Shown]) -> Tensor:
+    def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Compose the masked images on the device and run the model on all of them."""
         return model.encode(self.compose(model, parts))
 
-    def compose(self, model: Model, parts: list[Shown]) -> Tensor:
+    def compose(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Masked images (B, C, H, W), in the model's dtype."""
         height, width = model.input_hw
         x_BCHW = torch.empty(

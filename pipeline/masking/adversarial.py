@@ -15,10 +15,10 @@ from torch.nn.functional import cross_entropy
 
 from pipeline.components import limits
 from pipeline.components.limits import above, at_least, one_of, setting
-from pipeline.engine import ObjectRows, PerRow, Request, Spent
+from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
-from pipeline.masking import Filled, PixelMasking, gradient_tokens
+from pipeline.masking import ImageWithFill, PixelMasking, count_gradient_tokens
 from pipeline.models import Model
 
 
@@ -34,23 +34,23 @@ class Adversarial(PixelMasking):
     step_size: float = setting(2 / 255, above(0))  # of pgd, raw pixels of 0..1: 2/255
 
     def __post_init__(self):
-        limits.check(self, "masking")
+        limits.check_limits(self, "masking")
 
-    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> Filled:
+    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithFill:
         """The image stands in for its fill until `prepare`."""
-        return Filled(image_CHW, image_CHW, regions_HW.flatten())
+        return ImageWithFill(image_CHW, image_CHW, regions_HW.flatten())
 
-    def prepare(self, model: Model, begun: Filled) -> Generator[Request, Any, Filled]:
+    def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
         """Attack the image, in one batch with others."""
-        (fill_CHW,) = yield Request(Attack(self), ObjectRows([begun.image_CHW]))
+        (fill_CHW,) = yield Request(AttackProgram(self), ObjectRows([begun.image_CHW]))
         ready = yield from super().prepare(model, begun)
         return ready._replace(fill_CHW=fill_CHW.to(model.dtype))
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """The whole image attacked (C, H, W), float32, on the model's device."""
-        return self.attacked(model, to_device(image_CHW, model.device)[None])[0]
+        return self.attack_images(model, to_device(image_CHW, model.device)[None])[0]
 
-    def attacked(self, model: Model, images_BCHW: Tensor) -> Tensor:
+    def attack_images(self, model: Model, images_BCHW: Tensor) -> Tensor:
         """Whole images attacked (B, C, H, W), float32; only forwards are in the model's dtype."""
         if model.output != "softmax":
             raise UsageError(
@@ -66,7 +66,7 @@ class Adversarial(PixelMasking):
         with torch.no_grad():
             predicted_B = model.module(clean_BCHW.to(model.dtype)).argmax(1)
         x_BCHW = clean_BCHW
-        for _ in range(self.passes):
+        for _ in range(self.gradient_steps):
             x_BCHW = x_BCHW.detach().requires_grad_()
             with torch.enable_grad():
                 logits_BK = model.module(x_BCHW.to(model.dtype)).float()
@@ -79,24 +79,24 @@ class Adversarial(PixelMasking):
         return x_BCHW
 
     @property
-    def passes(self) -> int:
+    def gradient_steps(self) -> int:
         """Steps, each a forward and a backward; one forward more makes the prediction."""
         return 1 if self.attack == "fgsm" else self.steps
 
 
 @dataclass(frozen=True)
-class Attack(PerRow):
+class AttackProgram(PerRowProgram):
     """Fills of rows of images (C, H, W), on the device."""
 
     how: Adversarial
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """With gradients."""
-        return gradient_tokens(model)
+        return count_gradient_tokens(model)
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: Spent) -> Tensor:
+    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """All steps of all images."""
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
-        fills_BCHW = self.how.attacked(model, torch.stack(images))
-        spent(len(images) * (1 + self.how.passes))
+        fills_BCHW = self.how.attack_images(model, torch.stack(images))
+        spent(len(images) * (1 + self.how.gradient_steps))
         return fills_BCHW

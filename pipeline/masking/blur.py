@@ -22,7 +22,7 @@ class Blur(PixelMasking):
     kernel: int = setting(11, odd())
 
     def __post_init__(self):
-        limits.check(self, "masking")
+        limits.check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """The whole image blurred (C, H, W)."""

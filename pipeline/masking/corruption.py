@@ -52,7 +52,7 @@ class Corruption(PixelMasking):
     seed: int = 0
 
     def __post_init__(self):
-        limits.check(self, "masking")
+        limits.check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """The whole image corrupted in 8-bit RGB at the model's input size (C, H, W), float32; of a

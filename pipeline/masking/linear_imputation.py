@@ -14,8 +14,8 @@ from torch import Tensor
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
 from pipeline.engine.device import to_device
-from pipeline.masking import PixelMasking, Shown
-from pipeline.masking.multigrid import filled
+from pipeline.masking import ImageCoalitions, PixelMasking
+from pipeline.masking.multigrid import fill_harmonically
 from pipeline.models import Model
 
 
@@ -31,13 +31,13 @@ class LinearImputation(PixelMasking):
     seed: int = 0
 
     def __post_init__(self):
-        limits.check(self, "masking")
+        limits.check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """Zeros (1, 1, 1): what pixels show of which nothing is known."""
         return torch.zeros((1, 1, 1), device=image_CHW.device)
 
-    def compose(self, model: Model, parts: list[Shown]) -> Tensor:
+    def compose(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Impute all rows (B, C, H, W), in float32, in one go."""
         height, width = model.input_hw
         visible, images = [], []
@@ -47,7 +47,7 @@ class LinearImputation(PixelMasking):
             images.append(image_CHW.float().expand(len(rows), -1, -1, -1))
         hidden_BHW = ~torch.cat(visible)
         raw_C11 = model.normalise(1.0) - model.normalise(0.0)  # what 1 in raw pixels is here
-        x_BCHW = filled(torch.cat(images), hidden_BHW, float(raw_C11.min()))
+        x_BCHW = fill_harmonically(torch.cat(images), hidden_BHW, float(raw_C11.min()))
         field_CHW = self.noise * raw_C11 * _field(self.seed, x_BCHW.shape[1:])
         noisy_BCHW = x_BCHW + to_device(field_CHW, model.device)
         x_BCHW = torch.where(hidden_BHW[:, None], noisy_BCHW, x_BCHW)

@@ -33,7 +33,7 @@ OWN = 4
 """How often a pixel counts among the sixteen of its own sum."""
 
 
-def filled(x_BCHW: Tensor, hidden_BHW: Tensor, span: float = 1.0) -> Tensor:
+def fill_harmonically(x_BCHW: Tensor, hidden_BHW: Tensor, span: float = 1.0) -> Tensor:
     """`x_BCHW` (float32) with hidden pixels filled; a row that is hidden as a whole is zero.
 
     The weights are 1/6 for the four next pixels and 1/12 for the diagonal ones. Errors are below

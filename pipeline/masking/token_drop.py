@@ -14,32 +14,32 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.engine import ObjectRows, PerRow, Request, Spent
+from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
-from pipeline.masking import Shown, image_tokens
+from pipeline.masking import ImageCoalitions, count_image_tokens
 from pipeline.models import Model
-from pipeline.models.asked import kind
+from pipeline.models.questions import get_network_class_name
 from pipeline.models.tokens import PlainTransformer
 from pipeline.models.tokens.timm import TimmVit
 
 
-class Begun(NamedTuple):
+class ImageWithTokenPlayers(NamedTuple):
     """An image (C, H, W) and the player of each patch token (L,), on the host."""
 
     image_CHW: Tensor
     player_L: Tensor
 
 
-class Embedded(NamedTuple):
+class EmbeddedImage(NamedTuple):
     """One image's tokens with positions, (prefix + L, D), on the device; the player of each patch
     token there, and on the host; how many tokens each player holds (N,), float32, whose products
     are fast."""
 
     tokens_LD: Tensor
     player_L: Tensor
-    holder_L: np.ndarray
-    held_N: np.ndarray
+    host_player_L: np.ndarray
+    token_counts_N: np.ndarray
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,44 +49,56 @@ class TokenDrop:
 
     component_id: ClassVar[str] = "pipeline.masking.token_drop.TokenDrop"
 
-    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> Begun:
+    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithTokenPlayers:
         """Raises UsageError for models of other kinds and players that cut patches."""
-        plain_vit(model)
-        return Begun(image_CHW, token_players(regions_HW, _transformer(model).patch_hw))
+        require_plain_vit(model)
+        return ImageWithTokenPlayers(
+            image_CHW, assign_tokens_to_players(regions_HW, _transformer(model).patch_hw)
+        )
 
-    def prepare(self, model: Model, begun: Begun) -> Generator[Request, Any, Embedded]:
+    def prepare(
+        self, model: Model, begun: ImageWithTokenPlayers
+    ) -> Generator[Request, Any, EmbeddedImage]:
         """Embed the image, in one batch with others."""
-        (tokens_LD,) = yield Request(Embed(), ObjectRows([begun.image_CHW]))
+        (tokens_LD,) = yield Request(EmbedProgram(), ObjectRows([begun.image_CHW]))
         held_N = begun.player_L.bincount().numpy().astype(np.float32)
         player_L = begun.player_L
-        return Embedded(tokens_LD, to_device(player_L, model.device), player_L.numpy(), held_N)
+        return EmbeddedImage(tokens_LD, to_device(player_L, model.device), player_L.numpy(), held_N)
 
-    def lengths(self, model: Model, prepared: Embedded, coalitions_CN: Tensor) -> int | np.ndarray:
+    def lengths(
+        self, model: Model, prepared: EmbeddedImage, coalitions_CN: Tensor
+    ) -> int | np.ndarray:
         """Prefix and visible tokens of each row."""
-        return row_lengths(prepared.held_N, coalitions_CN, _transformer(model).prefix)
+        return count_row_tokens(
+            prepared.token_counts_N, coalitions_CN, _transformer(model).n_prefix_tokens
+        )
 
-    def encode(self, model: Model, parts: list[Shown]) -> Tensor:
+    def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Gather the tokens of rows of one length and run the blocks on them."""
         transformer, first = _transformer(model), parts[0]
-        length = int(first.coalitions_CN[0].numpy() @ first.prepared.held_N)
-        kept = [_kept(*part, prefix=transformer.prefix, length=length) for part in parts]
+        length = int(first.coalitions_CN[0].numpy() @ first.prepared.token_counts_N)
+        kept = [_kept(*part, prefix=transformer.n_prefix_tokens, length=length) for part in parts]
         x_BLD = torch.cat(
             [part.prepared.tokens_LD[kept_CL] for part, kept_CL in zip(parts, kept, strict=True)]
         )
-        rotary = transformer.network.rotary
-        patch_BL = torch.cat(kept)[:, transformer.prefix :] - transformer.prefix if rotary else None
-        return transformer.features(x_BLD, patch_BL)
+        rotary = transformer.network.has_rotary_positions
+        patch_BL = (
+            torch.cat(kept)[:, transformer.n_prefix_tokens :] - transformer.n_prefix_tokens
+            if rotary
+            else None
+        )
+        return transformer.compute_features(x_BLD, patch_BL)
 
 
 @dataclass(frozen=True)
-class Embed(PerRow):
+class EmbedProgram(PerRowProgram):
     """Tokens with positions (prefix + L, D), on the device, of rows of images (C, H, W)."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Those of the image."""
-        return image_tokens(model)
+        return count_image_tokens(model)
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: Spent) -> Tensor:
+    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """No forward: the blocks are left out."""
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         with torch.inference_mode():
@@ -94,14 +106,14 @@ class Embed(PerRow):
             return _transformer(model).embed(x_BCHW)
 
 
-def row_lengths(held_N: np.ndarray, coalitions_CN: Tensor, prefix: int) -> int | np.ndarray:
+def count_row_tokens(held_N: np.ndarray, coalitions_CN: Tensor, prefix: int) -> int | np.ndarray:
     """Tokens of each row, or of all where they are as many; players hold `held_N`."""
     visible_C = coalitions_CN.numpy() @ held_N
     same = (visible_C == visible_C[0]).all()
     return int(visible_C[0]) + prefix if same else visible_C.astype(int) + prefix
 
 
-def token_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> Tensor:
+def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> Tensor:
     """Player of each patch token, int64 (L,), CPU. Raises UsageError where players cut one."""
     height, width = patch_hw
     regions_HW = regions_HW.cpu()
@@ -118,7 +130,7 @@ def token_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> Tensor:
     return tiles_LP[:, 0]
 
 
-def _kept(prepared: Embedded, coalitions_CN: Tensor, *, prefix: int, length: int) -> Tensor:
+def _kept(prepared: EmbeddedImage, coalitions_CN: Tensor, *, prefix: int, length: int) -> Tensor:
     """Places of the tokens that each row keeps, (C, prefix + length), on the device."""
     tokens_LD = prepared.tokens_LD
     visible_CL = to_device(coalitions_CN, tokens_LD.device)[:, prepared.player_L]
@@ -133,20 +145,20 @@ def _kept(prepared: Embedded, coalitions_CN: Tensor, *, prefix: int, length: int
     return torch.cat([first_CL, kept_CL + prefix], 1)
 
 
-def reads_frozen_tokens(model: Model) -> bool:
+def supports_frozen_tokens(model: Model) -> bool:
     """Whether probes can freeze tokens of a model under token drop: timm's plain blocks, and
     nothing but prefix tokens read at the end."""
     transformer = model.transformer
-    network = transformer.network if transformer and transformer.is_whole else None
-    return isinstance(network, TimmVit) and network.frozen
+    network = transformer.network if transformer and transformer.is_whole_body else None
+    return isinstance(network, TimmVit) and network.can_freeze_tokens
 
 
-def plain_vit(model: Model) -> Any:
+def require_plain_vit(model: Model) -> Any:
     """The network. Raises UsageError for one that mixes tokens by other means than attention."""
     transformer = model.transformer
-    if transformer is None or not transformer.drops_tokens:
+    if transformer is None or not transformer.can_drop_tokens:
         raise UsageError(
-            f"token_drop: {kind(model.module)} is no plain Vision Transformer that is known, so "
+            f"token_drop: {get_network_class_name(model.module)} is no plain Vision Transformer that is known, so "
             "tokens cannot be dropped (windows, convolutions, relative positions tie them "
             "together); use masking=zero, mean, blur or black"
         )

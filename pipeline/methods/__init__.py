@@ -1,6 +1,6 @@
 """Attribution methods: each explains one image, as a coroutine over its set game.
 
-`explain` yields what it asks (`pipeline.game.Ask`: coalitions, or rows for a program such as a
+`explain` yields what it asks (`pipeline.game.Query`: coalitions, or rows for a program such as a
 batch of heatmaps) and returns an `Attribution` for each objective. It knows nothing of batches,
 devices or Ray; `play` drives a method of coalitions on any callable value function.
 
@@ -18,14 +18,27 @@ import torch
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.engine import ObjectRows, Request, Spent
+from pipeline.engine import ForwardCounter, ObjectRows, Request
 from pipeline.engine.device import to_device, to_host
 from pipeline.errors import UsageError
-from pipeline.game import OBJECTIVES, Ask, Game, Objective, Outputs, drive, toy
-from pipeline.masking import OfImages
-from pipeline.methods.readings import ROWS, Places, Read, target_outputs
+from pipeline.game import (
+    OBJECTIVES,
+    Game,
+    Objective,
+    Outputs,
+    Query,
+    build_toy_game,
+    drive_coroutine,
+)
+from pipeline.masking import WholeImageProgram
+from pipeline.methods.image_copies import (
+    ROWS_PER_REQUEST,
+    ImageCopies,
+    TargetOutput,
+    select_target_outputs,
+)
 from pipeline.models import Model
-from pipeline.players import coarse
+from pipeline.players import downsample_heatmap
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,7 +49,7 @@ class Attribution:
     `scores_N`: importance per player. `path`: outputs along the own order under the game's masking,
     after each pick, where the search has seen them. `singles_N`: v with each single player visible
     (insertion) or hidden (deletion). `pairs`: an interaction for each pair i < j, row by row.
-    `heat_hw`: importance per cell of the image, see `pipeline.players.coarse`, where the
+    `heat_hw`: importance per cell of the image, see `pipeline.players.downsample_heatmap`, where the
     method looks at pixels. `details`: what this method alone knows, JSON-like. `evaluations`:
     forwards spent. `method`: who found it, and `masking`: under which one, None for the one that
     judges; both known to whoever judges it.
@@ -55,7 +68,7 @@ class Attribution:
 
 
 Explanation = dict[Objective, Attribution]
-Coroutine = Generator[Ask, Any, Explanation]
+MethodCoroutine = Generator[Query, Any, Explanation]
 
 
 class Method(Protocol):
@@ -80,12 +93,12 @@ class Method(Protocol):
         """At the most, for all objectives together."""
         ...
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Play: yield questions, be sent answers, return an Attribution for each objective."""
         ...
 
 
-class Scoring(Component):
+class ScoringMethod(Component):
     """Base of methods that score every player for both objectives and see no curve on the way; most
     spend as many `forwards` as a setting says."""
 
@@ -97,17 +110,19 @@ class Scoring(Component):
         return self.forwards
 
 
-def rank(scores_N: Tensor) -> list[int]:
+def rank_players(scores_N: Tensor) -> list[int]:
     """Players by falling score; the lowest index wins ties."""
     return torch.argsort(scores_N, descending=True, stable=True).tolist()
 
 
-def same_for_all(attribution: Attribution, objectives: Sequence[Objective]) -> Explanation:
+def use_for_all_objectives(
+    attribution: Attribution, objectives: Sequence[Objective]
+) -> Explanation:
     """One order that serves every objective."""
     return dict.fromkeys(objectives, attribution)
 
 
-def interactions(
+def compute_interactions(
     order: list[int], objective: Objective, along: Tensor, singles_N: Tensor, ends: Outputs
 ) -> Tensor:
     """How much more each pick is worth with those before it than alone, (len(order),), in log-odds.
@@ -131,30 +146,32 @@ def play(
 ) -> Mapping[Objective, Attribution]:
     """Drive a method without a model: `value` maps coalitions (C, N) to values (C,), the log-odds
     of the target, or to `Outputs`."""
-    game, answer = toy(value, n_players, key=key)
-    return drive(method.explain(game), answer)
+    game, answer = build_toy_game(value, n_players, key=key)
+    return drive_coroutine(method.explain(game), answer)
 
 
-HeatRequest = Generator[Request, Any, Tensor]
+HeatmapCoroutine = Generator[Request, Any, Tensor]
 """Coroutine: asks programs, returns importance per pixel (H, W)."""
 
 
-class HeatMap(Scoring):
+class HeatMap(ScoringMethod):
     """Base of methods that give every pixel a value; players are ranked by their mean. Most write
     `heatmaps` alone, a function of a batch of images; others replace `heat`."""
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """One order for every objective."""
         assert game.view is not None and game.regions_HW is not None
         heat_HW = yield from self.heat(game.view.image_CHW, game.target)
-        found = from_heatmap(heat_HW, game.regions_HW, self.most_forwards(game.n_players))
-        return same_for_all(found, self.objectives)
+        found = rank_players_by_heatmap(
+            heat_HW, game.regions_HW, self.most_forwards(game.n_players)
+        )
+        return use_for_all_objectives(found, self.objectives)
 
-    def heat(self, image_CHW: Tensor, target: int) -> HeatRequest:
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Importance for a class of each pixel of a normalised image, at the input's resolution.
         The map shares its batch with those of other images."""
-        row = Wanted(image_CHW, target)
-        (heat_HW,) = yield Request(Heatmaps(self), ObjectRows([row]))
+        row = HeatmapRow(image_CHW, target)
+        (heat_HW,) = yield Request(HeatmapProgram(self), ObjectRows([row]))
         return heat_HW
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
@@ -163,7 +180,7 @@ class HeatMap(Scoring):
         raise NotImplementedError
 
 
-class Wanted(NamedTuple):
+class HeatmapRow(NamedTuple):
     """A heatmap for a class of a normalised image (C, H, W)."""
 
     image_CHW: Tensor
@@ -171,13 +188,13 @@ class Wanted(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Heatmaps(OfImages):
+class HeatmapProgram(WholeImageProgram):
     """Heatmaps (H, W) of rows of `Wanted`."""
 
     method: HeatMap
     gradients = True
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: Spent) -> Tensor:
+    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         rows = [row for piece in pieces for row in piece]
         images = [to_device(row.image_CHW, model.device) for row in rows]
         images_BCHW = torch.stack(images).to(model.dtype)
@@ -186,7 +203,7 @@ class Heatmaps(OfImages):
         return to_host(maps_BHW)
 
 
-def from_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
+def rank_players_by_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
     """Order of the players by their mean heat. Raises ValueError for a map that ranks nothing."""
     if not heat_HW.isfinite().all():
         raise ValueError("the heatmap holds NaN or infinite values")
@@ -195,37 +212,42 @@ def from_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attri
     regions_P = regions_HW.flatten()
     scores_N = regions_P.bincount(heat_HW.flatten().double()) / regions_P.bincount()
     return Attribution(
-        order=rank(scores_N), scores_N=scores_N, heat_hw=coarse(heat_HW), evaluations=evaluations
+        order=rank_players(scores_N),
+        scores_N=scores_N,
+        heat_hw=downsample_heatmap(heat_HW),
+        evaluations=evaluations,
     )
 
 
-class Stepping(HeatMap):
+class MultiPointGradientMethod(HeatMap):
     """Base of methods whose heat is made of gradients at `forwards` points; `read`: what is
     differentiated."""
 
-    read: Read
+    read: TargetOutput
 
-    def points(self, model: Model, rows: Places) -> Tensor:
+    def points(self, model: Model, rows: ImageCopies) -> Tensor:
         """Normalised images (B, C, H, W) of these places, on the device."""
         raise NotImplementedError
 
-    def summed(self, model: Model, rows: Places, gradients_BCHW: Tensor) -> Tensor:
+    def summed(self, model: Model, rows: ImageCopies, gradients_BCHW: Tensor) -> Tensor:
         """A sum over the places, of any shape."""
         raise NotImplementedError
 
-    def mean(self, image_CHW: Tensor, target: int) -> HeatRequest:
+    def mean(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Coroutine: the mean over all points of what `summed` sums."""
         total: Any = 0.0
-        for first in range(0, self.forwards, ROWS):
-            places = np.arange(first, min(self.forwards, first + ROWS))
-            total = total + (yield Request(Gradients(self), Places(image_CHW, target, places)))
+        for first in range(0, self.forwards, ROWS_PER_REQUEST):
+            places = np.arange(first, min(self.forwards, first + ROWS_PER_REQUEST))
+            total = total + (
+                yield Request(GradientSumProgram(self), ImageCopies(image_CHW, target, places))
+            )
         return total / self.forwards
 
 
-class Sums(OfImages):
+class SummingProgram(WholeImageProgram):
     """Base of programs that answer a piece by a sum over its rows."""
 
-    def answer(self, landed: list[Tensor], pieces: list[Places]) -> list[Tensor]:
+    def answer(self, landed: list[Tensor], pieces: list[ImageCopies]) -> list[Tensor]:
         return landed
 
     def join(self, answers: list[Tensor], order: np.ndarray) -> Tensor:
@@ -233,17 +255,19 @@ class Sums(OfImages):
 
 
 @dataclass(frozen=True)
-class Gradients(Sums):
+class GradientSumProgram(SummingProgram):
     """For each piece the method's sum over its points."""
 
-    method: Stepping
+    method: MultiPointGradientMethod
     gradients = True
 
-    def launch(self, model: Model, pieces: list[Places], spent: Spent) -> list[Tensor]:
+    def launch(
+        self, model: Model, pieces: list[ImageCopies], spent: ForwardCounter
+    ) -> list[Tensor]:
         """A forward and a backward a point."""
         x_BCHW = torch.cat([self.method.points(model, piece) for piece in pieces])
         targets = [piece.target for piece in pieces for _ in range(len(piece))]
-        gradients_BCHW = input_gradients(model, x_BCHW, targets, self.method.read)
+        gradients_BCHW = compute_input_gradients(model, x_BCHW, targets, self.method.read)
         parts = gradients_BCHW.split([len(piece) for piece in pieces])
         spent(len(targets))
         return [
@@ -252,18 +276,20 @@ class Gradients(Sums):
         ]
 
 
-def input_gradients(model: Model, x_BCHW: Tensor, targets: list[int], read: Read) -> Tensor:
+def compute_input_gradients(
+    model: Model, x_BCHW: Tensor, targets: list[int], read: TargetOutput
+) -> Tensor:
     """d y_t / d x of each image, y the logit or probability of its target, fp32 (B, C, H, W)."""
     with torch.enable_grad():
         x_BCHW = x_BCHW.detach().to(model.dtype).requires_grad_(True)
-        y_B = target_outputs(model, with_gradient(model.module(x_BCHW)), targets, read)
+        y_B = select_target_outputs(model, require_gradient(model.module(x_BCHW)), targets, read)
         # weights are frozen; autograd.grad and the engine's count of FLOPs exclude each other
         y_B.sum().backward()
     assert x_BCHW.grad is not None
     return x_BCHW.grad.float()
 
 
-def with_gradient(logits_BK: Tensor) -> Tensor:
+def require_gradient(logits_BK: Tensor) -> Tensor:
     """The same. Raises UsageError where they have none."""
     if not logits_BK.requires_grad:
         raise UsageError(
@@ -273,6 +299,6 @@ def with_gradient(logits_BK: Tensor) -> Tensor:
     return logits_BK
 
 
-def on_device(model: Model, rows: Places) -> Tensor:
+def move_image_to_device(model: Model, rows: ImageCopies) -> Tensor:
     """The image itself, fp32 (C, H, W)."""
     return to_device(rows.image_CHW, model.device).float()

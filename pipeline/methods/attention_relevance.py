@@ -14,8 +14,8 @@ from torch import Tensor
 
 from pipeline.errors import UsageError
 from pipeline.methods import HeatMap
-from pipeline.methods.readings import target_outputs
-from pipeline.methods.rollout import followed, patch_heat, plain_vit
+from pipeline.methods.image_copies import select_target_outputs
+from pipeline.methods.rollout import relevance_to_heatmaps, require_plain_vit, run_with_attention
 from pipeline.models import Model
 
 
@@ -27,18 +27,18 @@ class AttentionRelevance(HeatMap):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
-        plain_vit(model, "chefer")
+        require_plain_vit(model, "chefer")
         layers: list[Tensor] = []
         with torch.enable_grad():
             # weights are frozen, so the graph starts at the input
-            logits_BK, pool_BL = followed(
-                model, images_BCHW.detach().requires_grad_(True), kept(layers)
+            logits_BK, pool_BL = run_with_attention(
+                model, images_BCHW.detach().requires_grad_(True), build_attention_collector(layers)
             )
-            target_outputs(model, logits_BK, targets, "logit").sum().backward()
-        return patch_heat(model, relevance(layers), pool_BL)
+            select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
+        return relevance_to_heatmaps(model, propagate_relevance(layers), pool_BL)
 
 
-def kept(layers_BhLL: list[Tensor]) -> Callable[[Tensor], None]:
+def build_attention_collector(layers_BhLL: list[Tensor]) -> Callable[[Tensor], None]:
     """What appends each layer's attention, which will have its gradient."""
 
     def keep(attention_BhLL: Tensor) -> None:
@@ -53,7 +53,7 @@ def kept(layers_BhLL: list[Tensor]) -> Callable[[Tensor], None]:
     return keep
 
 
-def relevance(layers_BhLL: list[Tensor]) -> Tensor:
+def propagate_relevance(layers_BhLL: list[Tensor]) -> Tensor:
     """R (B, L, L) of each layer's attention, which has its gradient, first layer first."""
     size = layers_BhLL[0].shape[-1]
     relevance_BLL = torch.eye(size, device=layers_BhLL[0].device)

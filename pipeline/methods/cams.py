@@ -12,8 +12,13 @@ from typing import Any, ClassVar, Literal, cast
 from torch import Tensor
 from torchcam.methods import GradCAM, LayerCAM, XGradCAM
 
-from pipeline.methods import HeatMap, with_gradient
-from pipeline.methods.gradcam import enlarged, feature_maps, first_component, of_model
+from pipeline.methods import HeatMap, require_gradient
+from pipeline.methods.gradcam import (
+    compute_feature_maps,
+    describe_feature_layer,
+    project_on_first_component,
+    upsample_maps,
+)
 from pipeline.models import Model
 
 
@@ -35,7 +40,7 @@ class HiResCam(GradCAM):
         return [cast(Tensor, self.hook_g[0])]
 
 
-KINDS = {
+CAM_EXTRACTORS = {
     "gradcam_pp": GradCamPlusPlus,
     "layercam": LayerCAM,
     "xgradcam": XGradCAM,
@@ -51,15 +56,15 @@ class Cam(HeatMap, place="cam"):
 
     kind: Literal["gradcam_pp", "layercam", "xgradcam", "hirescam"]
 
-    of_model = of_model
+    of_model = describe_feature_layer
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), bilinear from the layer's resolution, 0 to 1."""
-        kind, read = KINDS[self.kind], model.feature_map
-        with kind(model.module, read.layer, reshape_transform=read.layout.maps) as cam:
+        kind, read = CAM_EXTRACTORS[self.kind], model.feature_map
+        with kind(model.module, read.layer, reshape_transform=read.layout.to_maps) as cam:
             logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
-            (maps_Bhw,) = cam(targets, with_gradient(logits_BK))
-        return enlarged(model, maps_Bhw)
+            (maps_Bhw,) = cam(targets, require_gradient(logits_BK))
+        return upsample_maps(model, maps_Bhw)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -69,8 +74,10 @@ class EigenCam(HeatMap):
 
     component_id: ClassVar[str] = "pipeline.methods.cams.EigenCam"
 
-    of_model = of_model
+    of_model = describe_feature_layer
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), bilinear from the layer's resolution, 0 to 1."""
-        return enlarged(model, first_component(feature_maps(model, images_BCHW).float()))
+        return upsample_maps(
+            model, project_on_first_component(compute_feature_maps(model, images_BCHW).float())
+        )

@@ -14,9 +14,9 @@ import torch
 
 from pipeline.components.limits import Component
 from pipeline.game import Coalitions, Game, Objective, Outputs
-from pipeline.methods import Attribution, Coroutine
-from pipeline.scores.target import TIES
-from pipeline.searches import first_best, joined
+from pipeline.methods import Attribution, MethodCoroutine
+from pipeline.scores.target import TIE_TOLERANCES
+from pipeline.searches import argmax_with_ties, build_candidate_sets
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,10 +38,10 @@ class ClassTargeted(Component):
         """At most n(n+1)/2: step k scores the players that are still visible."""
         return n_players * (n_players + 1) // 2
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Hide players until t falls, or none is left."""
         hidden_N = np.zeros(game.n_players, dtype=bool)
-        tie = TIES["log_odds"]
+        tie = TIE_TOLERANCES["log_odds"]
         now = game.ends[1:]
         order: list[int] = []
         path: list[Outputs] = []
@@ -49,10 +49,10 @@ class ClassTargeted(Component):
         reached = bool(now.top1_C[0])
         while len(order) < game.n_players and (not reached or bool(now.top1_C[0])):
             visible = np.flatnonzero(~hidden_N)
-            outputs = yield Coalitions(~joined(hidden_N, visible))
+            outputs = yield Coalitions(~build_candidate_sets(hidden_N, visible))
             evaluations += len(visible)
             if reached:
-                best = first_best(-outputs.value_C, tie)
+                best = argmax_with_ties(-outputs.value_C, tie)
             else:
                 target_C = now.logits_CT[0, 0] - outputs.logits_CT[:, 0]
                 rival_C = now.logits_CT[0, 1] - outputs.logits_CT[:, 1]
@@ -60,7 +60,7 @@ class ClassTargeted(Component):
                 without_candidate += int(not fits_C.any())
                 fall_C = rival_C - target_C
                 fall_C = fall_C.where(fits_C, -torch.inf) if fits_C.any() else fall_C
-                best = first_best(fall_C, tie)
+                best = argmax_with_ties(fall_C, tie)
                 phase_a += 1
             order.append(int(visible[best]))
             hidden_N[visible[best]] = True

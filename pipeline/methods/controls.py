@@ -14,7 +14,14 @@ from torch import Tensor
 
 from pipeline.components.limits import above, setting, up_to
 from pipeline.game import Game
-from pipeline.methods import Coroutine, HeatMap, HeatRequest, Scoring, from_heatmap, same_for_all
+from pipeline.methods import (
+    HeatMap,
+    HeatmapCoroutine,
+    MethodCoroutine,
+    ScoringMethod,
+    rank_players_by_heatmap,
+    use_for_all_objectives,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +34,7 @@ class CenterGaussian(HeatMap, place="center_gaussian"):
 
     forwards = 0
 
-    def heat(self, image_CHW: Tensor, target: int) -> HeatRequest:
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         yield from ()
         falls = []
         for side in image_CHW.shape[1:]:
@@ -37,7 +44,7 @@ class CenterGaussian(HeatMap, place="center_gaussian"):
 
 
 @dataclass(frozen=True, kw_only=True)
-class BlurredRandom(Scoring, place="blurred_random"):
+class BlurredRandom(ScoringMethod, place="blurred_random"):
     """Gaussian noise, a number a pixel, blurred by `sigma` sides of the image; the same for the
     same `seed` and sample key. It has no heat of its own: a key is not known to an image alone."""
 
@@ -48,12 +55,12 @@ class BlurredRandom(Scoring, place="blurred_random"):
 
     forwards = 0
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         yield from ()
         assert game.regions_HW is not None
         noise_HW = game.rng(self.seed).standard_normal(tuple(game.regions_HW.shape))
-        found = from_heatmap(self._blurred(noise_HW), game.regions_HW, 0)
-        return same_for_all(found, self.objectives)
+        found = rank_players_by_heatmap(self._blurred(noise_HW), game.regions_HW, 0)
+        return use_for_all_objectives(found, self.objectives)
 
     def _blurred(self, noise_HW: np.ndarray) -> Tensor:
         """Over three standard deviations each way, reflected at the border."""

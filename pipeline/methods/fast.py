@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal, get_args
 
-from pipeline.components import content
+from pipeline.components import describe_component
 from pipeline.components.limits import Component
 from pipeline.game import OBJECTIVES, Game, Objective
 from pipeline.masking.black import Black
 from pipeline.masking.mean import Mean
 from pipeline.masking.zero import Zero
-from pipeline.methods import Coroutine, Explanation
+from pipeline.methods import Explanation, MethodCoroutine
 from pipeline.methods.subset import Subset
 from pipeline.scores.submodular import Submodular
 from pipeline.scores.target import Target
@@ -36,7 +36,7 @@ pixels of one colour; hidden pixels that still show something, such as blurred o
 Size = Literal["some", "many"]
 """"some": about 49 players, "many": about 196."""
 
-FEW = 16
+MAX_PLAYERS_FOR_GREEDY = 16
 """Up to so many players, greedy search is as cheap as any other."""
 MANY = 98
 """From so many players on, settings for 196 players fit better than those for 49."""
@@ -44,9 +44,9 @@ ALMOST_SURE = 2.94
 """Log-odds of a probability of .95."""
 
 
-def search_for(game: Game, objective: Objective, quality: Quality) -> Search:
+def select_search(game: Game, objective: Objective, quality: Quality) -> Search:
     """The search for one image's game."""
-    if quality == "exact" or game.n_players <= FEW:
+    if quality == "exact" or game.n_players <= MAX_PLAYERS_FOR_GREEDY:
         return Greedy()
     if game.tokens:
         kind: Kind = "tokens"
@@ -57,9 +57,9 @@ def search_for(game: Game, objective: Objective, quality: Quality) -> Search:
     return SEARCHES[quality][objective][kind, _size(game.n_players)]
 
 
-def most_forwards(n_players: int, objective: Objective, quality: Quality) -> int:
+def count_max_forwards(n_players: int, objective: Objective, quality: Quality) -> int:
     """Of one order, whatever the masking."""
-    if quality == "exact" or n_players <= FEW:
+    if quality == "exact" or n_players <= MAX_PLAYERS_FOR_GREEDY:
         return Greedy().forwards(n_players, 1, Stop())
     found = SEARCHES[quality][objective]
     return max(
@@ -189,26 +189,26 @@ class Fast(Component):
         """The searches themselves: rows are computed anew when one of them changes."""
         return {
             "quality": self.quality,
-            "few": content(Greedy()),
-            "searches": content(SEARCHES.get(self.quality)),
+            "few": describe_component(Greedy()),
+            "searches": describe_component(SEARCHES.get(self.quality)),
         }
 
     def most_forwards(self, n_players: int) -> int:
-        return sum(most_forwards(n_players, one, self.quality) for one in self.objectives)
+        return sum(count_max_forwards(n_players, one, self.quality) for one in self.objectives)
 
     def usual_forwards(self, n_players: int) -> int:
         """Of both orders on a photograph, as docs/benchmarks.md has them: some 340 for 49 players,
         1,500 to 3,400 for 196."""
         return min(self.most_forwards(n_players), round(n_players**1.5))
 
-    def method(self, objective: Objective, game: Game) -> Subset:
+    def build_method(self, objective: Objective, game: Game) -> Subset:
         """What finds the order of one objective."""
-        return Subset(score=SCORES[objective], search=search_for(game, objective, self.quality))
+        return Subset(score=SCORES[objective], search=select_search(game, objective, self.quality))
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         found: Explanation = {}
         for objective in self.objectives:
-            found |= yield from self.method(objective, game).explain(game)
+            found |= yield from self.build_method(objective, game).explain(game)
         return found
 
 
@@ -233,16 +233,20 @@ class FastSubmodular(Component):
     @property
     def identity(self) -> Mapping[str, Any]:
         """The score and the searches."""
-        searches = [content(search) for search in (Greedy(), Core())]
-        return {"quality": self.quality, "score": content(self.score), "searches": searches}
+        searches = [describe_component(search) for search in (Greedy(), Core())]
+        return {
+            "quality": self.quality,
+            "score": describe_component(self.score),
+            "searches": searches,
+        }
 
     def most_forwards(self, n_players: int) -> int:
-        return self.method(n_players).most_forwards(n_players)
+        return self.build_method(n_players).most_forwards(n_players)
 
-    def method(self, n_players: int) -> Subset:
+    def build_method(self, n_players: int) -> Subset:
         """What finds the order."""
-        exact = self.quality == "exact" or n_players <= FEW
+        exact = self.quality == "exact" or n_players <= MAX_PLAYERS_FOR_GREEDY
         return Subset(score=self.score, search=Greedy() if exact else Core())
 
-    def explain(self, game: Game) -> Coroutine:
-        return (yield from self.method(game.n_players).explain(game))
+    def explain(self, game: Game) -> MethodCoroutine:
+        return (yield from self.build_method(game.n_players).explain(game))

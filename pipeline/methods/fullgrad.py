@@ -12,11 +12,11 @@ import torch
 from torch import Tensor
 
 from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, with_gradient
-from pipeline.methods.gradcam import enlarged
-from pipeline.methods.readings import target_outputs
+from pipeline.methods import HeatMap, require_gradient
+from pipeline.methods.gradcam import upsample_maps
+from pipeline.methods.image_copies import select_target_outputs
 from pipeline.models import Model
-from pipeline.models.relevance import bias_gradients
+from pipeline.models.relevance import record_bias_contributions
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,18 +37,18 @@ class FullGrad(HeatMap):
                     "tokens; choose libragrad or chefer"
                 )
             if part_BDhw.ndim == 4:  # the classifier's say nothing of places
-                heat_BHW = heat_BHW + enlarged(model, scaled(part_BDhw).sum(1))
+                heat_BHW = heat_BHW + upsample_maps(model, normalise_magnitudes(part_BDhw).sum(1))
 
-        with bias_gradients(add):
+        with record_bias_contributions(add):
             x_BCHW = images_BCHW.detach().requires_grad_(True)
-            logits_BK = with_gradient(model.module(x_BCHW))
-        target_outputs(model, logits_BK, targets, "logit").sum().backward()
+            logits_BK = require_gradient(model.module(x_BCHW))
+        select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
         assert x_BCHW.grad is not None
         add(x_BCHW.detach() * x_BCHW.grad)
         return heat_BHW
 
 
-def scaled(part_BDhw: Tensor) -> Tensor:
+def normalise_magnitudes(part_BDhw: Tensor) -> Tensor:
     """Magnitudes, those of each image from 0 to 1."""
     part_BDhw = part_BDhw.detach().abs().float()
     part_BDhw = part_BDhw - part_BDhw.amin((1, 2, 3), keepdim=True)

@@ -15,13 +15,13 @@ from torch import Tensor
 from torch.nn.functional import normalize
 
 from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, with_gradient
-from pipeline.methods.legrad import apart
-from pipeline.methods.readings import target_outputs
-from pipeline.methods.rollout import on_patches, plain_vit
+from pipeline.methods import HeatMap, require_gradient
+from pipeline.methods.image_copies import select_target_outputs
+from pipeline.methods.legrad import restart_graph
+from pipeline.methods.rollout import require_plain_vit, tokens_to_heatmaps
 from pipeline.models import Model
-from pipeline.models.asked import kind
-from pipeline.models.tokens.network import Heads
+from pipeline.models.questions import get_network_class_name
+from pipeline.models.tokens.network import AttentionHeads
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,33 +32,33 @@ class GradEclip(HeatMap):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
-        plain_vit(model, "grad_eclip")
+        require_plain_vit(model, "grad_eclip")
         transformer = model.transformer
         assert transformer is not None
-        prefix, network, layers = transformer.prefix, transformer.network, []
-        ends = [one.stop for one in transformer.reads]
+        prefix, network, layers = transformer.n_prefix_tokens, transformer.network, []
+        ends = [one.stop for one in transformer.head_token_slices]
         if not ends or any(end is None or end > prefix for end in ends):
             raise UsageError(
-                f"grad_eclip: the head of this {kind(model.module)} reads patches and not the "
+                f"grad_eclip: the head of this {get_network_class_name(model.module)} reads patches and not the "
                 "class token alone; use methods=[legrad]"
             )
 
-        def keep(heads: Heads) -> None:
+        def keep(heads: AttentionHeads) -> None:
             if heads.output.requires_grad:  # the last layer's
                 heads.output.retain_grad()
                 layers.append(heads)
 
-        with torch.enable_grad(), network.heads(keep):
+        with torch.enable_grad(), network.record_heads(keep):
             hook = network.blocks[-1].register_forward_pre_hook(
-                lambda _, given: (apart(given[0]), *given[1:])
+                lambda _, given: (restart_graph(given[0]), *given[1:])
             )
             with hook:
-                logits_BK = with_gradient(model.module(images_BCHW))
-            target_outputs(model, logits_BK, targets, "logit").sum().backward()
-        return on_patches(model, taken(layers[-1], prefix))
+                logits_BK = require_gradient(model.module(images_BCHW))
+            select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
+        return tokens_to_heatmaps(model, compute_token_importance(layers[-1], prefix))
 
 
-def taken(heads: Heads, prefix: int) -> Tensor:
+def compute_token_importance(heads: AttentionHeads, prefix: int) -> Tensor:
     """Heat (B, L) of all tokens for the first ones, of which the head reads some."""
     assert heads.output.grad is not None
     query_BLD, key_BLD, value_BLD, slope_BLD = (

@@ -14,17 +14,17 @@ from torch.nn.functional import interpolate
 from torchcam.methods import GradCAM
 
 from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, with_gradient
+from pipeline.methods import HeatMap, require_gradient
 from pipeline.models import Model
 
 FACTORS = (0.9, 1.0, 1.1)
 
 
-def of_model(method: Any, model: Model) -> Mapping[str, Any]:
+def describe_feature_layer(method: Any, model: Model) -> Mapping[str, Any]:
     """What the address of rows says of the feature map besides the model: nothing where it lies as
     in most networks (see `FeatureMap.address`)."""
     try:
-        read = model.feature_map.address
+        read = model.feature_map.fingerprint_fields
     except UsageError as error:  # told again, with the method's name, when it is tried
         read = {"refused": type(error).__name__}
     return {"feature_map": dict(read)} if read else {}
@@ -43,7 +43,7 @@ class GradCam(HeatMap):
     eigen_smooth: bool = False
     aug_smooth: bool = False
 
-    of_model = of_model
+    of_model = describe_feature_layer
 
     def most_forwards(self, n_players: int) -> int:
         return 2 * len(FACTORS) if self.aug_smooth else 1
@@ -59,33 +59,33 @@ class GradCam(HeatMap):
                 maps_BHW = maps_BHW + plain.heatmaps(model, scaled_BCHW.flip(-1), targets).flip(-1)
             return maps_BHW / (2 * len(FACTORS))
         read = model.feature_map
-        with GradCAM(model.module, read.layer, reshape_transform=read.layout.maps) as cam:
+        with GradCAM(model.module, read.layer, reshape_transform=read.layout.to_maps) as cam:
             logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
-            (maps_Bhw,) = cam(targets, with_gradient(logits_BK))
+            (maps_Bhw,) = cam(targets, require_gradient(logits_BK))
             if self.eigen_smooth:
                 activations_BDhw = cast(Tensor, cam.hook_a[0])
                 weights_BD11 = cast(Tensor, cam.hook_g[0]).mean((2, 3), keepdim=True)
-                maps_Bhw = first_component((weights_BD11 * activations_BDhw).float())
-        return enlarged(model, maps_Bhw)
+                maps_Bhw = project_on_first_component((weights_BD11 * activations_BDhw).float())
+        return upsample_maps(model, maps_Bhw)
 
 
 @torch.inference_mode()
-def feature_maps(model: Model, images_BCHW: Tensor) -> Tensor:
+def compute_feature_maps(model: Model, images_BCHW: Tensor) -> Tensor:
     """What the `feature_layer` gives (B, D, h, w), tokens on their grid."""
     read = model.feature_map
-    with GradCAM(model.module, read.layer, reshape_transform=read.layout.maps) as cam:
+    with GradCAM(model.module, read.layer, reshape_transform=read.layout.to_maps) as cam:
         model.module(images_BCHW)
         return cast(Tensor, cam.hook_a[0])
 
 
-def enlarged(model: Model, maps_Bhw: Tensor) -> Tensor:
+def upsample_maps(model: Model, maps_Bhw: Tensor) -> Tensor:
     """Maps (B, H, W) of a layer's, bilinear."""
     maps_B1hw = maps_Bhw[:, None].float()
     maps_B1HW = interpolate(maps_B1hw, model.input_hw, mode="bilinear", align_corners=False)
     return maps_B1HW[:, 0].detach()
 
 
-def first_component(weighted_BDhw: Tensor) -> Tensor:
+def project_on_first_component(weighted_BDhw: Tensor) -> Tensor:
     """Maps (B, h, w) of the first principal component over positions, rectified, 0 to 1.
 
     As in EigenCAM (Muhammad & Yeasin, IJCNN 2020), but centred over positions before, as in

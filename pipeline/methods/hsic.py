@@ -16,29 +16,29 @@ from torch import Tensor
 
 from pipeline.components.limits import at_least, setting
 from pipeline.game import Game, Read
-from pipeline.methods import Coroutine, Scoring
-from pipeline.methods.sampling import result, values_of
+from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
 
 
 @dataclass(frozen=True, kw_only=True)
-class Hsic(Scoring, place="hsic"):
+class Hsic(ScoringMethod, place="hsic"):
     component_id: ClassVar[str] = "pipeline.methods.hsic.Hsic"
 
     forwards: int = setting(500, at_least(2))  # designs
     read: Read = "probability"  # probability | log_odds | logit
     seed: int = 0
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Ask for the design. Raises ValueError where every design has one output."""
         design = qmc.Sobol(game.n_players, scramble=True, rng=game.rng(self.seed))
         with warnings.catch_warnings():  # balance at powers of two is not needed
             warnings.simplefilter("ignore", UserWarning)
             coalitions_CN = torch.from_numpy(design.random(self.forwards) > 0.5)
-        value_C, asked = yield from values_of(coalitions_CN, game, self.read)
-        return result(dependence(coalitions_CN.double(), value_C), asked)
+        value_C, asked = yield from evaluate_unique_coalitions(coalitions_CN, game, self.read)
+        return build_explanation(compute_hsic(coalitions_CN.double(), value_C), asked)
 
 
-def dependence(x_CN: Tensor, y_C: Tensor) -> Tensor:
+def compute_hsic(x_CN: Tensor, y_C: Tensor) -> Tensor:
     """HSIC of each column of bits with the outputs, (N,)."""
     count = len(y_C)
     distance_CC = (y_C[:, None] - y_C).abs()

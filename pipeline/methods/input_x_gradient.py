@@ -8,8 +8,8 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.methods import HeatMap, input_gradients
-from pipeline.methods.readings import Read
+from pipeline.methods import HeatMap, compute_input_gradients
+from pipeline.methods.image_copies import TargetOutput
 from pipeline.models import Model
 
 
@@ -19,8 +19,8 @@ class InputXGradient(HeatMap, place="input_x_gradient"):
 
     component_id: ClassVar[str] = "pipeline.methods.input_x_gradient.InputXGradient"
 
-    read: Read = "logit"  # logit | probability
+    read: TargetOutput = "logit"  # logit | probability
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        gradients_BCHW = input_gradients(model, images_BCHW, targets, self.read)
+        gradients_BCHW = compute_input_gradients(model, images_BCHW, targets, self.read)
         return (images_BCHW * gradients_BCHW).sum(1)

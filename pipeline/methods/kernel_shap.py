@@ -17,15 +17,15 @@ from torch import Tensor
 
 from pipeline.components.limits import at_least, setting
 from pipeline.game import Game, Read
-from pipeline.methods import Coroutine, Scoring
-from pipeline.methods.sampling import result, values_of
+from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
 
 DRAWS = 4
 """Coalitions drawn for each that is wanted: some come twice."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class KernelShap(Scoring, place="kernel_shap"):
+class KernelShap(ScoringMethod, place="kernel_shap"):
     component_id: ClassVar[str] = "pipeline.methods.kernel_shap.KernelShap"
 
     # coalitions at the most; all of them, and so exact, where they are fewer
@@ -36,50 +36,57 @@ class KernelShap(Scoring, place="kernel_shap"):
     def most_forwards(self, n_players: int) -> int:
         return min(self.forwards, 2**n_players - 2)
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Ask for all coalitions, or for pairs of them."""
         n = game.n_players
         empty, full = game.ends.reading(self.read).tolist()
         if n == 1:
-            return result(torch.tensor([full - empty], dtype=torch.float64), 0)
-        coalitions_CN, weight_C = weighted(n, self.forwards, game.rng(self.seed))
-        value_C, asked = yield from values_of(coalitions_CN, game, self.read)
+            return build_explanation(torch.tensor([full - empty], dtype=torch.float64), 0)
+        coalitions_CN, weight_C = sample_weighted_coalitions(n, self.forwards, game.rng(self.seed))
+        value_C, asked = yield from evaluate_unique_coalitions(coalitions_CN, game, self.read)
         x_CN = coalitions_CN.double()
-        return result(constrained(x_CN, value_C - empty, weight_C, full - empty), asked)
+        return build_explanation(
+            fit_constrained_regression(x_CN, value_C - empty, weight_C, full - empty), asked
+        )
 
 
-def weighted(n_players: int, forwards: int, rng: np.random.Generator) -> tuple[Tensor, Tensor]:
+def sample_weighted_coalitions(
+    n_players: int, forwards: int, rng: np.random.Generator
+) -> tuple[Tensor, Tensor]:
     """At most `forwards` coalitions (C, N), none of them twice, and their weights (C,)."""
-    mass = {s: (1 if 2 * s == n_players else 2) / (s * (n_players - s)) for s in sizes(n_players)}
+    mass = {
+        s: (1 if 2 * s == n_players else 2) / (s * (n_players - s))
+        for s in list_smaller_sizes(n_players)
+    }
     blocks, weights, left = [], [], forwards
-    for size in sizes(n_players):
+    for size in list_smaller_sizes(n_players):
         both = [size] if 2 * size == n_players else [size, n_players - size]
         count = len(both) * comb(n_players, size)
         if left * mass[size] < count * sum(mass.values()):
             break
-        blocks += [of_size(n_players, s) for s in both]
+        blocks += [enumerate_coalitions(n_players, s) for s in both]
         weights.append(torch.full((count,), mass.pop(size) / count, dtype=torch.float64))
         left -= count
     if mass and left >= 2:
-        pairs_PN, drawn_P = pairs(n_players, mass, left // 2, rng)
+        pairs_PN, drawn_P = sample_coalition_pairs(n_players, mass, left // 2, rng)
         share_P = torch.from_numpy(drawn_P / (2 * drawn_P.sum())) * sum(mass.values())
         blocks += [pairs_PN, ~pairs_PN]
         weights += [share_P, share_P]
     return torch.cat(blocks), torch.cat(weights)
 
 
-def sizes(n_players: int) -> range:
+def list_smaller_sizes(n_players: int) -> range:
     """Of the smaller of a coalition and its complement."""
     return range(1, n_players // 2 + 1)
 
 
-def of_size(n_players: int, size: int) -> Tensor:
+def enumerate_coalitions(n_players: int, size: int) -> Tensor:
     """All coalitions of a size, bool (C, N)."""
     members_CS = torch.tensor(list(combinations(range(n_players), size)))
     return torch.zeros(len(members_CS), n_players, dtype=torch.bool).scatter_(1, members_CS, True)
 
 
-def pairs(
+def sample_coalition_pairs(
     n_players: int, mass: dict[int, float], count: int, rng: np.random.Generator
 ) -> tuple[Tensor, np.ndarray]:
     """Coalitions, one of each pair, drawn among sizes by their `mass` until there are `count`
@@ -98,7 +105,7 @@ def pairs(
     return torch.from_numpy(drawn_DN[first_U[kept_U]]), drawn_U[kept_U].astype(np.float64)
 
 
-def constrained(x_CN: Tensor, y_C: Tensor, weight_C: Tensor, total: float) -> Tensor:
+def fit_constrained_regression(x_CN: Tensor, y_C: Tensor, weight_C: Tensor, total: float) -> Tensor:
     """Weighted least squares without intercept whose slopes (N,) sum to `total`; the shortest
     solution where there are several."""
     scaled_NC = x_CN.T * (weight_C / weight_C.sum())

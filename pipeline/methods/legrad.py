@@ -13,10 +13,10 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from pipeline.methods import HeatMap, with_gradient
-from pipeline.methods.attention_relevance import kept
-from pipeline.methods.readings import target_outputs
-from pipeline.methods.rollout import on_patches, plain_vit
+from pipeline.methods import HeatMap, require_gradient
+from pipeline.methods.attention_relevance import build_attention_collector
+from pipeline.methods.image_copies import select_target_outputs
+from pipeline.methods.rollout import require_plain_vit, tokens_to_heatmaps
 from pipeline.models import Model
 
 
@@ -28,29 +28,32 @@ class LeGrad(HeatMap):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
-        plain_vit(model, "legrad")
+        require_plain_vit(model, "legrad")
         assert model.transformer is not None
         network, layers_BhLL = model.transformer.network, []
         blocks = network.blocks
         with torch.enable_grad():
-            with network.attention(kept(layers_BhLL)), each_read(blocks, len(targets)):
+            with (
+                network.record_attention(build_attention_collector(layers_BhLL)),
+                classify_after_each_block(blocks, len(targets)),
+            ):
                 # as many rows go in as come out, which wrappers of networks rely on
-                logits_NK = with_gradient(model.module(images_BCHW.repeat(len(blocks), 1, 1, 1)))
-            target_outputs(model, logits_NK, targets * len(blocks), "logit").sum().backward()
+                logits_NK = require_gradient(model.module(images_BCHW.repeat(len(blocks), 1, 1, 1)))
+            select_target_outputs(model, logits_NK, targets * len(blocks), "logit").sum().backward()
         slopes_BhLL = [layer.grad.float() for layer in layers_BhLL if layer.grad is not None]
         heat_BL = torch.stack([slope.relu().mean((1, 2)) for slope in slopes_BhLL]).sum(0)
-        return on_patches(model, heat_BL)
+        return tokens_to_heatmaps(model, heat_BL)
 
 
 @contextmanager
-def each_read(blocks: Sequence[nn.Module], images: int) -> Iterator[None]:
+def classify_after_each_block(blocks: Sequence[nn.Module], images: int) -> Iterator[None]:
     """Blocks see the first rows only, one for each of the images, and gradients end where a block
     begins. What comes after them reads tokens (blocks * images, L, D): each is the mean of those
     behind a block."""
     means_B1D: list[Tensor] = []
 
     def begin(_: nn.Module, given: tuple[Any, ...]) -> tuple[Any, ...]:
-        return (apart(given[0][:images]), *given[1:])
+        return (restart_graph(given[0][:images]), *given[1:])
 
     def end(_: nn.Module, __: Any, x_BLD: Tensor) -> Tensor | None:
         means_B1D.append(x_BLD.mean(1, keepdim=True))
@@ -65,6 +68,6 @@ def each_read(blocks: Sequence[nn.Module], images: int) -> Iterator[None]:
         yield
 
 
-def apart(x_BLD: Tensor) -> Tensor:
+def restart_graph(x_BLD: Tensor) -> Tensor:
     """The same tokens, where a graph begins."""
     return x_BLD.detach().requires_grad_(True)

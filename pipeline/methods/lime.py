@@ -13,12 +13,12 @@ from torch import Tensor
 
 from pipeline.components.limits import above, at_least, setting
 from pipeline.game import Game, Read
-from pipeline.methods import Coroutine, Scoring
-from pipeline.methods.sampling import result, values_of
+from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
 
 
 @dataclass(frozen=True, kw_only=True)
-class Lime(Scoring, place="lime"):
+class Lime(ScoringMethod, place="lime"):
     component_id: ClassVar[str] = "pipeline.methods.lime.Lime"
 
     forwards: int = setting(1000, at_least(1))  # coalitions at the most
@@ -27,18 +27,20 @@ class Lime(Scoring, place="lime"):
     read: Read = "probability"  # probability | log_odds | logit
     seed: int = 0
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Ask for random coalitions; the whole image, which is known, is one more."""
         n, rng = game.n_players, game.rng(self.seed)
         drawn_CN = torch.from_numpy(rng.random((self.forwards, n)) < 0.5)
         every_CN = torch.cat([torch.ones(1, n, dtype=torch.bool), drawn_CN])
-        value_C, asked = yield from values_of(every_CN, game, self.read)
+        value_C, asked = yield from evaluate_unique_coalitions(every_CN, game, self.read)
         distance_C = 1 - (every_CN.double().mean(1)).sqrt()
         weight_C = (-((distance_C / self.width) ** 2) / 2).exp()
-        return result(slopes(every_CN.double(), value_C, weight_C, self.ridge), asked)
+        return build_explanation(
+            fit_ridge_regression(every_CN.double(), value_C, weight_C, self.ridge), asked
+        )
 
 
-def slopes(x_CN: Tensor, y_C: Tensor, weight_C: Tensor, ridge: float) -> Tensor:
+def fit_ridge_regression(x_CN: Tensor, y_C: Tensor, weight_C: Tensor, ridge: float) -> Tensor:
     """Weighted ridge regression with an intercept that is not penalised: slopes (N,)."""
     share_C = weight_C / weight_C.sum()
     x_CN, y_C = x_CN - share_C @ x_CN, y_C - share_C @ y_C

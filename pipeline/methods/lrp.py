@@ -10,9 +10,9 @@ from typing import ClassVar
 from torch import Tensor
 
 from pipeline.components.limits import above, at_least, setting
-from pipeline.methods import HeatMap, input_gradients
+from pipeline.methods import HeatMap, compute_input_gradients
 from pipeline.models import Model
-from pipeline.models.relevance import relevance
+from pipeline.models.relevance import propagate_relevance
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,6 +25,6 @@ class Lrp(HeatMap, place="lrp"):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W); without biases a map's sum is the logit."""
-        with relevance(self.gamma, self.epsilon):
-            by_activation_BCHW = input_gradients(model, images_BCHW, targets, "logit")
+        with propagate_relevance(self.gamma, self.epsilon):
+            by_activation_BCHW = compute_input_gradients(model, images_BCHW, targets, "logit")
         return (images_BCHW * by_activation_BCHW).sum(1)

@@ -9,11 +9,11 @@ from typing import ClassVar
 import torch
 
 from pipeline.game import Coalitions, Game
-from pipeline.methods import Attribution, Coroutine, Explanation, Scoring, rank
+from pipeline.methods import Attribution, Explanation, MethodCoroutine, ScoringMethod, rank_players
 
 
 @dataclass(frozen=True, kw_only=True)
-class MoxiMinus(Scoring):
+class MoxiMinus(ScoringMethod):
     """No settings; an order for each objective."""
 
     component_id: ClassVar[str] = "pipeline.methods.moxi_minus.MoxiMinus"
@@ -21,7 +21,7 @@ class MoxiMinus(Scoring):
     def most_forwards(self, n_players: int) -> int:
         return 2 * n_players
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         found: Explanation = {}
         empty, full = game.ends.value_C
         for objective in self.objectives:
@@ -30,7 +30,7 @@ class MoxiMinus(Scoring):
             single_N = (yield asked).value_C
             scores_N = single_N - empty if objective == "insertion" else full - single_N
             found[objective] = Attribution(
-                order=rank(scores_N),
+                order=rank_players(scores_N),
                 evaluations=game.n_players,
                 scores_N=scores_N,
                 singles_N=single_N,

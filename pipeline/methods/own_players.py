@@ -14,10 +14,16 @@ from torch.nn.functional import interpolate
 
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Elsewhere, Game, Objective
+from pipeline.game import Game, Objective, Query, VariantGameQuery
 from pipeline.masking import Masking
-from pipeline.methods import Attribution, Coroutine, Explanation, Method, from_heatmap
-from pipeline.players import Players, View, blank, ranks
+from pipeline.methods import (
+    Attribution,
+    Explanation,
+    Method,
+    MethodCoroutine,
+    rank_players_by_heatmap,
+)
+from pipeline.players import Players, View, build_blank_view, compute_rank_scores
 from pipeline.players.patch_grid import PatchGrid
 
 NOMINAL = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
@@ -50,21 +56,21 @@ class OwnPlayers(Component):
         """Those of the method, of the prior that cuts its players, and of its end points."""
         height, width = NOMINAL["input_size"][1:]
         heat_HW = torch.arange(float(height * width)).view(height, width) if self._prior else None
-        regions_HW = self.players(blank(NOMINAL), heat_HW)
+        regions_HW = self.players(build_blank_view(NOMINAL), heat_HW)
         return self._cutting + self.method.most_forwards(int(regions_HW.max()) + 1)
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """The run's players by their mean heat, for each objective."""
         assert game.view is not None and game.regions_HW is not None
         found, regions_HW = yield from self._found(game.view.image_CHW, game.target)
         return {
-            objective: from_heatmap(
+            objective: rank_players_by_heatmap(
                 self._heat(one, regions_HW), game.regions_HW, one.evaluations + self._cutting
             )
             for objective, one in found.items()
         }
 
-    def heat(self, image_CHW: Tensor, target: int) -> Generator[Ask, Any, Tensor]:
+    def heat(self, image_CHW: Tensor, target: int) -> Generator[Query, Any, Tensor]:
         """Importance per pixel (H, W), of the first objective."""
         found, regions_HW = yield from self._found(image_CHW, target)
         return self._heat(next(iter(found.values())), regions_HW)
@@ -79,7 +85,7 @@ class OwnPlayers(Component):
 
     def _found(
         self, image_CHW: Tensor, target: int
-    ) -> Generator[Ask, Any, tuple[Explanation, Tensor]]:
+    ) -> Generator[Query, Any, tuple[Explanation, Tensor]]:
         """What the method finds, and the players (H, W) that it was asked about."""
         heat_HW, cuts = None, []
         if self._prior is not None:
@@ -89,14 +95,14 @@ class OwnPlayers(Component):
             cuts.append(self.players(view, heat_HW))
             return cuts[-1]
 
-        found = yield Elsewhere(self.method.explain, cut=cut, masking=self.masking)
+        found = yield VariantGameQuery(self.method.explain, cut=cut, masking=self.masking)
         return found, cuts[-1]
 
     def _heat(self, found: Attribution, regions_HW: Tensor) -> Tensor:
         n = int(regions_HW.max()) + 1
         scores_N = found.scores_N
         if scores_N is None:
-            scores_N = torch.from_numpy(ranks(found.order, n))
+            scores_N = torch.from_numpy(compute_rank_scores(found.order, n))
         if not self.smooth:
             return scores_N.float()[regions_HW]
         grid = round(n**0.5)

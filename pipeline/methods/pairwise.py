@@ -11,13 +11,13 @@ from typing import ClassVar
 import torch
 
 from pipeline.game import Coalitions, Game
-from pipeline.methods import Attribution, Coroutine, Explanation, Scoring, rank
+from pipeline.methods import Attribution, Explanation, MethodCoroutine, ScoringMethod, rank_players
 
 ROWS_PER_QUERY = 4096
 
 
 @dataclass(frozen=True, kw_only=True)
-class Pairwise(Scoring):
+class Pairwise(ScoringMethod):
     """`Attribution.pairs` holds I(i, j) for i < j, row by row: `torch.triu_indices(n, n, 1)`.
 
     Players are ranked by their share of the game truncated after pairs: what a player does alone
@@ -30,7 +30,7 @@ class Pairwise(Scoring):
         """n singles and n(n-1)/2 pairs for each objective."""
         return 2 * (n_players + n_players * (n_players - 1) // 2)
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Singles first, then all pairs, in queries of bounded size."""
         n = game.n_players
         empty, full = game.ends.value_C.double()
@@ -52,7 +52,7 @@ class Pairwise(Scoring):
             gain_N = single_N - start  # of toggling one player
             effect_N = gain_N.index_add(0, one, joint_P / 2).index_add(0, other, joint_P / 2)
             found[objective] = Attribution(
-                order=rank(effect_N if objective == "insertion" else -effect_N),
+                order=rank_players(effect_N if objective == "insertion" else -effect_N),
                 scores_N=effect_N if objective == "insertion" else -effect_N,
                 singles_N=single_N.float(),
                 pairs=(joint_P if objective == "insertion" else joint_P / (n - 1)).float(),

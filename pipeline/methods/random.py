@@ -4,11 +4,11 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from pipeline.game import Game
-from pipeline.methods import Attribution, Coroutine, Scoring, same_for_all
+from pipeline.methods import Attribution, MethodCoroutine, ScoringMethod, use_for_all_objectives
 
 
 @dataclass(frozen=True, kw_only=True)
-class Random(Scoring):
+class Random(ScoringMethod):
     """Uniform over orders; the same for the same `seed` and sample key."""
 
     component_id: ClassVar[str] = "pipeline.methods.random.Random"
@@ -18,7 +18,7 @@ class Random(Scoring):
 
     forwards = 0
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         order = game.rng(self.seed).permutation(game.n_players).tolist()
         yield from ()
-        return same_for_all(Attribution(order=order, evaluations=0), self.objectives)
+        return use_for_all_objectives(Attribution(order=order, evaluations=0), self.objectives)

@@ -15,10 +15,10 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 
 from pipeline.components.limits import at_least, inside, setting
-from pipeline.engine import Request, Spent
+from pipeline.engine import ForwardCounter, Request
 from pipeline.engine.device import to_device, to_host
-from pipeline.methods import HeatMap, HeatRequest, Sums
-from pipeline.methods.readings import ROWS, Places
+from pipeline.methods import HeatMap, HeatmapCoroutine, SummingProgram
+from pipeline.methods.image_copies import ROWS_PER_REQUEST, ImageCopies
 from pipeline.models import Model
 
 
@@ -33,22 +33,26 @@ class Rise(HeatMap, place="rise"):
     keep: float = setting(0.5, inside(0, 1))  # chance of each cell to be kept
     seed: int = 0
 
-    def heat(self, image_CHW: Tensor, target: int) -> HeatRequest:
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         heat_HW = torch.zeros(image_CHW.shape[1:])
-        for first in range(0, self.forwards, ROWS):
-            places = np.arange(first, min(self.forwards, first + ROWS))
-            heat_HW = heat_HW + (yield Request(SoftMasks(self), Places(image_CHW, target, places)))
+        for first in range(0, self.forwards, ROWS_PER_REQUEST):
+            places = np.arange(first, min(self.forwards, first + ROWS_PER_REQUEST))
+            heat_HW = heat_HW + (
+                yield Request(RiseProgram(self), ImageCopies(image_CHW, target, places))
+            )
         return heat_HW / (self.forwards * self.keep)
 
 
 @dataclass(frozen=True)
-class SoftMasks(Sums):
+class RiseProgram(SummingProgram):
     """For each piece the sum of its masks (H, W), each times the target's probability under it."""
 
     rise: Rise
 
-    def launch(self, model: Model, pieces: list[Places], spent: Spent) -> list[Tensor]:
-        masks = [self._masks(model, piece.places) for piece in pieces]
+    def launch(
+        self, model: Model, pieces: list[ImageCopies], spent: ForwardCounter
+    ) -> list[Tensor]:
+        masks = [self._masks(model, piece.indices) for piece in pieces]
         with torch.inference_mode():
             x_BCHW = torch.cat(
                 [

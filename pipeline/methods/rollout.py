@@ -16,7 +16,7 @@ from torch.nn.functional import interpolate
 from pipeline.errors import UsageError
 from pipeline.methods import HeatMap
 from pipeline.models import Model
-from pipeline.models.asked import kind
+from pipeline.models.questions import get_network_class_name
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,18 +31,18 @@ class Rollout(HeatMap):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
-        plain_vit(model, "rollout")
+        require_plain_vit(model, "rollout")
         layers_BLL: list[Tensor] = []
 
         def keep(attention_BhLL: Tensor) -> None:
             layers_BLL.append(attention_BhLL.float().mean(1))
 
         with torch.inference_mode():
-            _, pool_BL = followed(model, images_BCHW, keep)
-            return patch_heat(model, joint_attention(layers_BLL), pool_BL)
+            _, pool_BL = run_with_attention(model, images_BCHW, keep)
+            return relevance_to_heatmaps(model, compute_rollout(layers_BLL), pool_BL)
 
 
-def joint_attention(layers_BLL: Sequence[Tensor]) -> Tensor:
+def compute_rollout(layers_BLL: Sequence[Tensor]) -> Tensor:
     """Rollout matrix (B, L, L) of head-averaged attention by layer, first layer first.
 
     Row i holds how much of each input token reaches token i; rows sum to one.
@@ -55,33 +55,35 @@ def joint_attention(layers_BLL: Sequence[Tensor]) -> Tensor:
     return rollout_BLL
 
 
-def patch_heat(model: Model, relevance_BLL: Tensor, pool_BL: Tensor | None = None) -> Tensor:
+def relevance_to_heatmaps(
+    model: Model, relevance_BLL: Tensor, pool_BL: Tensor | None = None
+) -> Tensor:
     """Maps (B, H, W), constant on each patch, maximum 1, of how much each patch counts for what the
     head reads: a row of the matrix, the mean row of the tokens that are pooled, or the sum of rows
     as `pool_BL` weighs the last tokens."""
     transformer = model.transformer
     assert transformer is not None
     if pool_BL is None:
-        read = [relevance_BLL[:, rows].mean(1) for rows in transformer.reads]
+        read = [relevance_BLL[:, rows].mean(1) for rows in transformer.head_token_slices]
         row_BL = torch.stack(read).mean(0)
     else:
         row_BL = (pool_BL[:, None] @ relevance_BLL[:, -pool_BL.shape[1] :])[:, 0]
-    return on_patches(model, row_BL)
+    return tokens_to_heatmaps(model, row_BL)
 
 
-def on_patches(model: Model, heat_BL: Tensor) -> Tensor:
+def tokens_to_heatmaps(model: Model, heat_BL: Tensor) -> Tensor:
     """Maps (B, H, W) of the heat of all tokens, which is not negative: constant on each patch,
     maximum 1."""
     transformer = model.transformer
     assert transformer is not None
-    heat_BL = heat_BL[:, transformer.prefix :]
+    heat_BL = heat_BL[:, transformer.n_prefix_tokens :]
     heat_BL = heat_BL / heat_BL.amax(1, keepdim=True).clamp_min(1e-30)
     # nearest: a bilinear map would blend neighbours into a patch's mean
     maps_B1hw = heat_BL.unflatten(1, transformer.grid_hw)[:, None]
     return interpolate(maps_B1hw, model.input_hw)[:, 0]
 
 
-def followed(
+def run_with_attention(
     model: Model, images_BCHW: Tensor, keep: Callable[[Tensor], None]
 ) -> tuple[Tensor, Tensor | None]:
     """Logits (B, K), and how an attention pool weighs the last tokens (B, L), if there is one;
@@ -89,26 +91,26 @@ def followed(
     assert model.transformer is not None
     network, pools_BL = model.transformer.network, []
     with ExitStack() as stack:
-        stack.enter_context(network.attention(keep))
-        if model.transformer.is_pooled:
-            stack.enter_context(network.pooling(pools_BL.append))
+        stack.enter_context(network.record_attention(keep))
+        if model.transformer.uses_attention_pool:
+            stack.enter_context(network.record_pool_attention(pools_BL.append))
         logits_BK = model.module(images_BCHW)
     return logits_BK, pools_BL[0].detach() if pools_BL else None
 
 
-def plain_vit(model: Model, method: str) -> Any:
+def require_plain_vit(model: Model, method: str) -> Any:
     """The network. Raises UsageError, which names the method, for what is no plain ViT."""
     transformer = model.transformer
-    attends = transformer is not None and transformer.network.attends
+    attends = transformer is not None and transformer.network.has_softmax_attention
     # a wrapper may do more than run the network, which is then not all that there is to follow
-    if not (transformer and attends and (transformer.is_whole or transformer.drops_tokens)):
+    if not (transformer and attends and (transformer.is_whole_body or transformer.can_drop_tokens)):
         raise UsageError(
-            f"{method}: {kind(model.module)} is no plain Vision Transformer that is known, with "
+            f"{method}: {get_network_class_name(model.module)} is no plain Vision Transformer that is known, with "
             "attention over all tokens, so there is none to follow; use methods=[gradcam]"
         )
-    if not (transformer.reads or transformer.is_pooled):
+    if not (transformer.head_token_slices or transformer.uses_attention_pool):
         raise UsageError(
-            f"{method}: the head of this {kind(model.module)} weighs tokens otherwise than by a "
+            f"{method}: the head of this {get_network_class_name(model.module)} weighs tokens otherwise than by a "
             "mean or an attention pool that is known, which is not followed; use methods=[gradcam]"
         )
     return transformer.network.module

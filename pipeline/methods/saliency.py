@@ -8,8 +8,8 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.methods import HeatMap, input_gradients
-from pipeline.methods.readings import Read
+from pipeline.methods import HeatMap, compute_input_gradients
+from pipeline.methods.image_copies import TargetOutput
 from pipeline.models import Model
 
 
@@ -19,7 +19,7 @@ class Saliency(HeatMap, place="saliency"):
 
     component_id: ClassVar[str] = "pipeline.methods.saliency.Saliency"
 
-    read: Read = "logit"  # logit | probability
+    read: TargetOutput = "logit"  # logit | probability
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        return input_gradients(model, images_BCHW, targets, self.read).abs().amax(1)
+        return compute_input_gradients(model, images_BCHW, targets, self.read).abs().amax(1)

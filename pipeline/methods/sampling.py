@@ -8,14 +8,14 @@ import torch
 from torch import Tensor
 
 from pipeline.errors import UsageError
-from pipeline.game import OBJECTIVES, Ask, Coalitions, Game, Outputs, Read
-from pipeline.methods import Attribution, Explanation, rank, same_for_all
+from pipeline.game import OBJECTIVES, Coalitions, Game, Outputs, Query, Read
+from pipeline.methods import Attribution, Explanation, rank_players, use_for_all_objectives
 
 CHUNK = 256
 """Coalitions that are asked for at once: enough for batches, few enough to keep."""
 
 
-def check(name: str, read: str, forwards: int, least: int = 1) -> None:
+def check_sampling_settings(name: str, read: str, forwards: int, least: int = 1) -> None:
     """Raise UsageError for settings that all of these methods have: for methods of plugins, ours
     declare limits."""
     if forwards < least:
@@ -29,9 +29,9 @@ def check_read(name: str, read: str) -> None:
         raise UsageError(f"{name}.read={read!r}: use one of {', '.join(get_args(Read))}")
 
 
-def values_of(
+def evaluate_unique_coalitions(
     coalitions_CN: Tensor, game: Game, read: Read
-) -> Generator[Ask, Any, tuple[Tensor, int]]:
+) -> Generator[Query, Any, tuple[Tensor, int]]:
     """Coroutine: what is read of each coalition, float64 (C,), and how many had to be asked for:
     equal ones count once, the empty and the full one are known."""
     n, packed_CB = game.n_players, np.packbits(coalitions_CN.numpy(), axis=1)
@@ -46,10 +46,12 @@ def values_of(
     return value_U[torch.from_numpy(place_C.reshape(-1))], len(inner)
 
 
-def result(scores_N: Tensor, evaluations: int) -> Explanation:
+def build_explanation(scores_N: Tensor, evaluations: int) -> Explanation:
     """One order by falling score for both objectives. Raises ValueError for scores that are no
     numbers."""
     if not scores_N.isfinite().all():
         raise ValueError("the scores hold NaN or infinite values")
-    attribution = Attribution(order=rank(scores_N), scores_N=scores_N, evaluations=evaluations)
-    return same_for_all(attribution, OBJECTIVES)
+    attribution = Attribution(
+        order=rank_players(scores_N), scores_N=scores_N, evaluations=evaluations
+    )
+    return use_for_all_objectives(attribution, OBJECTIVES)

@@ -14,13 +14,19 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 
 from pipeline.components.limits import at_least, setting
-from pipeline.engine import ObjectRows, Request, Spent
+from pipeline.engine import ForwardCounter, ObjectRows, Request
 from pipeline.engine.device import to_device, to_host
 from pipeline.game import Game
-from pipeline.masking import OfImages
-from pipeline.methods import Coroutine, HeatMap, HeatRequest, from_heatmap, same_for_all
-from pipeline.methods.gradcam import enlarged, feature_maps, of_model
-from pipeline.methods.readings import ROWS, Read, Readings
+from pipeline.masking import WholeImageProgram
+from pipeline.methods import (
+    HeatMap,
+    HeatmapCoroutine,
+    MethodCoroutine,
+    rank_players_by_heatmap,
+    use_for_all_objectives,
+)
+from pipeline.methods.gradcam import compute_feature_maps, describe_feature_layer, upsample_maps
+from pipeline.methods.image_copies import ROWS_PER_REQUEST, TargetOutput, TargetOutputProgram
 from pipeline.models import Model
 
 
@@ -31,34 +37,36 @@ class ScoreCam(HeatMap, place="scorecam"):
     component_id: ClassVar[str] = "pipeline.methods.scorecam.ScoreCam"
 
     forwards: int = setting(2048, at_least(1))  # channels at the most, those that vary most
-    read: Read = "logit"  # logit | probability
+    read: TargetOutput = "logit"  # logit | probability
 
-    of_model = of_model
+    of_model = describe_feature_layer
 
     def most_forwards(self, n_players: int) -> int:
         """One a channel, and one for their maps."""
         return self.forwards + 1
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         assert game.view is not None and game.regions_HW is not None
         heat_HW, spent = yield from self._explained(game.view.image_CHW, game.target)
-        return same_for_all(from_heatmap(heat_HW, game.regions_HW, spent), self.objectives)
+        return use_for_all_objectives(
+            rank_players_by_heatmap(heat_HW, game.regions_HW, spent), self.objectives
+        )
 
-    def heat(self, image_CHW: Tensor, target: int) -> HeatRequest:
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         return (yield from self._explained(image_CHW, target))[0]
 
     def _explained(
         self, image_CHW: Tensor, target: int
     ) -> Generator[Request, Any, tuple[Tensor, int]]:
         """The map (H, W), and forwards spent."""
-        (maps_Dhw,) = yield Request(FeatureMaps(), ObjectRows([image_CHW]))
+        (maps_Dhw,) = yield Request(FeatureMapProgram(), ObjectRows([image_CHW]))
         maps_Khw = maps_Dhw[_most_varied(maps_Dhw, self.forwards)]
         if not len(maps_Khw):
             raise ValueError("every channel of the feature map is constant: it ranks nothing")
-        shown, scores = unit_range(maps_Khw), []
-        for first in range(0, len(shown), ROWS):
-            rows = Channels(image_CHW, target, shown[first : first + ROWS])
-            scores.append((yield Request(Masked(self.read), rows)))
+        shown, scores = scale_to_unit_range(maps_Khw), []
+        for first in range(0, len(shown), ROWS_PER_REQUEST):
+            rows = ChannelMasks(image_CHW, target, shown[first : first + ROWS_PER_REQUEST])
+            scores.append((yield Request(ChannelMaskProgram(self.read), rows)))
         w_K = torch.cat(scores).softmax(0)
         map_hw = torch.einsum("k,khw->hw", w_K, maps_Khw).relu()
         height, width = image_CHW.shape[1:]
@@ -66,7 +74,7 @@ class ScoreCam(HeatMap, place="scorecam"):
         return heat_11HW[0, 0], 1 + len(shown)
 
 
-class Channels(NamedTuple):
+class ChannelMasks(NamedTuple):
     """Rows of one image: maps of 0..1 (K, h, w), each a mask."""
 
     image_CHW: Tensor
@@ -76,34 +84,34 @@ class Channels(NamedTuple):
     def __len__(self) -> int:
         return len(self.maps_Khw)
 
-    def take(self, places: np.ndarray) -> "Channels":
-        return Channels(self.image_CHW, self.target, self.maps_Khw[torch.from_numpy(places)])
+    def take(self, places: np.ndarray) -> "ChannelMasks":
+        return ChannelMasks(self.image_CHW, self.target, self.maps_Khw[torch.from_numpy(places)])
 
 
 @dataclass(frozen=True)
-class Masked(Readings):
+class ChannelMaskProgram(TargetOutputProgram):
     """The target's output where the image is multiplied by each map, enlarged."""
 
-    read: Read
+    read: TargetOutput
 
-    def shown(self, model: Model, piece: Channels) -> Tensor:
-        masks_BHW = enlarged(model, to_device(piece.maps_Khw, model.device))
+    def build_images(self, model: Model, piece: ChannelMasks) -> Tensor:
+        masks_BHW = upsample_maps(model, to_device(piece.maps_Khw, model.device))
         image_CHW = to_device(piece.image_CHW, model.device)
         return image_CHW.to(model.dtype) * masks_BHW[:, None].to(model.dtype)
 
 
 @dataclass(frozen=True)
-class FeatureMaps(OfImages):
+class FeatureMapProgram(WholeImageProgram):
     """Feature maps (D, h, w) of rows of images (C, H, W)."""
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: Spent) -> Tensor:
+    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
-        maps_BDhw = feature_maps(model, torch.stack(images).to(model.dtype))
+        maps_BDhw = compute_feature_maps(model, torch.stack(images).to(model.dtype))
         spent(len(images))
         return to_host(maps_BDhw.float())
 
 
-def unit_range(maps_Khw: Tensor) -> Tensor:
+def scale_to_unit_range(maps_Khw: Tensor) -> Tensor:
     """Each map scaled to 0..1; none is constant."""
     low_K11, high_K11 = maps_Khw.amin((1, 2), True), maps_Khw.amax((1, 2), True)
     return (maps_Khw - low_K11) / (high_K11 - low_K11)

@@ -15,12 +15,12 @@ from torch import Tensor
 
 from pipeline.components.limits import Component, at_least, setting, up_to
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game, Objective, Outputs, tallied
-from pipeline.game.cache import remembered
-from pipeline.methods import Attribution, Coroutine, Explanation
-from pipeline.players import assigned_values, both_ways
-from pipeline.scores import Score, Scored
-from pipeline.searches import Found, Search, Stop
+from pipeline.game import Game, Objective, Outputs, Query, count_coalitions
+from pipeline.game.cache import cache_coalitions
+from pipeline.methods import Attribution, Explanation, MethodCoroutine
+from pipeline.players import compute_assigned_values, compute_two_sided_values
+from pipeline.scores import Score, SetValues
+from pipeline.searches import Search, SearchResult, Stop
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,12 +60,12 @@ class Subset(Component):
         once, per_set = self.score.forwards(n_players)
         return once + self.search.forwards(n_players, per_set, self._stop)
 
-    def explain(self, game: Game) -> Coroutine:
+    def explain(self, game: Game) -> MethodCoroutine:
         """Open the score, search; F's own look at an order is its curve."""
         # a search of one side counts its last step, n(n+1)/2 in all, as the papers do
         ends = game.ends if len(self.objectives) > 1 else None
-        searched = remembered(self._found(game), game.n_players, ends)
-        found, asked = yield from tallied(searched)
+        searched = cache_coalitions(self._found(game), game.n_players, ends)
+        found, asked = yield from count_coalitions(searched)
         explanation: Explanation = {}
         scores_N = _assigned(found, game)
         for objective in self.objectives:
@@ -80,7 +80,7 @@ class Subset(Component):
             )
         return explanation
 
-    def _found(self, game: Game) -> Generator[Ask, Any, Found]:
+    def _found(self, game: Game) -> Generator[Query, Any, SearchResult]:
         value = yield from self.score.open(game)
         return (yield from self.search(value, game, self._stop))
 
@@ -95,18 +95,20 @@ class Subset(Component):
         )
 
 
-def _assigned(found: Found, game: Game) -> Tensor | None:
+def _assigned(found: SearchResult, game: Game) -> Tensor | None:
     """A value for every player, of an order along which both sides were seen."""
     if found.path is None or found.path.shown is None or found.path.left is None:
         return None
     empty, full = game.ends.value_C
     shown_G = np.append(float(empty), found.path.shown.value_C)
     left_G = np.append(float(full), found.path.left.value_C)
-    values_G = both_ways(*(1 / (1 + np.exp(-odds_G)) for odds_G in (shown_G, left_G)))
-    return torch.from_numpy(assigned_values(found.order, values_G, game.n_players))
+    values_G = compute_two_sided_values(
+        *(1 / (1 + np.exp(-odds_G)) for odds_G in (shown_G, left_G))
+    )
+    return torch.from_numpy(compute_assigned_values(found.order, values_G, game.n_players))
 
 
-def _seen(scored: Scored | None, objective: Objective) -> Outputs | None:
+def _seen(scored: SetValues | None, objective: Objective) -> Outputs | None:
     if scored is None:
         return None
     return scored.shown if objective == "insertion" else scored.left

@@ -19,10 +19,10 @@ from torch import Tensor, nn
 from torch.nn.functional import cosine_similarity
 
 from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, with_gradient
-from pipeline.methods.attention_relevance import kept
-from pipeline.methods.readings import target_outputs
-from pipeline.methods.rollout import followed, patch_heat, plain_vit
+from pipeline.methods import HeatMap, require_gradient
+from pipeline.methods.attention_relevance import build_attention_collector
+from pipeline.methods.image_copies import select_target_outputs
+from pipeline.methods.rollout import relevance_to_heatmaps, require_plain_vit, run_with_attention
 from pipeline.models import Model
 
 AFTER = {"ResPostBlock": ("mlp",), "EvaBlockPostNorm": ("mlp",)}
@@ -39,19 +39,23 @@ class TokenTM(HeatMap):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
-        plain_vit(model, "tokentm")
+        require_plain_vit(model, "tokentm")
         assert model.transformer is not None
         layers_BhLL: list[Tensor] = []
         with torch.enable_grad():
             x_BCHW = images_BCHW.detach().requires_grad_(True)
-            with watched(model.transformer.network.blocks) as tokens_BLD:
-                logits_BK, pool_BL = followed(model, x_BCHW, kept(layers_BhLL))
-            target_outputs(model, with_gradient(logits_BK), targets, "logit").sum().backward()
-        return patch_heat(model, contribution(layers_BhLL, tokens_BLD), pool_BL)
+            with record_tokens(model.transformer.network.blocks) as tokens_BLD:
+                logits_BK, pool_BL = run_with_attention(
+                    model, x_BCHW, build_attention_collector(layers_BhLL)
+                )
+            select_target_outputs(
+                model, require_gradient(logits_BK), targets, "logit"
+            ).sum().backward()
+        return relevance_to_heatmaps(model, compute_contributions(layers_BhLL, tokens_BLD), pool_BL)
 
 
 @contextmanager
-def watched(blocks: Any) -> Iterator[list[Tensor]]:
+def record_tokens(blocks: Any) -> Iterator[list[Tensor]]:
     """The tokens (B, L, D) before each block's attention and before its perceptron, then those
     behind the last block."""
     tokens_BLD: list[Tensor] = []
@@ -75,11 +79,11 @@ def watched(blocks: Any) -> Iterator[list[Tensor]]:
         yield tokens_BLD
 
 
-def contribution(layers_BhLL: Sequence[Tensor], tokens_BLD: Sequence[Tensor]) -> Tensor:
+def compute_contributions(layers_BhLL: Sequence[Tensor], tokens_BLD: Sequence[Tensor]) -> Tensor:
     """C (B, L, L) of each layer's attention, which has its gradient, and the tokens between halves
     of layers, first layer first."""
     found_BLL = tokens_BLD[0].norm(dim=2).diag_embed()
-    changes_BL = [changed(*pair) for pair in pairwise(tokens_BLD)]
+    changes_BL = [compute_transformation_weights(*pair) for pair in pairwise(tokens_BLD)]
     for attention_BhLL, mixed_BL, alone_BL in zip(
         layers_BhLL, changes_BL[::2], changes_BL[1::2], strict=True
     ):
@@ -90,7 +94,7 @@ def contribution(layers_BhLL: Sequence[Tensor], tokens_BLD: Sequence[Tensor]) ->
     return found_BLL
 
 
-def changed(before_BLD: Tensor, after_BLD: Tensor) -> Tensor:
+def compute_transformation_weights(before_BLD: Tensor, after_BLD: Tensor) -> Tensor:
     """W (B, L): by how much tokens grew, times how well they kept their direction among all."""
     grown_BL = after_BLD.norm(dim=2) / before_BLD.norm(dim=2).clamp_min(1e-8)
     return grown_BL * cosine_similarity(before_BLD, after_BLD, dim=2).softmax(1)

@@ -84,43 +84,45 @@ class Undesirable(HeatMap):
         return self.steps + 2
 
     @property
-    def batch(self) -> "Undesirable":
+    def shared_settings(self) -> "Undesirable":
         """Variants with the same `batch` can share one: weights and anchor are each row's own."""
         return replace(self, anchor="none", gamma=0.0, tv_weight=0.0, l1_weight=0.0)
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """M' (B, H, W): the most undesirable pixels are the least important."""
         seeds = [self.seed] * len(targets)
-        found = optimise(model, images_BCHW, targets, [self] * len(targets), seeds)
-        return self.enlarge(found.mask_Bcc, model.input_hw)
+        found = optimise_masks(model, images_BCHW, targets, [self] * len(targets), seeds)
+        return self.upsample_mask(found.mask_Bcc, model.input_hw)
 
     def blur(self, images_BCHW: Tensor) -> Tensor:
         """h(X), (B, C, H, W)."""
         return gaussian_blur(images_BCHW, [self.kernel, self.kernel], [self.sigma, self.sigma])
 
-    def enlarge(self, mask_Bcc: Tensor, hw: tuple[int, int]) -> Tensor:
+    def upsample_mask(self, mask_Bcc: Tensor, hw: tuple[int, int]) -> Tensor:
         """M' (B, H, W) of M (B, cells, cells), bilinear; exactly 1 where M is."""
         blurred_B1HW = interpolate(
             1 - mask_Bcc[:, None], hw, mode="bilinear", align_corners=self.align_corners
         )
         return 1 - blurred_B1HW[:, 0]
 
-    def per_cell(self, values_BHW: Tensor) -> Tensor:
+    def sum_per_cell(self, values_BHW: Tensor) -> Tensor:
         """(B, cells, cells): what a cell of M weighs in the sum of M' times the values."""
         ones_Bcc = torch.ones(len(values_BHW), self.cells, self.cells, device=values_BHW.device)
         with torch.enable_grad():
             ones_Bcc.requires_grad_(True)
             height, width = values_BHW.shape[1:]
-            total = (self.enlarge(ones_Bcc, (height, width)) * values_BHW).sum()
+            total = (self.upsample_mask(ones_Bcc, (height, width)) * values_BHW).sum()
             return torch.autograd.grad(total, ones_Bcc)[0]
 
     def perturb(self, images_BCHW: Tensor, blurred_BCHW: Tensor, mask_Bcc: Tensor) -> Tensor:
         """Q (B, C, H, W)."""
-        mask_B1HW = self.enlarge(mask_Bcc, (images_BCHW.shape[2], images_BCHW.shape[3]))[:, None]
+        mask_B1HW = self.upsample_mask(mask_Bcc, (images_BCHW.shape[2], images_BCHW.shape[3]))[
+            :, None
+        ]
         return torch.lerp(blurred_BCHW, images_BCHW, mask_B1HW)
 
 
-class Masks(NamedTuple):
+class OptimisedMasks(NamedTuple):
     """What optimisation found for B rows, on the model's device.
 
     `mask_Bcc` after the last step; `best_Bcc` the iterate of the least loss, `best_B` its loss,
@@ -130,30 +132,30 @@ class Masks(NamedTuple):
     """
 
     mask_Bcc: Tensor
-    best_Bcc: Tensor
-    best_B: Tensor
-    step_B: Tensor
+    best_mask_Bcc: Tensor
+    best_loss_B: Tensor
+    best_step_B: Tensor
     loss_BT: Tensor
-    final_B: Tensor
-    ones_B: Tensor
-    plain_BK: Tensor
+    final_loss_B: Tensor
+    unmasked_loss_B: Tensor
+    original_logits_BK: Tensor
     logits_BK: Tensor
 
 
-def optimise(
+def optimise_masks(
     model: Model,
     images_BCHW: Tensor,
     targets: Sequence[int],
     variants: Sequence[Undesirable],
     seeds: Sequence[int],
     spent: Callable[[int], None] = lambda forwards: None,
-) -> Masks:
+) -> OptimisedMasks:
     """Masks of B rows together; `variants` share their `batch`, `seeds` drive start and noise.
 
     `spent` is told of every batch of forwards. The model must compute in fp32.
     """
-    how, rows = variants[0].batch, len(images_BCHW)
-    if any(variant.batch != how for variant in variants):
+    how, rows = variants[0].shared_settings, len(images_BCHW)
+    if any(variant.shared_settings != how for variant in variants):
         raise ValueError("variants of one batch may differ in anchor and weights only")
     if model.dtype != torch.float32:
         raise ValueError("masks are optimised in fp32; use engine.precision=fp32")
@@ -168,7 +170,7 @@ def optimise(
         [seeds[i] for i in every],
         lambda: spent(rows),
     )
-    return Masks(*(tensor[:rows] for tensor in found))
+    return OptimisedMasks(*(tensor[:rows] for tensor in found))
 
 
 def _descended(
@@ -178,16 +180,16 @@ def _descended(
     variants: Sequence[Undesirable],
     seeds: Sequence[int],
     passed: Callable[[], None],
-) -> Masks:
+) -> OptimisedMasks:
     """All steps of Adam; `passed` is told of every forward of the batch."""
-    how = variants[0].batch
+    how = variants[0].shared_settings
     blurred_BCHW = how.blur(images_BCHW)
     randoms = [torch.Generator(model.device).manual_seed(seed) for seed in seeds]
     mask_Bcc = _start(how, randoms)
     with torch.no_grad():
         plain_BK = model.module(images_BCHW)
     passed()
-    loss_of = Loss(variants, targets, plain_BK)
+    loss_of = MaskLoss(variants, targets, plain_BK)
     ones_B = loss_of(torch.ones_like(mask_Bcc), plain_BK)
     best, losses = _Best(mask_Bcc), []
     mask_Bcc.requires_grad_(True)
@@ -217,7 +219,7 @@ def _descended(
     best.offer(how.steps, mask_Bcc, final_B)
     loss_BT = torch.stack(losses, 1)
     found = (best.mask_Bcc, best.loss_B, best.step_B, loss_BT, final_B, ones_B, plain_BK, logits_BK)
-    return Masks(mask_Bcc, *found)
+    return OptimisedMasks(mask_Bcc, *found)
 
 
 def _start(how: Undesirable, randoms: list[torch.Generator]) -> Tensor:
@@ -255,7 +257,7 @@ ROOM = {"tv": 1e-8, "norm": 1e-12}
 """Added under roots for their gradients, which at 0 are infinite; values go without it."""
 
 
-class Loss:
+class MaskLoss:
     """Each row's loss, (B,), for masks and the logits that they lead to: eqs. 3 to 7 as printed,
     with gradients that are finite.
 
@@ -283,7 +285,7 @@ class Loss:
         total_B = self.constant_B - score_B + self._regulariser(mask_Bcc)
         change_BK = logits_BK - self.plain_BK
         own_B = change_BK.gather(1, self.target_B1)[:, 0]
-        total_B = total_B + self.own_B * root(own_B**2, 2.0, ROOM["norm"])
+        total_B = total_B + self.own_B * take_smooth_root(own_B**2, 2.0, ROOM["norm"])
         return total_B + self.others_B * self._others(change_BK, own_B)
 
     def _regulariser(self, mask_Bcc: Tensor) -> Tensor:
@@ -292,7 +294,7 @@ class Loss:
         dx_Bcc = pad(mask_Bcc.diff(dim=2), (0, 1)).abs() ** beta
         dy_Bcc = pad(mask_Bcc.diff(dim=1), (0, 0, 0, 1)).abs() ** beta
         tv_Bcc = dx_Bcc + dy_Bcc
-        tv_Bcc = root(tv_Bcc, beta, ROOM["tv"]) if self.how.tv == "root" else tv_Bcc
+        tv_Bcc = take_smooth_root(tv_Bcc, beta, ROOM["tv"]) if self.how.tv == "root" else tv_Bcc
         blurred_Bcc = (1 - mask_Bcc).abs()
         terms_Bcc = self.tv_B[:, None, None] * tv_Bcc + self.l1_B[:, None, None] * blurred_Bcc
         return terms_Bcc.mean((1, 2)) if self.how.reduction == "mean" else terms_Bcc.sum((1, 2))
@@ -301,12 +303,12 @@ class Loss:
         others = change_BK.shape[1] - 1
         if self.how.norm == "mean":
             mean_B = (change_BK.sum(1) - own_B) / others
-            return root(mean_B**2, 2.0, ROOM["norm"])
+            return take_smooth_root(mean_B**2, 2.0, ROOM["norm"])
         zeroed_BK = change_BK.scatter(1, self.target_B1, 0.0)
-        return root((zeroed_BK**2).sum(1) / others, 2.0, ROOM["norm"])
+        return take_smooth_root((zeroed_BK**2).sum(1) / others, 2.0, ROOM["norm"])
 
 
-def root(x: Tensor, degree: float, room: float) -> Tensor:
+def take_smooth_root(x: Tensor, degree: float, room: float) -> Tensor:
     """x ** (1 / degree), with the gradient of (x + room) ** (1 / degree): finite at 0."""
     smooth = (x + room) ** (1 / degree)
     return smooth + (x ** (1 / degree) - smooth).detach()

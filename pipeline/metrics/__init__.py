@@ -11,11 +11,11 @@ from weakref import WeakKeyDictionary
 import torch
 from torch import Tensor
 
-from pipeline.game import Ask, Game, Objective
+from pipeline.game import Game, Objective, Query
 from pipeline.methods import Attribution
-from pipeline.players import View, fine, ranks
+from pipeline.players import View, compute_rank_scores, upsample_heatmap
 
-Verdict = Generator[Ask, Any, dict[str, Any]]
+Verdict = Generator[Query, Any, dict[str, Any]]
 """Coroutine: columns of the row."""
 
 
@@ -35,29 +35,29 @@ class Judge(Protocol):
         ...
 
 
-def values(found: Attribution, n_players: int) -> Tensor:
+def compute_player_importance(found: Attribution, n_players: int) -> Tensor:
     """Importance of each player, float64 (N,): the method's scores, or else ranks along its order,
     n - k for the k-th pick."""
     if found.scores_N is not None:
         return found.scores_N.double()
-    return torch.from_numpy(ranks(found.order, n_players))
+    return torch.from_numpy(compute_rank_scores(found.order, n_players))
 
 
-def heat(found: Attribution, game: Game) -> Tensor:
+def compute_pixel_importance(found: Attribution, game: Game) -> Tensor:
     """Importance of each pixel, float32 (H, W): the method's heat, or else `values` of players."""
     if game.regions_HW is None:
         raise ValueError("the game has no image whose pixels could be judged")
     if found.heat_hw is not None:
-        return fine(found.heat_hw, game.regions_HW.shape)
-    return values(found, game.n_players).float()[game.regions_HW]
+        return upsample_heatmap(found.heat_hw, game.regions_HW.shape)
+    return compute_player_importance(found, game.n_players).float()[game.regions_HW]
 
 
 _LAST: WeakKeyDictionary[View, tuple[Any, Any]] = WeakKeyDictionary()
 
 
-def once(
-    view: View, place: Any, play: Callable[[], Generator[Ask, Any, Any]]
-) -> Generator[Ask, Any, Any]:
+def play_once(
+    view: View, place: Any, play: Callable[[], Generator[Query, Any, Any]]
+) -> Generator[Query, Any, Any]:
     """Coroutine: what `play` returns, remembered with the image until another `place` asks, since
     a method's objectives are judged one after the other."""
     known = _LAST.get(view)

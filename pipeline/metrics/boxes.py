@@ -14,8 +14,8 @@ from pipeline.components.limits import Component, at_least, setting
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, heat
-from pipeline.players.label_maps import boxes_of, visible
+from pipeline.metrics import Verdict, compute_pixel_importance
+from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,9 +48,9 @@ class Boxes(Component, place="judge"):
             return {"measure": self.measure, "value": 0.0}
         if game.view.sample is None:
             raise UsageError("judge: boxes are of a data set's samples")
-        boxes = boxes_of(game.view.sample, self.field)
-        inside_HW = visible(boxes, self.form, game.view.sample, game.view.preprocessing)
-        heat_HW = heat(found, game)
+        boxes = read_sample_boxes(game.view.sample, self.field)
+        inside_HW = rasterise_boxes(boxes, self.form, game.view.sample, game.view.preprocessing)
+        heat_HW = compute_pixel_importance(found, game)
         if self.measure == "energy":
             positive_HW = heat_HW.double().clamp_min(0)
             if not positive_HW.sum():

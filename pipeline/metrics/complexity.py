@@ -49,18 +49,18 @@ class Complexity(Component, place="judge"):
         score_N = np.sort(found.scores_N.float().abs().double().numpy())  # as rows keep them
         if not score_N.sum() > 0:
             raise ValueError(f"{self.measure}: every player's score is 0")
-        measured = {"sparseness": gini, "entropy": entropy}[self.measure]
+        measured = {"sparseness": compute_gini_index, "entropy": compute_entropy}[self.measure]
         return {"measure": self.measure, "value": measured(score_N)}
 
 
-def gini(score_N: np.ndarray) -> float:
+def compute_gini_index(score_N: np.ndarray) -> float:
     """Gini index of numbers that rise from 0 or more."""
     n = len(score_N)
     weight_N = (n - np.arange(n) - 0.5) / n
     return float(1 - 2 * (score_N * weight_N).sum() / score_N.sum())
 
 
-def entropy(score_N: np.ndarray) -> float:
+def compute_entropy(score_N: np.ndarray) -> float:
     """Of each number's share of all, in nats."""
     share_N = score_N[score_N > 0] / score_N.sum()
     return float(-(share_N * np.log(share_N)).sum())

@@ -11,48 +11,50 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any
 
-Declared = Mapping[str, bool]
+Directions = Mapping[str, bool]
 
 
-def declared(judge: Any) -> dict[str, bool]:
+def get_declared_directions(judge: Any) -> dict[str, bool]:
     """What a judge, or its class, says."""
     return dict(getattr(judge, "more_is_better", {}))
 
 
-def measure_of(judge: Any) -> str:
+def get_measure_name(judge: Any) -> str:
     """What it measures, before there are rows: by its own word `measure`, else as it declares."""
-    own = [measure for measure in declared(judge) if not measure.startswith("auc_")]
+    own = [measure for measure in get_declared_directions(judge) if not measure.startswith("auc_")]
     return getattr(judge, "measure", None) or next(iter(own), "auc_probability")
 
 
-def sign(
-    measure: str, objective: str, said: Declared | None = None, quantity: str = "value"
+def get_direction_sign(
+    measure: str, objective: str, directions: Directions | None = None, quantity: str = "value"
 ) -> int:
     """+1 where more is better, -1 where less is; `said` by the judge, or what ours say of it.
     `quantity`: of a row whose judge measures `measure`, its value or an area of its curve."""
-    said = ours().get(measure, {}) if said is None else said
+    directions = collect_builtin_directions().get(measure, {}) if directions is None else directions
     # what is said of one area of a curve holds for the others
-    known = quantity if quantity in said else "auc_probability"
+    known = quantity if quantity in directions else "auc_probability"
     asked = measure if quantity == "value" else known
-    if asked in said:
-        return 1 if said[asked] else -1
+    if asked in directions:
+        return 1 if directions[asked] else -1
     return 1 if (objective == "insertion") != measure.endswith("least_first") else -1
 
 
-def most_first(measure: str, objective: str, said: Declared | None = None) -> bool:
+def is_most_important_first(
+    measure: str, objective: str, directions: Directions | None = None
+) -> bool:
     """Whether a row's curve takes the most important players first, as its order does."""
     forwards = 1 if objective == "insertion" else -1
-    return sign(measure, objective, said, "auc_probability") == forwards
+    return get_direction_sign(measure, objective, directions, "auc_probability") == forwards
 
 
 @cache
-def ours() -> dict[str, dict[str, bool]]:
+def collect_builtin_directions() -> dict[str, dict[str, bool]]:
     """What the judges of this folder declare, by each measure that is theirs alone."""
     found = {}
     package = __name__.rpartition(".")[0]
     for module in pkgutil.iter_modules(importlib.import_module(package).__path__):
         for kind in vars(importlib.import_module(f"{package}.{module.name}")).values():
             if isinstance(kind, type) and hasattr(kind, "judge"):
-                said = declared(kind)
+                said = get_declared_directions(kind)
                 found |= {measure: said for measure in said if not measure.startswith("auc_")}
     return found

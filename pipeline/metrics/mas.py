@@ -14,8 +14,13 @@ import numpy as np
 from pipeline.components.limits import Component
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, values
-from pipeline.metrics.curves import auc, columns, curve, fractions
+from pipeline.metrics import Verdict, compute_player_importance
+from pipeline.metrics.curves import (
+    build_curve_columns,
+    compute_auc,
+    compute_curve_fractions,
+    play_curve,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -29,18 +34,24 @@ class Mas(Component):
 
     def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
         """Curve and score. Raises ValueError where the whole image is as probable as none of it."""
-        outputs = yield from curve(found.order, game.n_players, objective, game.ends, found.path)
-        row = columns(outputs, fractions(found.order, game.share_N), objective)
-        magnitude_N = values(found, game.n_players).abs().numpy()
+        outputs = yield from play_curve(
+            found.order, game.n_players, objective, game.ends, found.path
+        )
+        row = build_curve_columns(
+            outputs, compute_curve_fractions(found.order, game.share_N), objective
+        )
+        magnitude_N = compute_player_importance(found, game.n_players).abs().numpy()
         placed = magnitude_N[found.order]
         held_G = np.concatenate([[0], np.cumsum(placed)]) / (magnitude_N.sum() or 1)
         if len(held_G) < len(outputs):  # the end point of an order that stops early
             held_G = np.append(held_G, 1.0)
-        aligned_G = aligned(outputs.probability_C.numpy(), held_G, objective)
-        return row | {"measure": "mas", "value": auc(row["fraction"], aligned_G)}
+        aligned_G = compute_aligned_curve(outputs.probability_C.numpy(), held_G, objective)
+        return row | {"measure": "mas", "value": compute_auc(row["fraction"], aligned_G)}
 
 
-def aligned(probability_G: np.ndarray, held_G: np.ndarray, objective: Objective) -> np.ndarray:
+def compute_aligned_curve(
+    probability_G: np.ndarray, held_G: np.ndarray, objective: Objective
+) -> np.ndarray:
     """The curve that is scored; `held_G`: share of all importance in the players picked so far."""
     insertion = objective == "insertion"
     empty, full = probability_G[[0, -1]] if insertion else probability_G[[-1, 0]]

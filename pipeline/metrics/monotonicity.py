@@ -14,7 +14,12 @@ from pipeline.components.limits import Component
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
 from pipeline.metrics import Verdict
-from pipeline.metrics.curves import columns, curve, fractions, reversed_order
+from pipeline.metrics.curves import (
+    build_curve_columns,
+    compute_curve_fractions,
+    play_curve,
+    reverse_order,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,9 +40,9 @@ class Monotonicity(Component):
     def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
         order, path = found.order, found.path
         if objective == "insertion":
-            order, path = reversed_order(order, game.n_players), None
-        outputs = yield from curve(order, game.n_players, objective, game.ends, path)
-        row = columns(outputs, fractions(order, game.share_N), objective)
+            order, path = reverse_order(order, game.n_players), None
+        outputs = yield from play_curve(order, game.n_players, objective, game.ends, path)
+        row = build_curve_columns(outputs, compute_curve_fractions(order, game.share_N), objective)
         steps = np.diff(row["log_odds"].astype(np.float64))
         right = (steps >= 0) if objective == "insertion" else (steps <= 0)
         return row | {"measure": "monotonicity", "value": float(right.mean())}

@@ -16,10 +16,10 @@ from scipy.stats import pearsonr, spearmanr
 from torch import Tensor
 
 from pipeline.components.limits import Component, at_least, inside, setting
-from pipeline.game import Ask, Coalitions, Elsewhere, Game, Objective
+from pipeline.game import Coalitions, Game, Objective, Query, VariantGameQuery
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, heat, values
-from pipeline.players import cells
+from pipeline.metrics import Verdict, compute_pixel_importance, compute_player_importance
+from pipeline.players import build_grid_regions
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,13 +43,17 @@ class MuFidelity(Component, place="judge"):
     def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
         """The correlation, the same for both objectives of one order."""
         if self.grid is None:
-            return (yield from self._correlated(values(found, game.n_players), game))
-        heat_HW = heat(found, game)
-        cells_HW = cells(self.grid, *heat_HW.shape)
+            return (
+                yield from self._correlated(compute_player_importance(found, game.n_players), game)
+            )
+        heat_HW = compute_pixel_importance(found, game)
+        cells_HW = build_grid_regions(self.grid, *heat_HW.shape)
         worth_N = cells_HW.flatten().bincount(heat_HW.flatten().double())
-        return (yield Elsewhere(partial(self._correlated, worth_N), cut=lambda view: cells_HW))
+        return (
+            yield VariantGameQuery(partial(self._correlated, worth_N), cut=lambda view: cells_HW)
+        )
 
-    def _correlated(self, worth_N: Tensor, game: Game) -> Generator[Ask, Any, dict[str, Any]]:
+    def _correlated(self, worth_N: Tensor, game: Game) -> Generator[Query, Any, dict[str, Any]]:
         rng, n = game.rng(self.seed), game.n_players
         hidden = max(1, round(self.subset * n))
         places_CN = rng.permuted(np.tile(np.arange(n), (self.samples, 1)), axis=1)

@@ -11,15 +11,20 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components import name_of
+from pipeline.components import get_component_name
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective
 from pipeline.masking import Masking
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, heat
-from pipeline.metrics.curves import auc, columns, elsewhere, fractions
-from pipeline.players import fractions as shares
+from pipeline.metrics import Verdict, compute_pixel_importance
+from pipeline.metrics.curves import (
+    build_curve_columns,
+    compute_auc,
+    compute_curve_fractions,
+    request_curve_in_other_game,
+)
+from pipeline.players import compute_area_fractions as shares
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +32,7 @@ class PixelSteps(Component):
     """`insertion_steps`, `deletion_steps` of equal size, or `pixels` a step. `insertion_masking`,
     `deletion_masking`: to judge under, None for the run's. `value` is auc_probability.
 
-    Heat is the method's own, in cells (see `pipeline.players.coarse`); an order without
+    Heat is the method's own, in cells (see `pipeline.players.downsample_heatmap`); an order without
     heat ranks pixels by their players. The flip counts steps.
     """
 
@@ -58,18 +63,20 @@ class PixelSteps(Component):
         insertion = objective == "insertion"
         steps = self.insertion_steps if insertion else self.deletion_steps
         masking = self.insertion_masking if insertion else self.deletion_masking
-        step_HW = cut(heat(found, game), steps, self.pixels)
+        step_HW = assign_pixel_steps(compute_pixel_importance(found, game), steps, self.pixels)
         order = list(range(int(step_HW.max()) + 1))
-        outputs = yield elsewhere(order, objective, masking, lambda view: step_HW)
-        row = columns(outputs, fractions(order, shares(step_HW)), objective)
+        outputs = yield request_curve_in_other_game(order, objective, masking, lambda view: step_HW)
+        row = build_curve_columns(
+            outputs, compute_curve_fractions(order, shares(step_HW)), objective
+        )
         measure = "auc_output" if outputs.is_scalar else "auc_probability"
-        area = auc(row["fraction"], row["log_odds"]) if outputs.is_scalar else row[measure]
+        area = compute_auc(row["fraction"], row["log_odds"]) if outputs.is_scalar else row[measure]
         if masking is not None:
-            row["curve_masking"] = name_of(masking)
+            row["curve_masking"] = get_component_name(masking)
         return row | {"measure": measure, "value": area}
 
 
-def cut(heat_HW: Tensor, steps: int | None, pixels: int | None) -> Tensor:
+def assign_pixel_steps(heat_HW: Tensor, steps: int | None, pixels: int | None) -> Tensor:
     """The step of each pixel, int64 (H, W), the hottest pixels in step 0."""
     count = heat_HW.numel()
     place_P = torch.empty(count, dtype=torch.long)

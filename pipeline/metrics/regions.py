@@ -3,13 +3,21 @@
 from dataclasses import dataclass
 from typing import ClassVar, Literal
 
-from pipeline.components import name_of
+from pipeline.components import get_component_name
 from pipeline.components.limits import Component, setting
 from pipeline.game import Game, Objective
 from pipeline.masking import Masking
 from pipeline.methods import Attribution
 from pipeline.metrics import Verdict
-from pipeline.metrics.curves import Area, auc, columns, curve, elsewhere, fractions, reversed_order
+from pipeline.metrics.curves import (
+    AucRule,
+    build_curve_columns,
+    compute_auc,
+    compute_curve_fractions,
+    play_curve,
+    request_curve_in_other_game,
+    reverse_order,
+)
 
 Read = Literal["probability", "log_odds", "logit", "top1"]
 
@@ -25,7 +33,9 @@ class Regions(Component, place="judge"):
     first: Literal["most", "least"] = setting("most", later=True)
     # what `value` is the area of: probability | log_odds | logit | top1
     read: Read = setting("probability", later=True)
-    area: Area = setting("trapezoid", later=True)  # trapezoid | mean: of all points but the first
+    area: AucRule = setting(
+        "trapezoid", later=True
+    )  # trapezoid | mean: of all points but the first
     # true: the first point's top-1 is set as papers do: never with nothing inserted, always with
     # nothing deleted
     fixed_start: bool = setting(False, later=True)
@@ -43,17 +53,19 @@ class Regions(Component, place="judge"):
     def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
         order, path = found.order, found.path
         if self.first == "least":
-            order, path = reversed_order(order, game.n_players), None
+            order, path = reverse_order(order, game.n_players), None
         if self.masking is None:
-            outputs = yield from curve(order, game.n_players, objective, game.ends, path)
+            outputs = yield from play_curve(order, game.n_players, objective, game.ends, path)
         else:
-            outputs = yield elsewhere(order, objective, self.masking)
-        row = columns(outputs, fractions(order, game.share_N), objective, self.fixed_start)
+            outputs = yield request_curve_in_other_game(order, objective, self.masking)
+        row = build_curve_columns(
+            outputs, compute_curve_fractions(order, game.share_N), objective, self.fixed_start
+        )
         measure = self.measure
         if outputs.is_scalar:
             measure = measure.replace(self.read, "output")
         as_given = outputs.is_scalar or self.read == "logit"
         y_G = outputs.logits_CT[:, 0].numpy() if as_given else row[self.read]
         if self.masking is not None:
-            row["curve_masking"] = name_of(self.masking)
-        return row | {"measure": measure, "value": auc(row["fraction"], y_G, self.area)}
+            row["curve_masking"] = get_component_name(self.masking)
+        return row | {"measure": measure, "value": compute_auc(row["fraction"], y_G, self.area)}

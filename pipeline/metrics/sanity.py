@@ -17,11 +17,11 @@ from scipy.stats import spearmanr
 from torch import nn
 
 from pipeline.components.limits import Component
-from pipeline.engine import Around, Spent
+from pipeline.engine import ForwardCounter, ProgramWrapper
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Elsewhere, Game, Objective
+from pipeline.game import Game, Objective, Query, VariantGameQuery
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, once, values
+from pipeline.metrics import Verdict, compute_player_importance, play_once
 from pipeline.models import Model
 
 
@@ -46,40 +46,42 @@ class Sanity(Component):
         ranks nothing."""
         if found.method is None or game.view is None:
             raise UsageError("judge: sanity explains again, and needs the method and the image")
-        on = partial(OnShuffled, seed=self.seed)
+        on = partial(ShuffledWeightsProgram, seed=self.seed)
         try:
             again = partial(
-                _asked, Elsewhere(found.method.explain, masking=found.masking, through=on)
+                _asked, VariantGameQuery(found.method.explain, masking=found.masking, through=on)
             )
             place = (self, found.method, game.target)
-            other = (yield from once(game.view, place, again))[objective]
+            other = (yield from play_once(game.view, place, again))[objective]
         except ValueError:  # a constant heat map, say
             return {"measure": "sanity", "value": 0.0}
-        before_N, after_N = (values(one, game.n_players).numpy() for one in (found, other))
+        before_N, after_N = (
+            compute_player_importance(one, game.n_players).numpy() for one in (found, other)
+        )
         if np.ptp(before_N) == 0 or np.ptp(after_N) == 0:
             return {"measure": "sanity", "value": 0.0}
         agreement: Any = spearmanr(before_N, after_N)
         return {"measure": "sanity", "value": float(agreement.statistic)}
 
 
-def _asked(question: Ask) -> Generator[Ask, Any, Any]:
+def _asked(question: Query) -> Generator[Query, Any, Any]:
     return (yield question)
 
 
 @dataclass(frozen=True)
-class OnShuffled(Around):
+class ShuffledWeightsProgram(ProgramWrapper):
     """A program that runs the model with shuffled weights."""
 
     seed: int
 
-    def launch(self, model: Model, pieces: list[Any], spent: Spent) -> Any:
-        return self.program.launch(shuffled(model, self.seed), pieces, spent)
+    def launch(self, model: Model, pieces: list[Any], spent: ForwardCounter) -> Any:
+        return self.program.launch(shuffle_model_weights(model, self.seed), pieces, spent)
 
 
 _SHUFFLED: WeakKeyDictionary[nn.Module, dict[int, Model]] = WeakKeyDictionary()
 
 
-def shuffled(model: Model, seed: int) -> Model:
+def shuffle_model_weights(model: Model, seed: int) -> Model:
     """The model with the numbers of each of its parameters in another order; kept as long as the
     model itself, beside which it takes the same memory again."""
     known = _SHUFFLED.setdefault(model.module, {})

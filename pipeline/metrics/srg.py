@@ -13,7 +13,13 @@ from pipeline.components.limits import Component
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
 from pipeline.metrics import Verdict
-from pipeline.metrics.curves import auc, columns, curve, fractions, reversed_order
+from pipeline.metrics.curves import (
+    build_curve_columns,
+    compute_auc,
+    compute_curve_fractions,
+    play_curve,
+    reverse_order,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,10 +36,13 @@ class Srg(Component):
 
     def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
         n, order = game.n_players, found.order
-        most = yield from curve(order, n, objective, game.ends, found.path)
-        row = columns(most, fractions(order, game.share_N), objective)
-        back = reversed_order(order, n)
-        least = yield from curve(back, n, objective, game.ends)
+        most = yield from play_curve(order, n, objective, game.ends, found.path)
+        row = build_curve_columns(most, compute_curve_fractions(order, game.share_N), objective)
+        back = reverse_order(order, n)
+        least = yield from play_curve(back, n, objective, game.ends)
         probability_G = least.probability_C.numpy()
-        gain = auc(fractions(back, game.share_N), probability_G) - row["auc_probability"]
+        gain = (
+            compute_auc(compute_curve_fractions(back, game.share_N), probability_G)
+            - row["auc_probability"]
+        )
         return row | {"measure": "srg", "value": gain if objective == "deletion" else -gain}

@@ -19,9 +19,9 @@ from torch import Tensor
 
 from pipeline.components.limits import Component, above, at_least, setting
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Elsewhere, Game, Objective
+from pipeline.game import Game, Objective, Query, VariantGameQuery
 from pipeline.methods import Attribution, Explanation, Method
-from pipeline.metrics import Verdict, once, values
+from pipeline.metrics import Verdict, compute_player_importance, play_once
 from pipeline.players import View
 
 
@@ -74,13 +74,13 @@ class Stability(Component, place="judge"):
             raise UsageError("judge: stability explains again, and needs the method and the image")
         self.fits({"this method": found.method}, game.n_players)
         place = (self, found.method, game.target)
-        changed = yield from once(game.view, place, partial(self._changed, found, game))
-        before_N = values(found, game.n_players)
+        changed = yield from play_once(game.view, place, partial(self._changed, found, game))
+        before_N = compute_player_importance(found, game.n_players)
         if not before_N.any():
             raise ValueError(f"{self.measure}: every player's importance is 0")
         ratios = []
         for one in changed:
-            after_N = values(one.explanation[objective], game.n_players)
+            after_N = compute_player_importance(one.explanation[objective], game.n_players)
             change = float((after_N - before_N).norm() / before_N.norm())
             if self.measure == "max_sensitivity":
                 ratios.append(change)
@@ -90,21 +90,21 @@ class Stability(Component, place="judge"):
             raise ValueError("relative_stability: every changed image is predicted otherwise")
         return {"measure": self.measure, "value": max(ratios)}
 
-    def _changed(self, first: Attribution, game: Game) -> Generator[Ask, Any, list[_Changed]]:
+    def _changed(self, first: Attribution, game: Game) -> Generator[Query, Any, list[_Changed]]:
         assert game.view is not None and first.method is not None
         found, rng = [], game.rng(self.seed)
         play = partial(_explained, first.method)
         for _ in range(self.samples):
             noise_CHW = rng.uniform(-self.radius, self.radius, game.view.image_CHW.shape)
             noise_CHW = torch.from_numpy(noise_CHW.astype(np.float32))
-            ask = Elsewhere(play, masking=first.masking, image=partial(moved, noise_CHW))
+            ask = VariantGameQuery(play, masking=first.masking, image=partial(add_noise, noise_CHW))
             prediction, explanation = yield ask
-            distance = float(noise_CHW.norm() / shares(game.view).norm())
+            distance = float(noise_CHW.norm() / denormalize_image(game.view).norm())
             found.append(_Changed(distance, prediction, explanation))
         return found
 
 
-def _explained(method: Method, game: Game) -> Generator[Ask, Any, tuple[int, Explanation]]:
+def _explained(method: Method, game: Game) -> Generator[Query, Any, tuple[int, Explanation]]:
     explanation = yield from method.explain(game)
     return int(game.ends.prediction_C[1]), explanation
 
@@ -113,11 +113,11 @@ def _std(view: View) -> Tensor:
     return torch.tensor(view.preprocessing["std"])[:, None, None]
 
 
-def moved(noise_CHW: Tensor, view: View) -> Tensor:
+def add_noise(noise_CHW: Tensor, view: View) -> Tensor:
     """The normalised image with noise in shares of white."""
     return view.image_CHW + noise_CHW / _std(view)
 
 
-def shares(view: View) -> Tensor:
+def denormalize_image(view: View) -> Tensor:
     """Pixels of an image, 0 black, 1 white (C, H, W)."""
     return view.image_CHW * _std(view) + torch.tensor(view.preprocessing["mean"])[:, None, None]

@@ -13,12 +13,17 @@ from torch import Tensor, nn
 from torchvision.transforms import Compose, Grayscale
 
 from pipeline.errors import UsageError
-from pipeline.models.asked import AskedNetwork
-from pipeline.models.feature_maps import FeatureMap, feature_map
-from pipeline.models.layers import Parts, dtype_of, example, split
-from pipeline.models.tokens import ONCE, PlainTransformer, plain_transformer
+from pipeline.models.feature_maps import FeatureMap, find_feature_map
+from pipeline.models.layers import (
+    BodyAndHead,
+    get_module_dtype,
+    make_example_image,
+    split_classifier,
+)
+from pipeline.models.questions import QuestionNetwork
+from pipeline.models.tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
-PRECISIONS = {
+PRECISION_DTYPES = {
     "fp32": torch.float32,
     "tf32": torch.float32,
     "bf16": torch.bfloat16,
@@ -27,10 +32,10 @@ PRECISIONS = {
 Device = torch.device | str
 Plugins = Collection[str]
 """Packages of the user's that may be imported, to make a network or for its weights."""
-Output = Literal["softmax", "sigmoid", "scalar"]
-OUTPUTS: tuple[Output, ...] = get_args(Output)
+OutputKind = Literal["softmax", "sigmoid", "scalar"]
+OUTPUT_KINDS: tuple[OutputKind, ...] = get_args(OutputKind)
 """What logits mean: one class of several; any of several labels, each by itself; one number."""
-PREPROCESSING = ("input_size", "interpolation", "mean", "std", "crop_pct", "crop_mode")
+PREPROCESSING_KEYS = ("input_size", "interpolation", "mean", "std", "crop_pct", "crop_mode")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,7 +55,7 @@ class Model:
     name: str = ""
     weights_hash: str = ""
     cam_layer: str | None = None
-    output: Output = "softmax"
+    output: OutputKind = "softmax"
     verified: bool = False
     class_names: Sequence[str] = ()
 
@@ -86,31 +91,31 @@ class Model:
         return self._parts.body
 
     @cached_property
-    def _parts(self) -> Parts:
+    def _parts(self) -> BodyAndHead:
         """Body and head, tried on one random image; raises UsageError if that gives no logits."""
-        if isinstance(self.module, AskedNetwork):
-            return Parts(self.module, nn.Identity())
-        x_BCHW = example(self.preprocessing["input_size"]).to(self.device, self.dtype)
-        return split(self.module, x_BCHW, 1 if self.output == "scalar" else 2)
+        if isinstance(self.module, QuestionNetwork):
+            return BodyAndHead(self.module, nn.Identity())
+        x_BCHW = make_example_image(self.preprocessing["input_size"]).to(self.device, self.dtype)
+        return split_classifier(self.module, x_BCHW, 1 if self.output == "scalar" else 2)
 
     @cached_property
     def n_classes(self) -> int:
         """How many logits it gives, seen in one forward."""
-        x_BCHW = example(self.preprocessing["input_size"]).to(self.device, self.dtype)
+        x_BCHW = make_example_image(self.preprocessing["input_size"]).to(self.device, self.dtype)
         with torch.inference_mode():
             return self.logits(x_BCHW).shape[1]
 
     @cached_property
     def n_features(self) -> int:
         """How many numbers the classifier reads, seen in one forward."""
-        x_BCHW = example(self.preprocessing["input_size"]).to(self.device, self.dtype)
+        x_BCHW = make_example_image(self.preprocessing["input_size"]).to(self.device, self.dtype)
         with torch.inference_mode():
             return self.encode(x_BCHW).shape[1]
 
     @property
     def dtype(self) -> torch.dtype:
         """What the model computes in."""
-        return dtype_of(self.module)
+        return get_module_dtype(self.module)
 
     @property
     def input_hw(self) -> tuple[int, int]:
@@ -121,7 +126,7 @@ class Model:
     def transform(self) -> Callable[[Image.Image | np.ndarray], Tensor]:
         """RGB image, or shares of white (H, W, C) -> normalised tensor (C, H, W), as the model was
         evaluated with."""
-        return transform(self.preprocessing)
+        return ImagePreprocessor(self.preprocessing)
 
     @property
     def feature_layer(self) -> str:
@@ -136,20 +141,20 @@ class Model:
         """That layer, and how the image lies in its output, which is measured on the model. Raises
         UsageError where there is none."""
         like = torch.empty(0, device=self.device, dtype=self.dtype)
-        return feature_map(self.module, self.preprocessing["input_size"], self.cam_layer, like)
+        return find_feature_map(self.module, self.preprocessing["input_size"], self.cam_layer, like)
 
     @property
     def transformer(self) -> PlainTransformer | None:
         """The plain Vision Transformer in it, if there is one whose tokens can be looked into."""
-        if isinstance(self.module, AskedNetwork):
+        if isinstance(self.module, QuestionNetwork):
             return None
-        with ONCE:
+        with TRIAL_LOCK:
             return self._transformer
 
     @cached_property
     def _transformer(self) -> PlainTransformer | None:
         like = torch.empty(0, device=self.device, dtype=self.dtype)
-        return plain_transformer(self.body, self.preprocessing["input_size"], like)
+        return find_plain_transformer(self.body, self.preprocessing["input_size"], like)
 
     def normalise(self, colour: float) -> Tensor:
         """A grey level of 0..1 in raw pixels as a normalised colour, shape (C, 1, 1), on the CPU.
@@ -160,7 +165,7 @@ class Model:
         return (colour - mean) / std
 
 
-def as_it_is(
+def build_resize_config(
     size: Sequence[int], mean: float = 0.0, std: float = 1.0, interpolation: str = "bicubic"
 ) -> dict[str, Any]:
     """timm's data config for images (C, H, W) that are only resized, and normalised alike."""
@@ -174,7 +179,7 @@ def as_it_is(
     }
 
 
-class Prepare(Compose):
+class ImagePreprocessor(Compose):
     """RGB image, or shares of white (H, W, C) -> normalised tensor (C, H, W), as timm evaluates
     with this data config; an RGB image grey for a model of one channel. `transforms` are those of
     an image of Pillow. Raises UsageError for a mean or std of another number of channels."""
@@ -219,7 +224,7 @@ class Prepare(Compose):
         return ((torch.cat(sized) / 255).clamp(0, 1) - self._mean) / self._std
 
 
-transform = Prepare
+ImagePreprocessor = ImagePreprocessor
 
 
 def _steps(preprocessing: Mapping[str, Any]) -> list[Callable]:

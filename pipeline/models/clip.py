@@ -6,12 +6,18 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, Output, Plugins, openclip, timm_clip
-from pipeline.models.dual_encoder import checked, classified
-from pipeline.models.embedders import Embedder, Towers, reader
-from pipeline.models.loading import check_settings, hash_weights, ready
-from pipeline.models.prototypes import Prototypes, class_names, kept, templates, text_prototypes
-from pipeline.models.transformers_encoders import is_named, towers
+from pipeline.models import Device, Model, OutputKind, Plugins, openclip, timm_clip
+from pipeline.models.dual_encoder import attach_prototypes, check_prototype_head
+from pipeline.models.embedders import Embedder, EncoderPair, build_text_embedder
+from pipeline.models.loading import check_model_settings, hash_weights, prepare_model
+from pipeline.models.prototypes import (
+    Prototypes,
+    compute_text_prototypes,
+    load_or_compute_prototypes,
+    resolve_class_names,
+    resolve_templates,
+)
+from pipeline.models.transformers_encoders import is_transformers_name, load_encoder_pair
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,10 +47,10 @@ class Clip:
     # over the encoder's own: mean, std, crop_pct, interpolation, ...
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # softmax | sigmoid: labels that do not exclude each other; null: as it was trained
-    output: Output | None = None
+    output: OutputKind | None = None
 
     def __post_init__(self):
-        check_settings(
+        check_model_settings(
             match="name", preprocessing=self.preprocessing, output=self.output or "softmax"
         )
         if self.output == "scalar":
@@ -52,7 +58,7 @@ class Clip:
 
     def class_names(self) -> list[str]:
         """Names by class index. Raises UsageError for `classes` that are none."""
-        return [] if self.classes is None else class_names(self.classes)
+        return [] if self.classes is None else resolve_class_names(self.classes)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the image encoder, put the classes' prototypes behind it, make it ready.
@@ -65,24 +71,24 @@ class Clip:
         image, layer = hash_weights(towers.image), self.cam_layer
         output = self.output or ("sigmoid" if towers.siglip else "softmax")
         if names:
-            prompts = templates(self.templates, siglip=towers.siglip)
-            found = kept(
+            prompts = resolve_templates(self.templates, siglip=towers.siglip)
+            found = load_or_compute_prototypes(
                 [towers.source, image, names, prompts],
-                lambda: text_prototypes(towers.text(), names, prompts, device),
+                lambda: compute_text_prototypes(towers.text(), names, prompts, device),
             )
             prototypes = Prototypes(found.rows_KD, scale=found.scale, bias=found.bias)
-            module: Any = classified(towers.image, prototypes)
+            module: Any = attach_prototypes(towers.image, prototypes)
             made_of = [image, found.digest]
         else:  # both encoders, neither of which classifies
             encoder = towers.text()
-            module, output = Embedder(towers.image, reader(encoder, device)), None
+            module, output = Embedder(towers.image, build_text_embedder(encoder, device)), None
             made_of = [image, hash_weights(encoder.module), encoder.activation]
             layer = layer and f"network.{layer.removeprefix('network.')}"
         digest = hashlib.sha256(" ".join(made_of).encode()).hexdigest()
-        encoder_name = self.name.removeprefix(openclip.PREFIX).rstrip("/").rpartition("/")[2]
+        encoder_name = self.name.removeprefix(openclip.NAME_PREFIX).rstrip("/").rpartition("/")[2]
         if not hasattr(module, "pretrained_cfg"):
             module.pretrained_cfg = {"architecture": towers.architecture}
-        model = ready(
+        model = prepare_model(
             module,
             name=self.label or f"{encoder_name}@{digest[:8]}",
             weights_hash=digest,
@@ -93,11 +99,15 @@ class Clip:
             output=output,
             class_names=names,
         )
-        return checked(model, self.name) if names else model
+        return check_prototype_head(model, self.name) if names else model
 
-    def _towers(self, plugins: Plugins) -> Towers:
-        if self.name.startswith(openclip.PREFIX):
-            return openclip.towers(self.name, self.weights, kwargs=self.kwargs, plugins=plugins)
-        if is_named(self.name, self.weights, self.kwargs):
-            return towers(self.name)
-        return timm_clip.towers(self.name, self.weights, kwargs=self.kwargs, plugins=plugins)
+    def _towers(self, plugins: Plugins) -> EncoderPair:
+        if self.name.startswith(openclip.NAME_PREFIX):
+            return openclip.load_encoder_pair(
+                self.name, self.weights, kwargs=self.kwargs, plugins=plugins
+            )
+        if is_transformers_name(self.name, self.weights, self.kwargs):
+            return load_encoder_pair(self.name)
+        return timm_clip.load_encoder_pair(
+            self.name, self.weights, kwargs=self.kwargs, plugins=plugins
+        )

@@ -10,8 +10,13 @@ from torch import Tensor, nn
 from torchvision.ops import box_convert, box_iou
 
 from pipeline.errors import UsageError
-from pipeline.models.asked import AskedNetwork, MismatchError, Question, kind
-from pipeline.system.failures import failing
+from pipeline.models.questions import (
+    Question,
+    QuestionCountError,
+    QuestionNetwork,
+    get_network_class_name,
+)
+from pipeline.system.error_messages import translate_errors
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -33,14 +38,14 @@ class Proposals(NamedTuple):
     label_P: Tensor
 
 
-class Detector(AskedNetwork):
+class Detector(QuestionNetwork):
     """v = max over all it finds of IoU(box, found) * p(class of the box); 0 where it finds nothing.
 
     `prompted`: whether it has to be told what to look for.
     """
 
-    answers: ClassVar[str] = "box"
-    prompted: ClassVar[bool] = False
+    answer_kind: ClassVar[str] = "box"
+    needs_prompt: ClassVar[bool] = False
 
     @property
     def n_classes(self) -> int | None:
@@ -48,11 +53,11 @@ class Detector(AskedNetwork):
         return None
 
     @abstractmethod
-    def detections(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
+    def detect(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
         """What each image holds with a probability of `least` or more."""
 
 
-def best(box_BP4: Tensor, p_BP: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
+def compute_box_values(box_BP4: Tensor, p_BP: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
     """v (B,) of proposals, p the probability of each question's class."""
     asked_B4 = torch.stack([one.box_4 for one in questions])
     iou_XB = box_iou(box_BP4.float().flatten(0, 1), asked_B4)
@@ -60,7 +65,9 @@ def best(box_BP4: Tensor, p_BP: Tensor, questions: Sequence[BoxQuestion]) -> Ten
     return (iou_BP * p_BP.float()).amax(1)
 
 
-def surest(box_P4: Tensor, p_P: Tensor, label_P: Tensor, least: float) -> Proposals:
+def select_confident_proposals(
+    box_P4: Tensor, p_P: Tensor, label_P: Tensor, least: float
+) -> Proposals:
     """Those of a probability of `least` or more, in order."""
     order_P = p_P.argsort(descending=True, stable=True)
     order_P = order_P[p_P[order_P] >= least]
@@ -71,7 +78,7 @@ class TransformersDetector(Detector):
     """DETR, Conditional, Deformable and RT-DETR, D-FINE, YOLOS: every query is a proposal, for each
     class."""
 
-    trial_side = 256
+    max_trial_side = 256
 
     @property
     def n_classes(self) -> int | None:
@@ -79,30 +86,30 @@ class TransformersDetector(Detector):
         network: Any = self.network
         return network.config.num_labels
 
-    def detections(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
+    def detect(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
         """See `Detector`; of classes that exclude each other the surest of each query."""
         box_BQ4, p_BQK, exclusive = self._read(x_BCHW, prompt)
         found = []
         for box_Q4, p_QK in zip(box_BQ4, p_BQK, strict=True):
             if exclusive:
-                found.append(surest(box_Q4, *p_QK.max(1), least))
+                found.append(select_confident_proposals(box_Q4, *p_QK.max(1), least))
                 continue
             queries, classes = p_QK.shape
             label_P = torch.arange(classes, device=p_QK.device).repeat(queries)
             box_P4 = box_Q4.repeat_interleave(classes, 0)
-            found.append(surest(box_P4, p_QK.flatten(), label_P, least))
+            found.append(select_confident_proposals(box_P4, p_QK.flatten(), label_P, least))
         return found
 
     def values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
         """See `Detector`."""
         if len({one.prompt for one in questions}) > 1:
-            raise MismatchError("one batch, several prompts")
+            raise QuestionCountError("one batch, several prompts")
         box_BQ4, p_BQK, _ = self._read(x_BCHW, questions[0].prompt)
         label_B = torch.tensor([one.label for one in questions], device=x_BCHW.device)
         p_BQ = p_BQK.gather(2, label_B[:, None, None].expand(-1, p_BQK.shape[1], 1))[..., 0]
-        return best(box_BQ4, p_BQ, questions)
+        return compute_box_values(box_BQ4, p_BQ, questions)
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """The mean probability of all queries and classes."""
         return self._read(x_BCHW, "an object.")[1].mean((1, 2))
 
@@ -112,7 +119,9 @@ class TransformersDetector(Detector):
         network: Any = self.network
         given = network(pixel_values=x_BCHW)
         if not hasattr(given, "pred_boxes"):
-            raise UsageError(f"model: {kind(network)} gives no boxes with classes")
+            raise UsageError(
+                f"model: {get_network_class_name(network)} gives no boxes with classes"
+            )
         logits_BQK = given.logits.float()
         exclusive = logits_BQK.shape[-1] == network.config.num_labels + 1
         p_BQK = logits_BQK.softmax(-1)[..., :-1] if exclusive else logits_BQK.sigmoid()
@@ -126,7 +135,7 @@ def _in_pixels(share_BQ4: Tensor, x_BCHW: Tensor) -> Tensor:
     return box_convert(share_BQ4.float(), "cxcywh", "xyxy") * unit_4
 
 
-class Words(NamedTuple):
+class TokenizedPrompt(NamedTuple):
     """A prompt as a network reads it for one image: tokens (T, L), and the phrase that each of a
     box's logits is about, -1 for none."""
 
@@ -138,12 +147,12 @@ class PromptedDetector(TransformersDetector):
     """Grounding DINO and OWL-ViT: classes are the phrases of the prompt, in their order; a phrase
     is as probable as its surest word."""
 
-    prompted: ClassVar[bool] = True
-    trial_side = None
+    needs_prompt: ClassVar[bool] = True
+    max_trial_side = None
 
     def __init__(self, network: nn.Module):
         super().__init__(network)
-        self._known: dict[Any, Words] = {}
+        self._known: dict[Any, TokenizedPrompt] = {}
 
     def _read(self, x_BCHW: Tensor, prompt: str) -> tuple[Tensor, Tensor, bool]:
         key = (prompt, x_BCHW.device)
@@ -153,21 +162,21 @@ class PromptedDetector(TransformersDetector):
         tokens = {name: one.repeat(len(x_BCHW), 1) for name, one in words.tokens.items()}
         given = self.network(pixel_values=x_BCHW, **tokens)
         p_BQK = given.logits.float().sigmoid()[..., : len(words.phrase_K)]
-        each = [p_BQK[..., words.phrase_K == i].amax(-1) for i in range(len(phrases(prompt)))]
+        each = [p_BQK[..., words.phrase_K == i].amax(-1) for i in range(len(split_prompt(prompt)))]
         return _in_pixels(given.pred_boxes, x_BCHW), torch.stack(each, -1), False
 
 
-def phrases(prompt: str) -> list[str]:
+def split_prompt(prompt: str) -> list[str]:
     """What is looked for: `a cat. a dog.` is two things."""
     return [one.strip().lower() for one in prompt.split(".") if one.strip()]
 
 
-def _words(network: Any, prompt: str, device: torch.device) -> Words:
+def _words(network: Any, prompt: str, device: torch.device) -> TokenizedPrompt:
     """As the model's own processor prepares them."""
     import transformers
 
-    place, texts = network.config.name_or_path, phrases(prompt)
-    with failing(f"answer.prompt: {place!r} has no tokenizer"):
+    place, texts = network.config.name_or_path, split_prompt(prompt)
+    with translate_errors(f"answer.prompt: {place!r} has no tokenizer"):
         tokenizer: Any = transformers.AutoTokenizer.from_pretrained(place, trust_remote_code=False)
     if network.config.model_type in ("owlvit", "owlv2"):  # each phrase is a text
         tokens = tokenizer(texts, padding="max_length", truncation=True, return_tensors="pt")
@@ -179,4 +188,6 @@ def _words(network: Any, prompt: str, device: torch.device) -> Words:
         ends_L = tokens["input_ids"][0] == tokenizer.convert_tokens_to_ids(".")
         apart_L = ends_L | around_L  # a word that it does not know is one all the same
         phrase_K = torch.where(apart_L, -1, ends_L.cumsum(0))
-    return Words({name: one.to(device) for name, one in tokens.items()}, phrase_K.to(device))
+    return TokenizedPrompt(
+        {name: one.to(device) for name, one in tokens.items()}, phrase_K.to(device)
+    )

@@ -8,9 +8,22 @@ from torch import nn
 from pipeline.components import limits
 from pipeline.components.limits import above, setting
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, Output, Plugins, openclip, timm, transformers_encoders
-from pipeline.models.layers import example, split
-from pipeline.models.loading import check_settings, hash_weights, ready, tried
+from pipeline.models import (
+    Device,
+    Model,
+    OutputKind,
+    Plugins,
+    openclip,
+    timm,
+    transformers_encoders,
+)
+from pipeline.models.layers import make_example_image, split_classifier
+from pipeline.models.loading import (
+    check_model_settings,
+    hash_weights,
+    prepare_model,
+    run_trial_forward,
+)
 from pipeline.models.prototypes import Prototypes, read_prototypes
 
 
@@ -44,11 +57,11 @@ class DualEncoder:
     kwargs: dict[str, Any] = field(default_factory=dict)
     # over timm's data config: mean, std, crop_pct, interpolation, ...
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    output: Output = "softmax"  # softmax | sigmoid: labels that do not exclude each other
+    output: OutputKind = "softmax"  # softmax | sigmoid: labels that do not exclude each other
 
     def __post_init__(self):
-        limits.check(self, "model")
-        check_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
+        limits.check_limits(self, "model")
+        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
         if self.output == "scalar":
             raise UsageError("model.output=scalar: prototypes give two logits or more")
 
@@ -59,7 +72,7 @@ class DualEncoder:
         """
         rows_KD = read_prototypes(self.prototypes)
         encoder, preprocessing = self._encoder(plugins)
-        embedding_BD = tried(encoder, example(preprocessing["input_size"]))
+        embedding_BD = run_trial_forward(encoder, make_example_image(preprocessing["input_size"]))
         if embedding_BD.shape[1] != rows_KD.shape[1]:
             raise UsageError(
                 f"model.prototypes={self.prototypes!r} is {tuple(rows_KD.shape)}, but an embedding "
@@ -67,10 +80,12 @@ class DualEncoder:
                 f"encoder and the same model.pooled, now {str(self.pooled).lower()}"
             )
         prototypes = Prototypes(rows_KD, scale=self.scale, normalise=self.normalise)
-        module: Any = classified(encoder, prototypes)
+        module: Any = attach_prototypes(encoder, prototypes)
         if isinstance(encoder, transformers_encoders.ImageEncoder):
             module.pretrained_cfg = encoder.pretrained_cfg  # in whichever folder it lies
-        return checked(self._ready(module, preprocessing, device, precision), self.name)
+        return check_prototype_head(
+            self._ready(module, preprocessing, device, precision), self.name
+        )
 
     def embedder(
         self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()
@@ -79,19 +94,19 @@ class DualEncoder:
         return self._ready(*self._encoder(plugins), device, precision)
 
     def _encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any]]:
-        if transformers_encoders.is_named(self.name, self.weights, self.kwargs):
-            encoder, preprocessing = transformers_encoders.encoder(self.name)
+        if transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
+            encoder, preprocessing = transformers_encoders.load_image_encoder(self.name)
             return encoder, preprocessing | dict(self.preprocessing)  # it has no classifier
-        maker = openclip if self.name.startswith(openclip.PREFIX) else timm
-        encoder = maker.network(
+        maker = openclip if self.name.startswith(openclip.NAME_PREFIX) else timm
+        encoder = maker.create_network(
             self.name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
         ).eval()
-        preprocessing = maker.preprocessing(encoder) | dict(self.preprocessing)
+        preprocessing = maker.read_preprocessing(encoder) | dict(self.preprocessing)
         if not self.pooled:
             return encoder, preprocessing
-        x_BCHW = example(preprocessing["input_size"])
-        tried(encoder, x_BCHW)
-        body = split(encoder, x_BCHW).body
+        x_BCHW = make_example_image(preprocessing["input_size"])
+        run_trial_forward(encoder, x_BCHW)
+        body = split_classifier(encoder, x_BCHW).body
         if body is encoder:
             raise UsageError(
                 f"model.pooled=true: {self.name} does not end in one classifier that could be "
@@ -108,10 +123,10 @@ class DualEncoder:
     ) -> Model:
         digest = hash_weights(module)
         known: Any = getattr(module, "pretrained_cfg", {})
-        encoder = known.get("architecture") or self.name.removeprefix(openclip.PREFIX)
-        if transformers_encoders.is_named(self.name, self.weights, self.kwargs):
+        encoder = known.get("architecture") or self.name.removeprefix(openclip.NAME_PREFIX)
+        if transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
             encoder = self.name.rstrip("/").rpartition("/")[2]
-        return ready(
+        return prepare_model(
             module,
             name=self.label or f"{encoder}@{digest[:8]}",
             weights_hash=digest,
@@ -123,7 +138,7 @@ class DualEncoder:
         )
 
 
-def classified(encoder: Any, prototypes: Prototypes) -> nn.Module:
+def attach_prototypes(encoder: Any, prototypes: Prototypes) -> nn.Module:
     """Prototypes behind timm's classifier, within the module, which stays of its class (a plain ViT
     can drop tokens); behind the module where there is no such place."""
     place = getattr(encoder, "pretrained_cfg", {}).get("classifier")
@@ -133,7 +148,7 @@ def classified(encoder: Any, prototypes: Prototypes) -> nn.Module:
     return encoder
 
 
-def checked(model: Model, name: str) -> Model:
+def check_prototype_head(model: Model, name: str) -> Model:
     """A model whose classifier are prototypes. Raises UsageError where they do not stand last."""
     if not model.has_features:
         raise UsageError(

@@ -11,9 +11,9 @@ from torch.nn.functional import normalize
 from tqdm import tqdm
 
 from pipeline.models import Device
-from pipeline.models.asked import AskedNetwork, Question
+from pipeline.models.questions import Question, QuestionNetwork
 
-Texts = Callable[[str], Tensor]
+TextEmbedder = Callable[[str], Tensor]
 """The embedding (D,) of a text, on the CPU."""
 
 
@@ -21,32 +21,34 @@ Texts = Callable[[str], Tensor]
 class SimilarityQuestion(Question):
     """How near is the image to an embedding `near_D`, of length 1?"""
 
-    near_D: Tensor
+    reference_D: Tensor
 
 
-class Embedder(AskedNetwork):
+class Embedder(QuestionNetwork):
     """v = (1 + cosine) / 2 of two embeddings. `text`: the encoder that was trained with this one;
     None where there is none; `method`: of the network, which encodes images."""
 
-    answers: ClassVar[str] = "similarity"
+    answer_kind: ClassVar[str] = "similarity"
 
-    def __init__(self, network: nn.Module, text: Texts | None = None, method: str = "__call__"):
+    def __init__(
+        self, network: nn.Module, text: TextEmbedder | None = None, method: str = "__call__"
+    ):
         super().__init__(network)
         self.text, self.method = text, method
 
-    def embedded(self, x_BCHW: Tensor) -> Tensor:
+    def embed_images(self, x_BCHW: Tensor) -> Tensor:
         """Embeddings (B, D) of length 1."""
         found = getattr(self.network, self.method)(x_BCHW)
         return normalize(getattr(found, "pooler_output", found).float())
 
     def values(self, x_BCHW: Tensor, questions: Sequence[SimilarityQuestion]) -> Tensor:
         """See the class."""
-        near_BD = torch.stack([one.near_D for one in questions])
-        return (1 + (self.embedded(x_BCHW) * near_BD).sum(1)) / 2
+        near_BD = torch.stack([one.reference_D for one in questions])
+        return (1 + (self.embed_images(x_BCHW) * near_BD).sum(1)) / 2
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """How near it is to some direction."""
-        found_BD = self.embedded(x_BCHW)
+        found_BD = self.embed_images(x_BCHW)
         way_D = torch.linspace(-1, 1, found_BD.shape[1], device=found_BD.device)
         return (1 + found_BD @ normalize(way_D, dim=0)) / 2
 
@@ -85,12 +87,12 @@ class TextEncoder:
         return normalize(torch.cat(rows))
 
 
-def reader(encoder: TextEncoder, device: Device) -> Callable[[str], Tensor]:
+def build_text_embedder(encoder: TextEncoder, device: Device) -> Callable[[str], Tensor]:
     """The embedding (D,) of a text, which is encoded once."""
     return cache(lambda text: encoder.directions(encoder.tokens([text]), device)[0])
 
 
-def of_transformers(model: Any, tokenizer: Any) -> TextEncoder:
+def build_transformers_text_encoder(model: Any, tokenizer: Any) -> TextEncoder:
     """The text side of one of its modules."""
     config, siglip = model.config.text_config, hasattr(model, "logit_bias")
 
@@ -114,7 +116,7 @@ def of_transformers(model: Any, tokenizer: Any) -> TextEncoder:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Towers:
+class EncoderPair:
     """An image encoder, and how to load the text encoder that was trained with it.
 
     `siglip`: whether they were trained with a sigmoid; `source`: what tells the text encoder from

@@ -16,9 +16,16 @@ from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
 from pipeline.errors import UsageError
-from pipeline.models.asked import AskedNetwork, kind
-from pipeline.models.layers import ImageTokens, Layout, Output, called, example, outputs_of
-from pipeline.models.planted import Changes, Planted
+from pipeline.models.layers import (
+    ImageTokenLayout,
+    LayerOutput,
+    MapLayout,
+    make_example_image,
+    record_layer_outputs,
+    watch_outputs,
+)
+from pipeline.models.layout_detection import OutputChanges, PerturbedImages
+from pipeline.models.questions import QuestionNetwork, get_network_class_name
 
 LATE = 0.25
 """Share of the layers with weights that may follow on what still is the last map: a head, an
@@ -37,20 +44,20 @@ class FeatureMap:
     it; nothing for maps (B, D, h, w) and the tokens of timm's Vision Transformer."""
 
     layer: str
-    layout: Layout | ImageTokens
-    address: Mapping[str, Any] = field(default_factory=dict)
+    layout: MapLayout | ImageTokenLayout
+    fingerprint_fields: Mapping[str, Any] = field(default_factory=dict)
 
 
-def feature_map(
+def find_feature_map(
     module: nn.Module, size: Sequence[int], layer: str | None, like: Tensor
 ) -> FeatureMap:
     """Of a network for images (C, H, W); of `layer` where it is given. `like` has the network's
     device and dtype. Raises UsageError, which names its class, where there is none."""
     known = _of_vision_transformer(module, size) if isinstance(module, VisionTransformer) else None
-    if isinstance(module, AskedNetwork) and (own := _of_decoder(module, size, layer)):
+    if isinstance(module, QuestionNetwork) and (own := _of_decoder(module, size, layer)):
         return own
     if layer:
-        return _given(module, layer, known, Planted(size, like))
+        return _given(module, layer, known, PerturbedImages(size, like))
     if known and known.layer in dict(module.named_modules()):
         return known
     if not any(weight.ndim > 1 for weight in module.parameters()):
@@ -58,8 +65,8 @@ def feature_map(
             "CAM methods read a layer's maps: a function has no layers, and a quantised or frozen "
             "network shows none"
         )
-    outputs = called(module, example(size).to(like), read=False)
-    if isinstance(module, AskedNetwork) and (known := _of_backbone(module, size, outputs)):
+    outputs = record_layer_outputs(module, make_example_image(size).to(like), read=False)
+    if isinstance(module, QuestionNetwork) and (known := _of_backbone(module, size, outputs)):
         return known
     image = next((one for one in reversed(outputs) if _is_image(one)), None)
     last = False
@@ -68,12 +75,12 @@ def feature_map(
         last = total - image.weighted <= LATE * total or all(len(one.shape) != 3 for one in after)
     if image and last and _is_convolved(image, outputs):
         height, width = image.shape[2:]
-        return FeatureMap(image.name, Layout("BDhw", (height, width)))
-    return _measured_map(module, Planted(size, like), image, last=last)
+        return FeatureMap(image.name, MapLayout("BDhw", (height, width)))
+    return _measured_map(module, PerturbedImages(size, like), image, last=last)
 
 
 def _of_backbone(
-    module: nn.Module, size: Sequence[int], outputs: Sequence[Output]
+    module: nn.Module, size: Sequence[int], outputs: Sequence[LayerOutput]
 ) -> FeatureMap | None:
     """The last map of what detectors and segmenters call their backbone, as later ones are of many
     sizes, or mix places. A pyramid's maps are made of the `body`'s."""
@@ -87,11 +94,13 @@ def _of_backbone(
     maps = [one for one in maps if min(np.subtract(one.shape[2:], least)) >= 0]
     if maps and _is_convolved(maps[-1], outputs):
         height, width = maps[-1].shape[2:]
-        return FeatureMap(maps[-1].name, Layout("BDhw", (height, width)))
+        return FeatureMap(maps[-1].name, MapLayout("BDhw", (height, width)))
     return None
 
 
-def _of_decoder(module: AskedNetwork, size: Sequence[int], layer: str | None) -> FeatureMap | None:
+def _of_decoder(
+    module: QuestionNetwork, size: Sequence[int], layer: str | None
+) -> FeatureMap | None:
     """The image's tokens as the last block of a language model reads them, or as `layer` gives
     them, where that is a part of it."""
     tokens = module.image_tokens(torch.zeros(1, *size))
@@ -116,32 +125,36 @@ def _of_decoder(module: AskedNetwork, size: Sequence[int], layer: str | None) ->
 def _of_vision_transformer(vit: Any, size: Sequence[int]) -> FeatureMap:
     """The tokens that its last block reads."""
     grid_hw = tuple(vit.patch_embed.dynamic_feat_size(tuple(size[1:])))
-    layout = Layout("BLD", grid_hw, vit.num_prefix_tokens)
+    layout = MapLayout("BLD", grid_hw, vit.num_prefix_tokens)
     return FeatureMap(f"blocks.{len(vit.blocks) - 1}.norm1", layout)
 
 
-def _given(module: nn.Module, layer: str, known: FeatureMap | None, planted: Planted) -> FeatureMap:
+def _given(
+    module: nn.Module, layer: str, known: FeatureMap | None, planted: PerturbedImages
+) -> FeatureMap:
     """The map of a layer that is asked for."""
     if layer not in dict(module.named_modules()):
-        raise UsageError(f"model.cam_layer={layer!r}: {kind(module)} has no such layer")
+        raise UsageError(
+            f"model.cam_layer={layer!r}: {get_network_class_name(module)} has no such layer"
+        )
     changes = _measured(module, [layer], planted)[layer]
     if known and len(changes.shape) == 3 and changes.shape[1] == known.layout.tokens:
         return FeatureMap(layer, known.layout)
     layout = changes.layout(planted)
     if layout is None:
         raise UsageError(
-            f"model.cam_layer={layer!r}: what {kind(module)} gives there ({changes.gave}) "
+            f"model.cam_layer={layer!r}: what {get_network_class_name(module)} gives there ({changes.gave}) "
             "is no map of the image; name another layer"
         )
     return FeatureMap(layer, layout, {} if layout.axes == "BDhw" else _address(layer, layout))
 
 
 def _measured_map(
-    module: nn.Module, planted: Planted, image: Output | None, *, last: bool
+    module: nn.Module, planted: PerturbedImages, image: LayerOutput | None, *, last: bool
 ) -> FeatureMap:
     """The last map of a network, of any layout. `image`: the last output of a map's shape, and
     whether it is the `last` of all."""
-    outputs = called(module, planted.x_BCHW[:1], read=True)
+    outputs = record_layer_outputs(module, planted.x_BCHW[:1], read=True)
     others = [one for one in outputs if not isinstance(one.module, nn.Linear)][-TRIED:]
     names = {one.name for one in others} | ({image.name} if image else set())
     layouts = {n: c.layout(planted) for n, c in _measured(module, names, planted).items()}
@@ -153,7 +166,7 @@ def _measured_map(
         maps = [one for one in maps if one.weighted > image.weighted]
     if not maps:
         raise UsageError(
-            f"CAM methods find no layer of {kind(module)} that holds a map of the image; "
+            f"CAM methods find no layer of {get_network_class_name(module)} that holds a map of the image; "
             "set model.cam_layer to one"
         )
     chosen = _first_norm(module, maps, outputs) or maps[-1]
@@ -162,26 +175,28 @@ def _measured_map(
     return FeatureMap(chosen.name, layout, _address(chosen.name, layout))
 
 
-def _measured(module: nn.Module, layers: Collection[str], planted: Planted) -> dict[str, Changes]:
+def _measured(
+    module: nn.Module, layers: Collection[str], planted: PerturbedImages
+) -> dict[str, OutputChanges]:
     """What planted cells change in these layers' outputs."""
-    found = {layer: Changes() for layer in layers}
+    found = {layer: OutputChanges() for layer in layers}
     parts = {name: part for name, part in module.named_modules() if name in found}
     for batch, x_BCHW in enumerate(planted.batches()):
 
         def keep(name: str, _: nn.Module, __: Any, output: Any, batch: int = batch) -> None:
             found[name].add(batch, output)
 
-        with torch.inference_mode(), outputs_of(parts, keep):
+        with torch.inference_mode(), watch_outputs(parts, keep):
             module(x_BCHW)
     return found
 
 
-def _is_image(one: Output) -> bool:
+def _is_image(one: LayerOutput) -> bool:
     """Whether it has the shape of maps (B, D, h, w) of more than one cell."""
     return len(one.shape) == 4 and max(one.shape[2:]) > 1
 
 
-def _is_convolved(image: Output, outputs: Sequence[Output]) -> bool:
+def _is_convolved(image: LayerOutput, outputs: Sequence[LayerOutput]) -> bool:
     """Whether nothing but convolutions can have made it, whose layout is (B, D, h, w): it has the
     cells of the last one, or its channels and fewer cells, and no sequences came before."""
     before = outputs[: outputs.index(image) + 1]
@@ -194,8 +209,8 @@ def _is_convolved(image: Output, outputs: Sequence[Output]) -> bool:
 
 
 def _first_norm(
-    module: nn.Module, maps: Sequence[Output], outputs: Sequence[Output]
-) -> Output | None:
+    module: nn.Module, maps: Sequence[LayerOutput], outputs: Sequence[LayerOutput]
+) -> LayerOutput | None:
     """Of a transformer whose tokens stay on one grid: the first norm of its last block."""
     tokens = max(maps[-1].shape[:2])
     if len(maps[-1].shape) != 3 or any(
@@ -226,5 +241,5 @@ def _block(module: nn.Module, name: str) -> str | None:
     return None
 
 
-def _address(layer: str, layout: Layout) -> dict[str, Any]:
+def _address(layer: str, layout: MapLayout) -> dict[str, Any]:
     return {"layer": layer, "axes": layout.axes}

@@ -13,10 +13,10 @@ from torch import Tensor, nn
 from torchvision.transforms.functional import to_tensor
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, Output, Plugins, as_it_is
-from pipeline.models.asked import AskedNetwork, Question
-from pipeline.models.examined import UnreadableError, examined
-from pipeline.models.layers import example
+from pipeline.models import Device, Model, OutputKind, Plugins, build_resize_config
+from pipeline.models.examination import UnreadableInputError, examine_network
+from pipeline.models.layers import make_example_image
+from pipeline.models.questions import Question, QuestionNetwork
 
 EVEN = 56
 """Grids of 7, 8 and 14 patches divide sides that are multiples of it."""
@@ -47,10 +47,10 @@ class FunctionOf(nn.Module):
             raise UsageError(f"{name}: it gives {type(given).__name__}, not a number") from None
 
 
-class Score(AskedNetwork):
+class Score(QuestionNetwork):
     """v is what the function says, 0 to 1."""
 
-    answers: ClassVar[str] = "score"
+    answer_kind: ClassVar[str] = "score"
 
     def values(self, x_BCHW: Tensor, questions: Sequence[Question]) -> Tensor:
         """See the class. Raises UsageError for other numbers."""
@@ -63,19 +63,21 @@ class Score(AskedNetwork):
             )
         return value_B
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """The same."""
         return self.values(x_BCHW, ())
 
 
-def asked(module: FunctionOf, image_CHW: Tensor, output: Output | None) -> tuple[nn.Module, Output]:
+def wrap_function_module(
+    module: FunctionOf, image_CHW: Tensor, output: OutputKind | None
+) -> tuple[nn.Module, OutputKind]:
     """What can be asked of a function. Raises UsageError for one that says something else about an
     image each time."""
     try:
-        examined(module, image_CHW, "scalar")
-    except UnreadableError as error:
+        examine_network(module, image_CHW, "scalar")
+    except UnreadableInputError as error:
         said = "a function is given a PIL image and returns a number: for a network give its module"
-        raise UnreadableError(f"{str(error).partition('; resize')[0]}; {said}") from None
+        raise UnreadableInputError(f"{str(error).partition('; resize')[0]}; {said}") from None
     return (module, output) if output == "scalar" else (Score(module), "softmax")
 
 
@@ -94,14 +96,14 @@ class FunctionModel:
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Raises UsageError for a function that is not there, or not allowed."""
         size = 3, self.height, self.width
-        module, output = asked(
-            FunctionOf(imported("model.function", self.function, plugins)).eval(),
-            example(size)[0].sigmoid(),
+        module, output = wrap_function_module(
+            FunctionOf(import_plugin_callable("model.function", self.function, plugins)).eval(),
+            make_example_image(size)[0].sigmoid(),
             self.output,
         )
         return Model(
             module=module,
-            preprocessing=as_it_is(size),
+            preprocessing=build_resize_config(size),
             device=torch.device(device),
             name=self.label or self.function.rpartition(".")[2],
             weights_hash=hashlib.sha256(f"{self.function} {self.version}".encode()).hexdigest(),
@@ -109,7 +111,7 @@ class FunctionModel:
         )
 
 
-def imported(setting: str, path: str, plugins: Plugins) -> Callable[..., Any]:
+def import_plugin_callable(setting: str, path: str, plugins: Plugins) -> Callable[..., Any]:
     """A function or class of a package that `plugins` allows. Raises UsageError for others, and for
     one that is not there."""
     said, package = f"{setting}={path!r}", path.partition(".")[0]
@@ -125,7 +127,7 @@ def imported(setting: str, path: str, plugins: Plugins) -> Callable[..., Any]:
     return found
 
 
-def sized(image: Image.Image) -> Tensor:
+def resize_for_patch_grids(image: Image.Image) -> Tensor:
     """A picture (C, H, W) of 0 to 1 as large as it is, but for what keeps equal patches out."""
     sides = [max(1, round(side / EVEN)) * EVEN for side in image.size]
     return to_tensor(image.convert("RGB").resize(sides, Image.Resampling.BICUBIC))

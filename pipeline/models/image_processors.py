@@ -15,8 +15,8 @@ from PIL import Image
 from torch import Tensor
 
 from pipeline.errors import UsageError
-from pipeline.models import PREPROCESSING, as_it_is, transform
-from pipeline.system.failures import failing
+from pipeline.models import PREPROCESSING_KEYS, ImagePreprocessor, build_resize_config
+from pipeline.system.error_messages import translate_errors
 
 NEAR = 2 / 255
 """Mean difference of pixels from 0 to 1 by which two ways of resampling and rounding may differ."""
@@ -24,17 +24,15 @@ SIZES = ((640, 480), (450, 600))
 """Width and height of the pictures that are tried: what keeps an aspect shows in them."""
 SQUARES = ((450, 450), (640, 640))
 """And where an aspect is kept."""
-FIX = (
-    f"use timm's model of the kind, or give all of model.preprocessing: {', '.join(PREPROCESSING)}"
-)
+FIX = f"use timm's model of the kind, or give all of model.preprocessing: {', '.join(PREPROCESSING_KEYS)}"
 
 
-def preprocessing(processor: Any) -> dict[str, Any]:
+def translate_processor(processor: Any) -> dict[str, Any]:
     """timm's data config that does what `processor` does. Raises UsageError where none can."""
     return _translated(processor, _made(processor, SIZES), SIZES)
 
 
-def squashed(processor: Any) -> dict[str, Any]:
+def translate_processor_to_fixed_size(processor: Any) -> dict[str, Any]:
     """The same for networks that say where things are. Such images keep their proportions, but
     those of one size share batches: all are resized to what it makes of a square."""
     wanted = _made(processor, SIZES, do_pad=False)
@@ -43,17 +41,23 @@ def squashed(processor: Any) -> dict[str, Any]:
     return _translated(processor, _made(processor, SQUARES, do_pad=False), SQUARES)
 
 
-def resized(said: Mapping[str, Any], size: Sequence[int], **crop: Any) -> dict[str, Any]:
+def build_config_from_processor(
+    said: Mapping[str, Any], size: Sequence[int], **crop: Any
+) -> dict[str, Any]:
     """timm's data config of a processor's settings, for images (C, H, W) resized to just that, or
     cropped so."""
     resample = said.get("resample")
     interpolation = Image.Resampling(2 if resample is None else resample).name.lower()
-    return as_it_is(size, interpolation=interpolation) | colours(said, size[0]) | crop
+    return (
+        build_resize_config(size, interpolation=interpolation)
+        | read_mean_and_std(said, size[0])
+        | crop
+    )
 
 
 def _made(processor: Any, sizes: Sequence[tuple[int, int]], **given: Any) -> list[Tensor]:
     """Images of pictures of these sizes."""
-    with failing(f"model: its {type(processor).__name__} cannot read a picture", FIX):
+    with translate_errors(f"model: its {type(processor).__name__} cannot read a picture", FIX):
         pictures = _pictures(sizes)
         return [processor(one, return_tensors="pt", **given)["pixel_values"][0] for one in pictures]
 
@@ -87,10 +91,12 @@ def _translations(said: Mapping[str, Any], made_CHW: Tensor) -> Iterator[dict[st
         kept = {edge, int(256 / 224 * edge), *([int(edge / share)] if share else [])}
         ways += [("center", kept_edge) for kept_edge in sorted(kept)]
     for mode, before in ways:
-        yield resized(said, made_CHW.shape, crop_pct=_share(height, before), crop_mode=mode)
+        yield build_config_from_processor(
+            said, made_CHW.shape, crop_pct=_share(height, before), crop_mode=mode
+        )
 
 
-def colours(said: Mapping[str, Any], channels: int) -> dict[str, tuple[float, ...]]:
+def read_mean_and_std(said: Mapping[str, Any], channels: int) -> dict[str, tuple[float, ...]]:
     """Mean and std of pixels from 0 to 1, of which processors speak after they have rescaled."""
     mean, std = (0.0,) * channels, (1.0,) * channels
     if said.get("do_normalize"):
@@ -109,7 +115,7 @@ def _share(cropped: int, resized: int) -> float:
 
 def _apart(words: dict[str, Any], wanted: list[Tensor], sizes: Sequence[tuple[int, int]]) -> float:
     """The largest mean difference of a picture's pixels, as shares of black to white."""
-    made: Callable[[Image.Image], Tensor] = transform(words)
+    made: Callable[[Image.Image], Tensor] = ImagePreprocessor(words)
     std_C11 = torch.tensor(words["std"])[:, None, None]
     pairs = zip(_pictures(sizes), wanted, strict=True)
     return max(float(((made(one) - to) * std_C11).abs().mean()) for one, to in pairs)

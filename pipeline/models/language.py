@@ -9,13 +9,13 @@ import torch
 from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
-from pipeline.models.asked import AskedNetwork, Question
 from pipeline.models.language_inputs import LanguageInputs, Prompt
-from pipeline.models.layers import ImageTokens
+from pipeline.models.layers import ImageTokenLayout
+from pipeline.models.questions import Question, QuestionNetwork
 
 MARKS = ("image_token_id", "image_token_index", "video_token_id", "video_token_index")
 """In a configuration, tokens in whose place an image is read, which no answer can hold."""
-TRIAL = "Describe the image."
+DEFAULT_PROMPT = "Describe the image."
 """What is asked where nobody has asked anything."""
 
 
@@ -29,7 +29,7 @@ class WordsQuestion(Question):
     chosen: tuple[int, ...]
 
 
-class LanguageModel(AskedNetwork):
+class LanguageModel(QuestionNetwork):
     """v = mean over the chosen tokens of p(token | image, prompt, the reply so far).
 
     All tokens are read in one pass. Prompts and replies of several lengths are padded on the right,
@@ -37,7 +37,7 @@ class LanguageModel(AskedNetwork):
     292 tokens there, as in Qwen2-VL, keeping their keys took as long as reading them.
     """
 
-    answers: ClassVar[str] = "words"
+    answer_kind: ClassVar[str] = "words"
 
     def __init__(self, network: Any, processor: Any):
         super().__init__(network)
@@ -71,18 +71,18 @@ class LanguageModel(AskedNetwork):
         said_BK = logits_BKV.gather(2, token_BK[..., None])[..., 0]
         return (said_BK - logits_BKV.logsumexp(2)).exp(), chosen_BK
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """The probability of the likeliest first token."""
-        prompt = self.prompt(TRIAL, x_BCHW)
+        prompt = self.prompt(DEFAULT_PROMPT, x_BCHW)
         given = {"input_ids": prompt.ids_L, **prompt.marks}
         given["attention_mask"] = torch.ones_like(prompt.ids_L)
         given = {k: v.to(x_BCHW.device).expand(len(x_BCHW), -1) for k, v in given.items()}
         last_K = torch.tensor([len(prompt.ids_L) - 1], device=x_BCHW.device)
         return self._logits(x_BCHW, given, prompt, last_K)[:, 0].softmax(1).amax(1)
 
-    def image_tokens(self, x_BCHW: Tensor) -> ImageTokens | None:
+    def image_tokens(self, x_BCHW: Tensor) -> ImageTokenLayout | None:
         """See `AskedNetwork`; None where others stand between them."""
-        prompt = self.prompt(TRIAL, x_BCHW)
+        prompt = self.prompt(DEFAULT_PROMPT, x_BCHW)
         places = self._places(prompt)
         height, width = x_BCHW.shape[-2:]
         rows = round((len(places) * height / width) ** 0.5)
@@ -90,11 +90,11 @@ class LanguageModel(AskedNetwork):
             return None
 
         def starts(count: int) -> list[int]:
-            prompts = [one.prompt for one in self.asked_now] or [prompt]
+            prompts = [one.prompt for one in self.current_questions] or [prompt]
             firsts = [self._places(one)[0] for one in prompts]
             return firsts * count if len(firsts) == 1 else firsts
 
-        return ImageTokens((rows, len(places) // rows), starts)
+        return ImageTokenLayout((rows, len(places) // rows), starts)
 
     def _places(self, prompt: Prompt) -> list[int]:
         marks = torch.tensor(self.marks, device=prompt.ids_L.device)

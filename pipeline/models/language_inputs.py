@@ -9,10 +9,10 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import UsageError
 from pipeline.models import image_processors
-from pipeline.system.failures import failing
+from pipeline.system.error_messages import translate_errors
 
 EDGE = 448
 """Of images for models that read any size: 256 tokens of Qwen2-VL."""
@@ -52,10 +52,10 @@ class LanguageInputs:
         return self
 
     @property
-    def address(self) -> str:
+    def fingerprint(self) -> str:
         """Of what turns text into tokens, on which values depend as on weights."""
         template = getattr(self.processor, "chat_template", None)
-        return fingerprint([template, self.tokenizer.get_vocab()])
+        return compute_fingerprint([template, self.tokenizer.get_vocab()])
 
     def pixels(self, x_BCHW: Tensor) -> Tensor:
         """Images in the model's own layout, on their device and with their gradients."""
@@ -120,7 +120,7 @@ class LanguageInputs:
         Raises UsageError where there is none."""
         picture, made = self._made(height, width, self._text("?"))
         said = self.processor.image_processor.to_dict()
-        colours = image_processors.colours(said, 3)
+        colours = image_processors.read_mean_and_std(said, 3)
         mean, std = (torch.tensor(colours[name])[:, None, None] for name in ("mean", "std"))
         pixels_HWC = torch.from_numpy(np.asarray(picture).astype(np.float32) / 255)
         x_BCHW = ((pixels_HWC.permute(2, 0, 1) - mean) / std)[None]
@@ -147,17 +147,17 @@ class LanguageInputs:
             steps["add_special_tokens"] = False
         reader = type(self.processor).__name__
         said = f"model: its {reader} cannot read an image of {height} x {width} with {text[:80]!r}"
-        with failing(said, "check model.preprocessing.input_size"):
+        with translate_errors(said, "check model.preprocessing.input_size"):
             made = self.processor(images=[picture], text=[text], return_tensors="pt", **steps)
         return picture, made
 
 
-def preprocessing(processor: Any) -> dict[str, Any]:
+def translate_language_processor(processor: Any) -> dict[str, Any]:
     """timm's data config: that of the image processor, or where it makes images of several sizes or
     tiles, one square that is read as a whole."""
     images = processor.image_processor
     try:
-        return image_processors.preprocessing(images)
+        return image_processors.translate_processor(images)
     except UsageError:
         said = images.to_dict()
         tile, patch = said.get("max_image_size"), said.get("patch_size")
@@ -168,7 +168,7 @@ def preprocessing(processor: Any) -> dict[str, Any]:
     else:
         unit = patch * said.get("merge_size", 1)
         edge = max(1, EDGE // unit) * unit
-    return image_processors.resized(said, (3, edge, edge))
+    return image_processors.build_config_from_processor(said, (3, edge, edge))
 
 
 def _user(asked: str) -> dict[str, Any]:

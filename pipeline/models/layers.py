@@ -22,7 +22,7 @@ from pipeline.errors import UsageError
 Axes = Literal["BDhw", "BhwD", "BLD", "LBD", "BDL"]
 
 
-class Layout(NamedTuple):
+class MapLayout(NamedTuple):
     """Where an output holds the cells (h, w) of an image: `axes` by the suffixes of shapes; of L
     tokens, those of the grid, row by row, come after `prefix` others."""
 
@@ -35,7 +35,7 @@ class Layout(NamedTuple):
         """Those of the grid and before it."""
         return self.prefix + math.prod(self.grid_hw)
 
-    def maps(self, output: Tensor) -> Tensor:
+    def to_maps(self, output: Tensor) -> Tensor:
         """Maps (B, D, h, w) of an output."""
         if self.axes == "BDhw":
             return output
@@ -46,7 +46,7 @@ class Layout(NamedTuple):
         return output.permute(order)[:, :, own].unflatten(2, self.grid_hw)
 
 
-class ImageTokens(NamedTuple):
+class ImageTokenLayout(NamedTuple):
     """Where the outputs (B, L, D) of a decoder's layers hold the image: row by row on a grid, from
     `starts` on, which tells it for each row of the batch that is read."""
 
@@ -54,38 +54,40 @@ class ImageTokens(NamedTuple):
     starts: Callable[[int], list[int]]
     axes: str = "BLD"
 
-    def maps(self, output: Tensor) -> Tensor:
+    def to_maps(self, output: Tensor) -> Tensor:
         """Maps (B, D, h, w) of an output."""
         rows = zip(output.split(1), self.starts(len(output)), strict=True)
-        return torch.cat([Layout("BLD", self.grid_hw, start).maps(row) for row, start in rows])
+        return torch.cat(
+            [MapLayout("BLD", self.grid_hw, start).to_maps(row) for row, start in rows]
+        )
 
 
-class Parts(NamedTuple):
+class BodyAndHead(NamedTuple):
     """Image -> features -> logits; a network that cannot be split is its own body."""
 
     body: nn.Module
     head: nn.Module
 
 
-def device_of(module: nn.Module) -> torch.device:
+def get_module_device(module: nn.Module) -> torch.device:
     """Where its first weight is, or buffer."""
     held = next(chain(module.parameters(), module.buffers()), None)
     return torch.device("cpu") if held is None else held.device
 
 
-def dtype_of(module: nn.Module) -> torch.dtype:
+def get_module_dtype(module: nn.Module) -> torch.dtype:
     """Of its first weight of floats, or buffer."""
     held = chain(module.parameters(), module.buffers())
     return next((one.dtype for one in held if one.is_floating_point()), torch.float32)
 
 
-def example(input_size: Sequence[int]) -> Tensor:
+def make_example_image(input_size: Sequence[int]) -> Tensor:
     """One normalised image of random pixels, the same every time: (1, C, H, W)."""
     return torch.randn(1, *input_size, generator=torch.Generator().manual_seed(0))
 
 
 @torch.no_grad()
-def forward(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Tensor:
+def compute_logits(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Tensor:
     """Logits (B, K), K >= `least`. Raises UsageError for a module that gives anything else."""
     logits_BK = module(x_BCHW)
     if not isinstance(logits_BK, Tensor):
@@ -100,16 +102,16 @@ def forward(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Tensor:
 
 
 @torch.no_grad()
-def split(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Parts:
+def split_classifier(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> BodyAndHead:
     """Body and head, or the module and an identity where it is no features and linear classifier.
 
     So with two heads (distilled DeiT), a convolution for a head, anything after the head.
     """
-    whole = Parts(module, nn.Identity())
-    logits_BK, path = forward(module, x_BCHW, least), classifier(module)
+    whole = BodyAndHead(module, nn.Identity())
+    logits_BK, path = compute_logits(module, x_BCHW, least), find_classifier_path(module)
     if path is None:
         return whole
-    head, body = module.get_submodule(path), replaced(module, path, nn.Identity())
+    head, body = module.get_submodule(path), replace_submodule(module, path, nn.Identity())
     try:
         features_BD = body(x_BCHW)
         found_BK = head(features_BD)
@@ -119,10 +121,10 @@ def split(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Parts:
     same = found_BK.shape == logits_BK.shape and torch.allclose(
         found_BK, logits_BK, rtol=0, atol=tolerance
     )
-    return Parts(body, head) if same else whole
+    return BodyAndHead(body, head) if same else whole
 
 
-def classifier(module: nn.Module) -> str | None:
+def find_classifier_path(module: nn.Module) -> str | None:
     """Path of the layer that timm calls the classifier, or else of the last linear layer."""
     own = module.get_classifier() if hasattr(module, "get_classifier") else None  # type: ignore[operator]
     linear = {name: m for name, m in module.named_modules() if isinstance(m, nn.Linear)}
@@ -130,19 +132,19 @@ def classifier(module: nn.Module) -> str | None:
     return next(reversed(named or list(linear)), None)
 
 
-def replaced(module: nn.Module, path: str, part: nn.Module | None) -> Any:
+def replace_submodule(module: nn.Module, path: str, part: nn.Module | None) -> Any:
     """The module with `part` at `path`: containers on the way copied, all else shared."""
     if not path:
         return part
     name, _, rest = path.partition(".")
     copied = copy.copy(module)
     copied._modules = dict(module._modules)
-    copied._modules[name] = replaced(module.get_submodule(name), rest, part)
+    copied._modules[name] = replace_submodule(module.get_submodule(name), rest, part)
     return copied
 
 
 @dataclass(eq=False)
-class Output:
+class LayerOutput:
     """A module's last output. `weighted`: how many calls of layers with weights there had been."""
 
     name: str
@@ -162,10 +164,10 @@ class Output:
             self._read = float(first), float(last)
 
 
-def called(module: nn.Module, x_BCHW: Tensor, *, read: bool) -> list[Output]:
+def record_layer_outputs(module: nn.Module, x_BCHW: Tensor, *, read: bool) -> list[LayerOutput]:
     """Of all modules that give a tensor, those called last at the end. One forward, and where what
     is `read` has to be known, one backward."""
-    found: dict[str, Output] = {}
+    found: dict[str, LayerOutput] = {}
     weighted = 0
     fed: Any = None  # what the last layer with weights, the classifier, was given
 
@@ -175,12 +177,12 @@ def called(module: nn.Module, x_BCHW: Tensor, *, read: bool) -> list[Output]:
             weighted, fed = weighted + 1, given[0] if given else None
         if isinstance(output, Tensor):
             found.pop(name, None)
-            found[name] = one = Output(name, part, tuple(output.shape), weighted)
+            found[name] = one = LayerOutput(name, part, tuple(output.shape), weighted)
             if output.requires_grad:
                 output.register_hook(one.note)
 
     with torch.inference_mode(False), torch.set_grad_enabled(read):
-        with outputs_of(dict(module.named_modules()), keep):
+        with watch_outputs(dict(module.named_modules()), keep):
             logits = module(x_BCHW.clone().requires_grad_(read))
         if read and logits.requires_grad:
             logits.flatten()[0].backward(retain_graph=True)
@@ -194,17 +196,17 @@ def called(module: nn.Module, x_BCHW: Tensor, *, read: bool) -> list[Output]:
 
 
 @contextmanager
-def outputs_of(
+def watch_outputs(
     parts: Mapping[str, nn.Module], keep: Callable[[str, nn.Module, Any, Any], None]
 ) -> Iterator[None]:
     """While the network runs, `keep` is told the name of each of these modules, itself, its inputs
     and its output."""
-    with entered(part.register_forward_hook(partial(keep, name)) for name, part in parts.items()):
+    with enter_all(part.register_forward_hook(partial(keep, name)) for name, part in parts.items()):
         yield
 
 
 @contextmanager
-def entered(contexts: Iterable[AbstractContextManager[Any]]) -> Iterator[None]:
+def enter_all(contexts: Iterable[AbstractContextManager[Any]]) -> Iterator[None]:
     """With all of these, such as hooks, which end with the block."""
     with ExitStack() as stack:
         for one in contexts:
@@ -213,7 +215,7 @@ def entered(contexts: Iterable[AbstractContextManager[Any]]) -> Iterator[None]:
 
 
 @contextmanager
-def switched(parts: Iterable[Any], name: str, value: Any) -> Iterator[None]:
+def override_attribute(parts: Iterable[Any], name: str, value: Any) -> Iterator[None]:
     """An attribute of these, in the block."""
     with ExitStack() as stack:
         for part in parts:

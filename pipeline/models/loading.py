@@ -26,30 +26,48 @@ from torch.optim.swa_utils import AveragedModel
 from torch.utils.flop_counter import conv_flop_count
 
 from pipeline.errors import UsageError
-from pipeline.models import OUTPUTS, PRECISIONS, PREPROCESSING, Device, Model, Output
-from pipeline.models.asked import AskedNetwork
-from pipeline.models.examined import ROUNDED, examined, hides_in_black
-from pipeline.models.layers import dtype_of, example, forward, outputs_of
-from pipeline.system.failures import failing
+from pipeline.models import (
+    OUTPUT_KINDS,
+    PRECISION_DTYPES,
+    PREPROCESSING_KEYS,
+    Device,
+    Model,
+    OutputKind,
+)
+from pipeline.models.examination import (
+    BATCH_TOLERANCE,
+    describe_internal_normalisation,
+    examine_network,
+)
+from pipeline.models.layers import (
+    compute_logits,
+    get_module_dtype,
+    make_example_image,
+    watch_outputs,
+)
+from pipeline.models.questions import QuestionNetwork
+from pipeline.system.error_messages import translate_errors
 
 logger = logging.getLogger(__name__)
 
 WRAPPERS = (DataParallel, DistributedDataParallel, AveragedModel)
 
 
-def check_settings(*, match: str, preprocessing: Collection[str], output: str = "softmax") -> None:
+def check_model_settings(
+    *, match: str, preprocessing: Collection[str], output: str = "softmax"
+) -> None:
     """Raise UsageError for what no model can be made with."""
-    if output not in OUTPUTS:
-        raise UsageError(f"model.output={output!r}: use one of {', '.join(OUTPUTS)}")
+    if output not in OUTPUT_KINDS:
+        raise UsageError(f"model.output={output!r}: use one of {', '.join(OUTPUT_KINDS)}")
     if match not in ("name", "order"):
         raise UsageError(f"model.match={match!r}: use 'name' or 'order'")
-    if unknown := set(preprocessing) - set(PREPROCESSING):
+    if unknown := set(preprocessing) - set(PREPROCESSING_KEYS):
         raise UsageError(
-            f"model.preprocessing: unknown {sorted(unknown)}; known are {list(PREPROCESSING)}"
+            f"model.preprocessing: unknown {sorted(unknown)}; known are {list(PREPROCESSING_KEYS)}"
         )
 
 
-def check_classes(count: Any, output: str = "softmax") -> None:
+def check_class_count(count: Any, output: str = "softmax") -> None:
     """Raise UsageError for fewer than two classes, and for any number but 1 of a scalar output;
     None leaves the number to the model."""
     if output == "scalar":
@@ -63,7 +81,7 @@ def check_classes(count: Any, output: str = "softmax") -> None:
         )
 
 
-def ready(
+def prepare_model(
     module: nn.Module,
     *,
     name: str,
@@ -72,9 +90,9 @@ def ready(
     device: Device,
     precision: str,
     cam_layer: str | None = None,
-    output: Output | None = None,
+    output: OutputKind | None = None,
     class_names: Sequence[str] = (),
-    known: bool = False,
+    is_trusted: bool = False,
 ) -> Model:
     """Freeze, examine, fold and fuse, move to `device`, find the features.
 
@@ -83,8 +101,8 @@ def ready(
     its input or whose logits are not clear (`examined`), or not as many as `output` says, and for a
     missing `cam_layer`.
     """
-    module = unwrapped(module)
-    switch(module, False)
+    module = unwrap_module(module)
+    set_training_mode(module, False)
     for weight in module.parameters():
         weight.requires_grad_(False)
     if cam_layer and cam_layer not in dict(module.named_modules()):
@@ -93,27 +111,29 @@ def ready(
     torch.backends.cuda.matmul.allow_tf32 = precision == "tf32"
     torch.backends.cudnn.allow_tf32 = precision == "tf32"
     channels, *sides = preprocessing["input_size"]
-    most = getattr(module, "trial_side", None) or max(sides)
-    x_BCHW = example((channels, *(min(most, side) for side in sides)))
+    most = getattr(module, "max_trial_side", None) or max(sides)
+    x_BCHW = make_example_image((channels, *(min(most, side) for side in sides)))
     mean = preprocessing.get("mean", (1,))
     if not any(mean):
         x_BCHW = x_BCHW.sigmoid()  # from 0 to 1, as images are
-    if not isinstance(module, AskedNetwork) and not (known and _gives_logits(module, x_BCHW)):
-        given, (module, output) = module, examined(module, x_BCHW[0], output)
+    if not isinstance(module, QuestionNetwork) and not (
+        is_trusted and _gives_logits(module, x_BCHW)
+    ):
+        given, (module, output) = module, examine_network(module, x_BCHW[0], output)
         if cam_layer and module is not given:
             cam_layer = f"network.{cam_layer}"
-    x_BCHW = x_BCHW.to(dtype_of(module))
-    logits_BK = tried(module, x_BCHW, 1 if output == "scalar" else 2)
-    if not any(mean) and (said := hides_in_black(module, x_BCHW[0], mean)):
+    x_BCHW = x_BCHW.to(get_module_dtype(module))
+    logits_BK = run_trial_forward(module, x_BCHW, 1 if output == "scalar" else 2)
+    if not any(mean) and (said := describe_internal_normalisation(module, x_BCHW[0], mean)):
         logger.warning(said)
     output = output or "softmax"
-    check_classes(logits_BK.shape[1], output)
+    check_class_count(logits_BK.shape[1], output)
     folded = fold_batch_norms(module, x_BCHW, logits_BK)
     if torch.device(device).type == "cpu":
         folded = fuse_activations(folded, x_BCHW, logits_BK)
     memory = torch.channels_last if _suits_channels_last(module) else torch.contiguous_format
     model = Model(
-        module=folded.to(device=device, dtype=PRECISIONS[precision]).to(memory_format=memory),  # type: ignore[call-overload]
+        module=folded.to(device=device, dtype=PRECISION_DTYPES[precision]).to(memory_format=memory),  # type: ignore[call-overload]
         preprocessing=preprocessing,
         device=torch.device(device),
         name=name,
@@ -127,7 +147,7 @@ def ready(
     return model
 
 
-def unwrapped(module: nn.Module) -> nn.Module:
+def unwrap_module(module: nn.Module) -> nn.Module:
     """The network inside torch.compile and what computes on several devices, whose layers can be
     looked into."""
     while isinstance(module, WRAPPERS) or hasattr(module, "_orig_mod"):
@@ -135,7 +155,7 @@ def unwrapped(module: nn.Module) -> nn.Module:
     return module
 
 
-def switch(module: nn.Module, training: bool) -> None:
+def set_training_mode(module: nn.Module, training: bool) -> None:
     """`module.train(training)`, which some layers take as a sign to forget what they keep for
     evaluation. Flags alone where a class begins a training by that name, and where the network was
     exported in its mode."""
@@ -155,23 +175,23 @@ def switch(module: nn.Module, training: bool) -> None:
 def _gives_logits(module: nn.Module, x_1CHW: Tensor) -> bool:
     """Whether a network gives logits of several classes for an image, the same ones in the engine's
     batches, which it leaves as they are. What else it may give, `examined` finds out."""
-    x_1CHW = x_1CHW.to(dtype_of(module))
+    x_1CHW = x_1CHW.to(get_module_dtype(module))
     x_BCHW = torch.cat([x_1CHW, x_1CHW / 10]).contiguous(memory_format=torch.channels_last)
     before = x_BCHW._version
     try:
-        alone_1K, both_BK = forward(module, x_1CHW), forward(module, x_BCHW)
+        alone_1K, both_BK = compute_logits(module, x_1CHW), compute_logits(module, x_BCHW)
     except Exception:
         return False
     apart = float((both_BK[0] - alone_1K[0]).abs().max())  # NaN where the weights hold some
-    return x_BCHW._version == before and apart <= ROUNDED * float(alone_1K.abs().max())
+    return x_BCHW._version == before and apart <= BATCH_TOLERANCE * float(alone_1K.abs().max())
 
 
-def tried(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Tensor:
+def run_trial_forward(module: nn.Module, x_BCHW: Tensor, least: int = 2) -> Tensor:
     """Logits (B, K), K >= `least`. Raises UsageError for a module that cannot read images, or gives
     no logits."""
     said = f"the model cannot read an image of {tuple(x_BCHW.shape[1:])}"
-    with failing(said, "check model.preprocessing.input_size and model.kwargs"):
-        logits_BK = forward(module, x_BCHW, least)
+    with translate_errors(said, "check model.preprocessing.input_size and model.kwargs"):
+        logits_BK = compute_logits(module, x_BCHW, least)
     if not logits_BK.isfinite().all():
         raise UsageError("the model's logits are not finite: model.weights holds NaN or infinity")
     return logits_BK
@@ -212,7 +232,7 @@ def _flops(x_shape: Sequence[int], w_shape: Sequence[int], *_: Any, out_shape: A
     return conv_flop_count(list(x_shape), list(w_shape), list(out_shape))
 
 
-COUNTED = (
+FUSED_FLOP_FORMULAS = (
     {torch.ops.mkldnn._convolution_pointwise: _flops}
     if hasattr(torch.ops.mkldnn, "_convolution_pointwise")
     else {}
@@ -254,14 +274,14 @@ def fuse_activations(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn
     `x_BCHW`, whose logits are given, is computed. All that seem to fit are tried at once, and each
     kind by itself where logits differ beyond rounding.
     """
-    if not COUNTED:
+    if not FUSED_FLOP_FORMULAS:
         return module
-    kinds: defaultdict[Any, list[Pair]] = defaultdict(list)
+    kinds: defaultdict[Any, list[ConvActivationPair]] = defaultdict(list)
     for pair in list(_pairs(module)):
         kinds[type(pair.parent), pair.name, type(pair.activation)].append(pair)
     scale = float(logits_BK.abs().max())
 
-    def fused(pairs: list[Pair]) -> bool:
+    def fused(pairs: list[ConvActivationPair]) -> bool:
         for pair in pairs:
             setattr(pair.parent, pair.name, FusedConv(pair.conv, pair.activation))
             setattr(pair.holder, pair.called, nn.Identity())
@@ -335,7 +355,7 @@ class FusedConv(nn.Conv2d):
         return pad(x_BCHW, (left, right, above, below)), self.weight, [0, 0]
 
 
-class Pair(NamedTuple):
+class ConvActivationPair(NamedTuple):
     """A convolution, its name in `parent`, and the activation that `holder` calls by `called`."""
 
     parent: nn.Module
@@ -346,7 +366,9 @@ class Pair(NamedTuple):
     activation: nn.Module
 
 
-def _apart(module: nn.Module, x_BCHW: Tensor, pairs: Sequence[Pair]) -> set[nn.Module]:
+def _apart(
+    module: nn.Module, x_BCHW: Tensor, pairs: Sequence[ConvActivationPair]
+) -> set[nn.Module]:
     """Activations that are given anything else than what their convolution has just made."""
     convs = {pair.activation: pair.conv for pair in pairs}
     made: Any = None
@@ -360,13 +382,13 @@ def _apart(module: nn.Module, x_BCHW: Tensor, pairs: Sequence[Pair]) -> set[nn.M
             found.add(part)
 
     parts = [part for pair in pairs for part in (pair.conv, pair.activation)]
-    with outputs_of({str(place): part for place, part in enumerate(dict.fromkeys(parts))}, keep):
+    with watch_outputs({str(place): part for place, part in enumerate(dict.fromkeys(parts))}, keep):
         if pairs:
             module(x_BCHW)
     return found
 
 
-def _pairs(parent: nn.Module) -> Iterator[Pair]:
+def _pairs(parent: nn.Module) -> Iterator[ConvActivationPair]:
     """Convolutions that an activation follows, with nothing between them."""
     children = list(parent.named_children())
     for place, (name, conv) in enumerate(children):
@@ -375,7 +397,7 @@ def _pairs(parent: nn.Module) -> Iterator[Pair]:
         elif type(conv) in (nn.Conv2d, Conv2dSame) and conv.padding_mode == "zeros":
             following = _following(parent, children[place + 1 :])
             if following is not None and not isinstance(conv.padding, str):
-                yield Pair(parent, name, conv, *following)
+                yield ConvActivationPair(parent, name, conv, *following)
 
 
 def _following(

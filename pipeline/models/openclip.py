@@ -12,21 +12,21 @@ from torch.func import functional_call
 
 from pipeline.errors import UsageError
 from pipeline.models import Plugins
-from pipeline.models.embedders import TextEncoder, Towers
-from pipeline.models.fitting import fit_weights
-from pipeline.models.layers import replaced
+from pipeline.models.embedders import EncoderPair, TextEncoder
+from pipeline.models.layers import replace_submodule
 from pipeline.models.loading import hash_weights
-from pipeline.models.weights import one_at_a_time, read_weights
-from pipeline.system.failures import failing
+from pipeline.models.weight_matching import load_matching_weights
+from pipeline.models.weights import hold_process_lock, read_weights
+from pipeline.system.error_messages import translate_errors
 
-PREFIX = "open_clip:"
+NAME_PREFIX = "open_clip:"
 PLACES = ("hf-hub:", "local-dir:")
 """Where open_clip finds a model together with its weights."""
 CROP_MODES = {"shortest": "center", "longest": "border", "squash": "squash"}
 """open_clip's words for how an image is fitted, in timm's."""
 
 
-def package(name: str) -> Any:
+def import_open_clip(name: str) -> Any:
     """open_clip itself. Raises UsageError where it is not installed."""
     try:
         import open_clip  # type: ignore[reportMissingImports]
@@ -37,12 +37,12 @@ def package(name: str) -> Any:
     return open_clip
 
 
-def network(name: str, weights: str, **how: Any) -> nn.Module:
+def create_network(name: str, weights: str, **how: Any) -> nn.Module:
     """The image tower, whose output is the joint embedding: see `whole`."""
-    return whole(name, weights, **how).visual
+    return create_clip_model(name, weights, **how).visual
 
 
-def whole(
+def create_clip_model(
     name: str, weights: str, *, match: str, kwargs: Mapping[str, Any], plugins: Plugins = ()
 ) -> Any:
     """The encoder of images and that of texts, in open_clip's module.
@@ -51,8 +51,8 @@ def whole(
     a checkpoint of the whole CLIP model; `hub` for open_clip:hf-hub:<org>/<name> and
     open_clip:local-dir:<path>. Raises UsageError for what is not there or does not fit.
     """
-    open_clip = package(name)
-    model = name.removeprefix(PREFIX)
+    open_clip = import_open_clip(name)
+    model = name.removeprefix(NAME_PREFIX)
     given: dict[str, Any] = {"require_pretrained": True}
     if (own := model.startswith(PLACES)) and weights != "hub":
         raise UsageError(f"model.weights={weights}: {name} has its own; leave it out")
@@ -60,13 +60,13 @@ def whole(
     if not own:
         given = _activation(open_clip, model, tag) if tag else {"load_weights": False}
     said = f"model.name={name!r}, model.weights={weights}, model.kwargs"
-    with failing(said), one_at_a_time(), torch.random.fork_rng(devices=[]):
+    with translate_errors(said), hold_process_lock(), torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         clip: Any = open_clip.create_model(model, tag, **given | dict(kwargs))
     if not hasattr(clip, "visual"):
         raise UsageError(f"model.name={name!r}: it has no encoder of images")
     if not (own or tag) and weights != "random":
-        fit_weights(clip, read_weights(weights, plugins), match=match, source=weights)
+        load_matching_weights(clip, read_weights(weights, plugins), match=match, source=weights)
     tower = clip.visual
     quick = any(type(part).__name__ == "QuickGELU" for part in tower.modules())
     if tag and quick and not (open_clip.get_model_config(model) or {}).get("quick_gelu"):
@@ -79,7 +79,7 @@ def _tag(open_clip: Any, model: str, weights: str) -> str | None:
     if model not in (known := open_clip.list_models()):
         close = ", ".join(get_close_matches(model, known, 3, 0.3))
         raise UsageError(
-            f"model.name='{PREFIX}{model}': open_clip knows no such model; close: {close}"
+            f"model.name='{NAME_PREFIX}{model}': open_clip knows no such model; close: {close}"
         )
     tags = open_clip.list_pretrained_tags_by_model(model)
     if weights == "hub":
@@ -88,30 +88,32 @@ def _tag(open_clip: Any, model: str, weights: str) -> str | None:
     return weights if weights in tags else None
 
 
-def towers(name: str, weights: str, *, kwargs: Mapping[str, Any], plugins: Plugins = ()) -> Towers:
+def load_encoder_pair(
+    name: str, weights: str, *, kwargs: Mapping[str, Any], plugins: Plugins = ()
+) -> EncoderPair:
     """Both encoders of a model: see `whole`."""
-    clip = whole(name, weights, match="name", kwargs=kwargs, plugins=plugins)
-    image, text = clip.visual.eval(), text_encoder(clip, name)
+    clip = create_clip_model(name, weights, match="name", kwargs=kwargs, plugins=plugins)
+    image, text = clip.visual.eval(), build_text_encoder(clip, name)
     known: Any = getattr(image, "pretrained_cfg", {})
-    return Towers(
+    return EncoderPair(
         image=image,
-        preprocessing=preprocessing(image),
+        preprocessing=read_preprocessing(image),
         siglip=text.bias is not None,
         source=[version("open_clip_torch"), name, text.activation, hash_weights(text.module)],
-        architecture=known.get("architecture") or name.removeprefix(PREFIX),
+        architecture=known.get("architecture") or name.removeprefix(NAME_PREFIX),
         text=lambda: text,
     )
 
 
-def text_encoder(clip: Any, name: str) -> TextEncoder:
+def build_text_encoder(clip: Any, name: str) -> TextEncoder:
     """The text side of open_clip's module, which stays as it is; `name`: of a model whose words are
     its own."""
-    clip = replaced(clip, "visual", nn.Identity())
+    clip = replace_submodule(clip, "visual", nn.Identity())
     quick = any(type(part).__name__ == "QuickGELU" for part in clip.modules())
 
     def tokens(texts: list[str]) -> Tensor:
-        with failing(f"model.name={name!r}: its tokenizer"), one_at_a_time():
-            return package(name).get_tokenizer(name.removeprefix(PREFIX))(texts)
+        with translate_errors(f"model.name={name!r}: its tokenizer"), hold_process_lock():
+            return import_open_clip(name).get_tokenizer(name.removeprefix(NAME_PREFIX))(texts)
 
     return TextEncoder(
         module=clip,
@@ -123,17 +125,17 @@ def text_encoder(clip: Any, name: str) -> TextEncoder:
     )
 
 
-def like(clip: Any) -> str:
+def find_model_with_same_tokenizer(clip: Any) -> str:
     """A model whose words are those of a module that somebody has loaded, or made of such weights.
     Raises UsageError where it is not known."""
-    open_clip, text = package("clip"), getattr(clip, "text", clip)
+    open_clip, text = import_open_clip("clip"), getattr(clip, "text", clip)
     own = getattr(getattr(text, "config", None), "_name_or_path", None)
     read = own or (getattr(text, "vocab_size", None), getattr(text, "context_length", None))
     for name in open_clip.list_models():
         known = open_clip.get_model_config(name).get("text_cfg", {})
         words = known.get("vocab_size", 49408), known.get("context_length", 77)
         if read == (known.get("hf_model_name") or words):
-            return PREFIX + name
+            return NAME_PREFIX + name
     raise UsageError(
         f"model: open_clip knows no words of {type(text).__name__} {read}; give "
         "pipeline.models.clip.Clip(name=..., classes=None) instead of the module"
@@ -163,19 +165,19 @@ def _activation(open_clip: Any, model: str, tag: str) -> dict[str, Any]:
     if not quick and (open_clip.get_model_config(model) or {}).get("quick_gelu"):
         plain = model.removesuffix("-quickgelu")
         raise UsageError(
-            f"model.weights={tag} were trained with GELU: give model.name={PREFIX}{plain}"
+            f"model.weights={tag} were trained with GELU: give model.name={NAME_PREFIX}{plain}"
         )
     return {"force_quick_gelu": True} if quick else {}
 
 
-def preprocessing(tower: Any) -> dict[str, Any]:
+def read_preprocessing(tower: Any) -> dict[str, Any]:
     """How open_clip prepares images, in timm's words."""
     size = tower.preprocess_cfg["size"]
     height, width = (size, size) if isinstance(size, int) else size
-    return {"input_size": (3, height, width)} | prepared(tower.preprocess_cfg)
+    return {"input_size": (3, height, width)} | translate_preprocess_config(tower.preprocess_cfg)
 
 
-def prepared(config: Mapping[str, Any]) -> dict[str, Any]:
+def translate_preprocess_config(config: Mapping[str, Any]) -> dict[str, Any]:
     """What open_clip says of the preparation of images but their size, in timm's words."""
     return {
         "interpolation": config["interpolation"],

@@ -15,8 +15,8 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
 from pipeline.errors import UsageError
-from pipeline.models import Output
-from pipeline.models.asked import Step
+from pipeline.models import OutputKind
+from pipeline.models.questions import OutputStep
 
 LOGITS = ("logit", "score")
 """In names of outputs that are meant where there are several."""
@@ -32,9 +32,9 @@ EACH, NEARLY, ROUGHLY = 1e-6, 1e-3, 0.05
 are some; where their making does; and how far the limits of one may be from 0 and 1."""
 
 
-def logits_in(
-    first: Tensor, row: Callable[..., Tensor], network: nn.Module, output: Output | None
-) -> list[Step]:
+def find_steps_to_logits(
+    first: Tensor, row: Callable[..., Tensor], network: nn.Module, output: OutputKind | None
+) -> list[OutputStep]:
     """Steps to logits (1, K) from what a network gives for one image, none where they are that.
 
     `row`: what it gives for others, by their number; see `Traced` for `probable`. Raises UsageError
@@ -45,7 +45,7 @@ def logits_in(
         raise UsageError(
             f"model: it gives {tuple(first.shape)} for one image, not logits (1, classes)"
         )
-    if next(made_by(first), Operation()).name in ("topk", "sort"):
+    if next(iter_last_operations(first), Operation()).name in ("topk", "sort"):
         raise UsageError(
             "model: it gives its classes in the order of their probability, which does not say "
             "which they are; let it return its logits"
@@ -54,16 +54,18 @@ def logits_in(
     rows_IK = rows_IK[(rows_IK < torch.inf).all(1)]  # neither is NaN
     if not len(rows_IK):
         raise UsageError("the model's logits are not finite: model.weights holds NaN or infinity")
-    if output is None and gives_features(first, network):
+    if output is None and is_feature_output(first, network):
         raise UsageError(
             f"model: its {count} outputs are features, which no classifier has read: put one "
             "behind them, or give output='softmax' if they are classes"
         )
     rounding = 4 * torch.finfo(first.dtype).eps if first.is_floating_point() else 0
-    return _to_logits(rows_IK, {one.name for one in made_by(first)}, rounding, row, output)
+    return _to_logits(
+        rows_IK, {one.name for one in iter_last_operations(first)}, rounding, row, output
+    )
 
 
-def picked(given: Any) -> Step:
+def build_logits_selector(given: Any) -> OutputStep:
     """The step that takes logits out of an object, a dict or a tuple."""
     held = {name: one for name, one in _parts(given).items() if isinstance(one, Tensor)}
     meant = [name for name in held if any(word in str(name).lower() for word in LOGITS)]
@@ -99,21 +101,24 @@ def _parts(given: Any) -> Mapping[Any, Any]:
 def _leaves_it_to(one: Tensor, others: Iterable[Tensor]) -> bool:
     """Whether another output says more: classes of these features, or logits of which these are
     the probabilities. Of two tasks neither does."""
-    source = next(everything(one), None)
+    source = next(iter_all_operations(one), None)
     return any(
         any(torch.allclose(one, p) for p in (other.softmax(1), other.sigmoid()))
         if other.shape == one.shape
-        else any(step is source for step in everything(other))
+        else any(step is source for step in iter_all_operations(other))
         for other in others
         if other is not one
     )
 
 
-def gives_features(found: Tensor, network: nn.Module) -> bool:
+def is_feature_output(found: Tensor, network: nn.Module) -> bool:
     """Whether numbers or maps (1, K, h, w) that a network gives for an image were meant for a
     classifier: they have length 1, or were normalised or bent after the last layer, and not as in
     the few networks that do so with classes."""
-    made, names = list(made_by(found)), {one.name for one in made_by(found)}
+    made, names = (
+        list(iter_last_operations(found)),
+        {one.name for one in iter_last_operations(found)},
+    )
     is_row = found.numel() == max(found.shape)
     total, length = float(found.sum()), float(found.float().norm())
     if is_row and found.numel() > 2 and abs(length - 1) < NEARLY < abs(total - 1):
@@ -132,8 +137,8 @@ def _to_logits(
     names: set[str],
     rounding: float,
     row: Callable[..., Tensor],
-    output: Output | None,
-) -> list[Step]:
+    output: OutputKind | None,
+) -> list[OutputStep]:
     """From probabilities, and from the one logit of a yes or no."""
     count = rows_IK.shape[1]
     if output == "scalar":
@@ -145,7 +150,7 @@ def _to_logits(
             "model: it has one output, not logits of two classes: give output='sigmoid' for "
             "the yes (class 1) or no (class 0) of a logit, output='scalar' for a number"
         )
-    last = [yes_or_no] if count == 1 else []
+    last = [expand_binary_logit] if count == 1 else []
     most = _most(rows_IK, names, rounding, row)
     if most is None:
         return last
@@ -199,7 +204,7 @@ def _log(p_BK: Tensor) -> Tensor:
     return p_BK.clamp_min(TINY).log()
 
 
-def yes_or_no(z_B1: Tensor) -> Tensor:
+def expand_binary_logit(z_B1: Tensor) -> Tensor:
     """Logits of no and yes, whose softmax is the sigmoid, of the one that a network gives; either
     has a gradient."""
     z_B1 = z_B1.reshape(-1, 1) / 2
@@ -231,7 +236,7 @@ class Operation(NamedTuple):
         return self.is_gate or LAYER.search(self.name) is not None
 
 
-class Traced(TorchDispatchMode):
+class OperationTracer(TorchDispatchMode):
     """In the block each tensor that is made of an image knows by which operation.
 
     `fed`: what the first layer was given; `is_random`: whether numbers were drawn; `probable`: what
@@ -270,7 +275,7 @@ def _passes(func: Any) -> bool:
     return torch.is_grad_enabled() and own and "detach" not in func.name()
 
 
-def made_by(
+def iter_last_operations(
     found: Tensor, ends: Callable[[Operation], bool] = lambda one: one.is_layer
 ) -> Iterator[Operation]:
     """What made a tensor, the last first, back to what `ends` it: its last layers. Nothing where it
@@ -285,11 +290,11 @@ def made_by(
             todo += () if ends(one) else one.given
 
 
-def everything(found: Tensor) -> Iterator[Operation]:
+def iter_all_operations(found: Tensor) -> Iterator[Operation]:
     """What made a tensor, back to the image."""
-    return made_by(found, lambda _: False)
+    return iter_last_operations(found, lambda _: False)
 
 
 def has_gradient(found: Tensor) -> bool:
     """Whether a gradient gets back to the image on some way."""
-    return any(not one.name for one in made_by(found, lambda one: not one.passes))
+    return any(not one.name for one in iter_last_operations(found, lambda one: not one.passes))

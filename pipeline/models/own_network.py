@@ -8,12 +8,12 @@ from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import nn
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, Output, Plugins
-from pipeline.models.fitting import fit_weights
-from pipeline.models.functions import imported
-from pipeline.models.loading import check_settings, hash_weights, ready
+from pipeline.models import Device, Model, OutputKind, Plugins
+from pipeline.models.functions import import_plugin_callable
+from pipeline.models.loading import check_model_settings, hash_weights, prepare_model
+from pipeline.models.weight_matching import load_matching_weights
 from pipeline.models.weights import read_weights
-from pipeline.system.failures import failing
+from pipeline.system.error_messages import translate_errors
 
 USUAL = {
     "input_size": (3, 224, 224),
@@ -38,26 +38,32 @@ class OwnNetwork:
     kwargs: dict[str, Any] = field(default_factory=dict)  # for the class, such as {classes: 7}
     # over 224 x 224 pixels with ImageNet's mean and std: input_size, mean, std, crop_pct, ...
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    output: Output | None = None  # softmax | sigmoid | scalar; null: as it seems
+    output: OutputKind | None = None  # softmax | sigmoid | scalar; null: as it seems
     version: int = 1  # raise it when the network computes something else
 
     def __post_init__(self):
         output = self.output or "softmax"
-        check_settings(match=self.match, preprocessing=self.preprocessing, output=output)
+        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=output)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Raises UsageError for a class that is not there, not allowed, or makes no module."""
-        said, make = f"model.name={self.name!r}", imported("model.name", self.name, plugins)
-        with failing(f"{said} fails", "check model.kwargs"), torch.random.fork_rng(devices=[]):
+        said, make = (
+            f"model.name={self.name!r}",
+            import_plugin_callable("model.name", self.name, plugins),
+        )
+        with (
+            translate_errors(f"{said} fails", "check model.kwargs"),
+            torch.random.fork_rng(devices=[]),
+        ):
             torch.manual_seed(0)
             module = make(**self.kwargs)
         if not isinstance(module, nn.Module):
             raise UsageError(f"{said} gives {type(module).__name__}, not a torch.nn.Module")
         if self.weights is not None:
             state = read_weights(self.weights, plugins)
-            fit_weights(module, state, match=self.match, source=self.weights)
+            load_matching_weights(module, state, match=self.match, source=self.weights)
         digest = hash_weights(module)
-        return ready(
+        return prepare_model(
             module,
             name=self.label or f"{self.name.rpartition('.')[2]}@{digest[:8]}",
             weights_hash=digest,

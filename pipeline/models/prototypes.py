@@ -17,15 +17,15 @@ from safetensors.torch import load_file
 from torch import Tensor, nn
 from torch.nn.functional import normalize
 
-from pipeline.data.index import cache_folder, sealed, unsealed
-from pipeline.data.names import names_in
+from pipeline.data.class_names import read_class_names
+from pipeline.data.tar_index import get_cache_directory, prepend_checksum, strip_checksum
 from pipeline.errors import UsageError
 from pipeline.models import Device
 from pipeline.models.embedders import TextEncoder
 from pipeline.models.loading import hash_weights
-from pipeline.models.weights import one_at_a_time
-from pipeline.system import files as system
-from pipeline.system.failures import failing
+from pipeline.models.weights import hold_process_lock
+from pipeline.system.error_messages import translate_errors
+from pipeline.system.files import write_atomically
 
 logger = logging.getLogger(__name__)
 
@@ -72,7 +72,7 @@ def read_prototypes(path: str) -> Tensor:
     said = f"model.prototypes={path!r}"
     if not Path(path).is_file():
         raise UsageError(f"{said}: no such file; {FIX}")
-    with failing(f"{said} cannot be read", FIX):
+    with translate_errors(f"{said} cannot be read", FIX):
         held = _tensors(path)
     shapes = {name: tuple(tensor.shape) for name, tensor in held.items()}
     if len(held) != 1:
@@ -109,13 +109,13 @@ def _tensors(path: str) -> dict[str, Tensor]:
     raise UsageError(f"model.prototypes={path!r}: {kind or 'no extension'}; {FIX}")
 
 
-def class_names(classes: str | Sequence[str]) -> list[str]:
+def resolve_class_names(classes: str | Sequence[str]) -> list[str]:
     """Names by class index. Raises UsageError for fewer than two, and for what is no name."""
     said = f"model.classes={classes!r}"
     if classes == "imagenet":
         return list(_shipped("IMAGENET_CLASSNAMES", said, "a file of names"))
     if isinstance(classes, str):
-        names = names_in("model.classes", classes, CLASSES) or []
+        names = read_class_names("model.classes", classes, CLASSES) or []
     else:
         names = list(classes)
     wrong = [name for name in names if not isinstance(name, str) or not name.strip()]
@@ -126,7 +126,7 @@ def class_names(classes: str | Sequence[str]) -> list[str]:
     return names
 
 
-def templates(given: str | Sequence[str] | None, *, siglip: bool) -> list[str]:
+def resolve_templates(given: str | Sequence[str] | None, *, siglip: bool) -> list[str]:
     """Templates with `{}` for a name; None: those that the encoder was evaluated with. Raises
     UsageError for one without."""
     if given is None:
@@ -143,7 +143,7 @@ def templates(given: str | Sequence[str] | None, *, siglip: bool) -> list[str]:
     return found
 
 
-def texts(names: Sequence[str], templates: Sequence[str]) -> list[str]:
+def fill_templates(names: Sequence[str], templates: Sequence[str]) -> list[str]:
     """Every name in every template, a name after the other."""
     return [template.replace("{}", name) for name in names for template in templates]
 
@@ -168,11 +168,11 @@ class TextPrototypes(NamedTuple):
     digest: str
 
 
-def text_prototypes(
+def compute_text_prototypes(
     encoder: TextEncoder, names: Sequence[str], templates: Sequence[str], device: Device
 ) -> TextPrototypes:
     """Of classes by their names, each in all templates."""
-    tokens_TL = encoder.tokens(texts(names, templates))
+    tokens_TL = encoder.tokens(fill_templates(names, templates))
     digest = hashlib.sha256(f"{hash_weights(encoder.module)} {encoder.activation}".encode())
     digest.update(f"{len(names)} {tuple(tokens_TL.shape)}".encode())
     digest.update(tokens_TL.long().numpy().tobytes())
@@ -180,20 +180,22 @@ def text_prototypes(
     return TextPrototypes(rows_KD, encoder.scale, encoder.bias, digest.hexdigest())
 
 
-def kept(key: Any, make: Callable[[], TextPrototypes]) -> TextPrototypes:
+def load_or_compute_prototypes(key: Any, make: Callable[[], TextPrototypes]) -> TextPrototypes:
     """What `make` gives, from a file where it was made before. `key`, JSON-like: all it depends on.
     Of several processes of a machine one makes it, the others wait."""
     name = hashlib.blake2b(json.dumps([FORMAT, key]).encode(), digest_size=16).hexdigest()
-    place = cache_folder("prototypes") / name
+    place = get_cache_directory("prototypes") / name
     if (found := _recall(place)) is not None:
         return found
-    with one_at_a_time("-prototypes"):
+    with hold_process_lock("-prototypes"):
         if (found := _recall(place)) is None:
             found = make()
             said = found._asdict() | {"shape": found.rows_KD.shape}
             body = said.pop("rows_KD").numpy().tobytes()
             try:
-                system.write(str(place), sealed(json.dumps(said).encode() + b"\n" + body))
+                write_atomically(
+                    str(place), prepend_checksum(json.dumps(said).encode() + b"\n" + body)
+                )
             except OSError:
                 logger.warning(
                     "%s cannot be written, so every process encodes the texts of classes anew: "
@@ -206,7 +208,7 @@ def kept(key: Any, make: Callable[[], TextPrototypes]) -> TextPrototypes:
 def _recall(place: Path) -> TextPrototypes | None:
     """What a file holds, None where it is missing or damaged."""
     try:
-        content = unsealed(place.read_bytes())
+        content = strip_checksum(place.read_bytes())
     except OSError:
         return None
     if content is None:

@@ -9,7 +9,7 @@ the image is its relevance. Of the layers with weights, z_j = sum_i x_i w_ij + b
 - linear layers have the epsilon rule: R_i = sum_j x_i w_ij R_j / (z_j + epsilon sign z_j).
 
 Activations pass relevance on. Gates, attention and the std of a norm are factors, held fixed as in
-`pipeline.models.balance`; of another product each side gets half.
+`pipeline.models.balanced_gradients`; of another product each side gets half.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,11 +20,17 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F  # noqa: N812 - as everybody does
 
-from pipeline.models.balance import INSTEAD, Instead, fixed, gated, shared
+from pipeline.models.balanced_gradients import (
+    LIBRAGRAD_OVERRIDES,
+    FunctionOverrides,
+    detach_factor,
+    detach_gate,
+    scale_gradient,
+)
 
 
 @contextmanager
-def relevance(gamma: float, epsilon: float) -> Iterator[None]:
+def propagate_relevance(gamma: float, epsilon: float) -> Iterator[None]:
     """In the block, gradients of a network are relevance by activation."""
 
     def convolved(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
@@ -33,7 +39,7 @@ def relevance(gamma: float, epsilon: float) -> Iterator[None]:
     def weighted(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
         return _epsilon(func, epsilon)
 
-    with Instead(LINEAR | {F.conv2d: convolved, F.linear: weighted}):
+    with FunctionOverrides(LINEAR | {F.conv2d: convolved, F.linear: weighted}):
         yield
 
 
@@ -81,7 +87,7 @@ def _halved(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
     def call(x: Any, y: Any, *more: Any, **named: Any) -> Tensor:
         product = func(x, y, *more, **named)
         both = all(isinstance(one, Tensor) and one.requires_grad for one in (x, y))
-        return shared(product, 0.5) if both else product
+        return scale_gradient(product, 0.5) if both else product
 
     return call
 
@@ -114,9 +120,9 @@ LENGTHS = (torch.norm, Tensor.norm, torch.linalg.norm, torch.linalg.vector_norm)
 """Of norms that networks compute step by step."""
 PRODUCTS = (torch.mul, Tensor.mul, Tensor.mul_, Tensor.__mul__, Tensor.__rmul__, Tensor.__imul__)
 LINEAR: dict[Any, Callable[[Any], Callable[..., Tensor]]] = {
-    **INSTEAD,
-    **dict.fromkeys(ACTIVATIONS, gated),
-    **dict.fromkeys((Tensor.sigmoid_, *ROOTS, *LENGTHS), fixed),
+    **LIBRAGRAD_OVERRIDES,
+    **dict.fromkeys(ACTIVATIONS, detach_gate),
+    **dict.fromkeys((Tensor.sigmoid_, *ROOTS, *LENGTHS), detach_factor),
     **dict.fromkeys(PRODUCTS, _halved),
     F.group_norm: _grouped,
 }
@@ -127,7 +133,7 @@ Told = Callable[[Tensor], None]
 
 
 @contextmanager
-def bias_gradients(told: Told) -> Iterator[None]:
+def record_bias_contributions(told: Told) -> Iterator[None]:
     """Of a network that is run in the block, `told` is given the shares of each layer's biases in
     what is differentiated, during the backward pass: (B, C, h, w) of maps, else as the layer
     gives them."""
@@ -135,7 +141,7 @@ def bias_gradients(told: Told) -> Iterator[None]:
     def telling(added: Callable[..., Tensor | None]) -> Callable[[Any], Callable[..., Tensor]]:
         return lambda func: _telling(func, added, told)
 
-    with Instead(LINEAR | {func: telling(added) for func, added in ADDED.items()}):
+    with FunctionOverrides(LINEAR | {func: telling(added) for func, added in ADDED.items()}):
         yield
 
 

@@ -8,8 +8,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
-from pipeline.models.asked import AskedNetwork, Question
-from pipeline.models.layers import replaced
+from pipeline.models.layers import replace_submodule
+from pipeline.models.questions import Question, QuestionNetwork
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -19,11 +19,11 @@ class MaskQuestion(Question):
     (row, column)."""
 
     corner: tuple[int, int]
-    share_hw: Tensor
+    weights_hw: Tensor
     label: int
 
 
-class Segmenter(AskedNetwork):
+class Segmenter(QuestionNetwork):
     """v = mean over the region's pixels of p(class), which is interpolated between the cells of the
     network's output where these are larger than pixels.
 
@@ -31,66 +31,68 @@ class Segmenter(AskedNetwork):
     segmentation_models_pytorch's. One of a single class tells it (1) from all else (0).
     """
 
-    answers: ClassVar[str] = "mask"
+    answer_kind: ClassVar[str] = "mask"
 
     def __init__(self, network: nn.Module):
         auxiliaries = {"aux_classifier", "auxiliary_head"} & dict(network.named_children()).keys()
         for name in auxiliaries:  # which only training reads
-            network = replaced(network, name, None)
+            network = replace_submodule(network, name, None)
         super().__init__(network)
 
-    def maps(self, x_BCHW: Tensor) -> Tensor:
+    def compute_logit_maps(self, x_BCHW: Tensor) -> Tensor:
         """Logits (B, K, h, w), K > 1."""
-        logits_BKhw = maps_in(self.network(x_BCHW))
+        logits_BKhw = extract_logit_maps(self.network(x_BCHW))
         if logits_BKhw.shape[1] == 1:
             logits_BKhw = torch.cat([torch.zeros_like(logits_BKhw), logits_BKhw], 1)
         return logits_BKhw
 
     def values(self, x_BCHW: Tensor, questions: Sequence[MaskQuestion]) -> Tensor:
         """See the class."""
-        each = zip(self.maps(x_BCHW), questions, strict=True)
+        each = zip(self.compute_logit_maps(x_BCHW), questions, strict=True)
         return torch.stack([_mean(logits_Khw, question) for logits_Khw, question in each])
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """Of the mean of each class's logits, squeezed."""
-        return self.maps(x_BCHW).float().mean((2, 3)).sigmoid().mean(1)
+        return self.compute_logit_maps(x_BCHW).float().mean((2, 3)).sigmoid().mean(1)
 
 
 def _mean(logits_Khw: Tensor, question: MaskQuestion) -> Tensor:
     """Of p(class) over a region of one image: several at once do not fit into a CPU's caches."""
-    (top, left), (height, width) = question.corner, question.share_hw.shape
+    (top, left), (height, width) = question.corner, question.weights_hw.shape
     logits_Khw = logits_Khw[:, top : top + height, left : left + width].float()
-    share_R = question.share_hw.flatten()
+    share_R = question.weights_hw.flatten()
     if logits_Khw.requires_grad:
         return logits_Khw.softmax(0)[question.label].flatten() @ share_R
     others_Khw = (logits_Khw - logits_Khw[question.label]).exp_()  # the same in half the time
     return others_Khw.sum(0).reciprocal_().flatten() @ share_R
 
 
-def maps_in(given: Any) -> Tensor:
+def extract_logit_maps(given: Any) -> Tensor:
     """The logits (B, K, h, w) in what a segmenter returns."""
     if isinstance(given, Tensor):
         return given
     return given["out"] if isinstance(given, Mapping) and "out" in given else given.logits
 
 
-def is_segmented(given: Any) -> bool:
+def is_segmentation_output(given: Any) -> bool:
     """Whether a network has returned maps."""
     try:
-        found = maps_in(given)
+        found = extract_logit_maps(given)
     except (AttributeError, KeyError):
         return False
     return isinstance(found, Tensor) and found.ndim == 4 and min(found.shape[2:]) > 1
 
 
-def classes_of(logits_Khw: Tensor, size: Sequence[int]) -> Tensor:
+def predict_pixel_classes(logits_Khw: Tensor, size: Sequence[int]) -> Tensor:
     """The class of each pixel (H, W), as transformers and torchvision read such maps."""
     sized_1KHW = interpolate(logits_Khw[None].float(), tuple(size), mode="bilinear")
     return sized_1KHW[0].argmax(0)
 
 
 @torch.enable_grad()
-def cells(region_HW: Tensor, grid_hw: Sequence[int]) -> tuple[tuple[int, int], Tensor]:
+def compute_cell_weights(
+    region_HW: Tensor, grid_hw: Sequence[int]
+) -> tuple[tuple[int, int], Tensor]:
     """Which cells of a coarser map the mean over a region's pixels reads, and how much of each:
     `corner` and `share_hw` of a question."""
     map_11hw = torch.zeros(1, 1, *grid_hw, device=region_HW.device, requires_grad=True)

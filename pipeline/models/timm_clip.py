@@ -12,11 +12,11 @@ from torch.nn.functional import cosine_similarity
 from pipeline.errors import UsageError
 from pipeline.models import Plugins, openclip
 from pipeline.models import timm as timm_models
-from pipeline.models.embedders import TextEncoder, Towers
-from pipeline.models.layers import example
-from pipeline.models.loading import tried
+from pipeline.models.embedders import EncoderPair, TextEncoder
+from pipeline.models.layers import make_example_image
+from pipeline.models.loading import run_trial_forward
 
-TEXTS = {
+OPEN_CLIP_RELEASES = {
     "vit_base_patch32_clip_224.laion2b": ("ViT-B-32", "laion2b_s34b_b79k"),
     "vit_base_patch32_clip_224.datacompxl": ("ViT-B-32", "datacomp_xl_s13b_b90k"),
     "vit_base_patch32_clip_256.datacompxl": ("ViT-B-32-256", "datacomp_s34b_b86k"),
@@ -39,18 +39,20 @@ ALIKE = 0.99
 """Cosine of two embeddings of one image from which on they are of the same weights."""
 
 
-def towers(name: str, weights: str, *, kwargs: Mapping[str, Any], plugins: Plugins = ()) -> Towers:
+def load_encoder_pair(
+    name: str, weights: str, *, kwargs: Mapping[str, Any], plugins: Plugins = ()
+) -> EncoderPair:
     """The image encoder of timm and the text encoder of open_clip. Raises UsageError where it is
     not known which one that is."""
-    image = timm_models.network(name, weights, match="name", kwargs=kwargs, plugins=plugins)
-    return around(image.eval(), f"model.name={name!r}, model.weights={weights}")
+    image = timm_models.create_network(name, weights, match="name", kwargs=kwargs, plugins=plugins)
+    return pair_with_text_encoder(image.eval(), f"model.name={name!r}, model.weights={weights}")
 
 
-def around(image: Any, said: str) -> Towers:
+def pair_with_text_encoder(image: Any, said: str) -> EncoderPair:
     """The same for a module of timm."""
-    known, open_clip = image.pretrained_cfg, openclip.package("clip")
+    known, open_clip = image.pretrained_cfg, openclip.import_open_clip("clip")
     released = f"{known['architecture']}.{known.get('tag')}"
-    pair = text_side(released, open_clip)
+    pair = find_open_clip_release(released, open_clip)
     if pair is None:
         raise UsageError(
             f"{said}: no text encoder is known to belong to {released}; choose a CLIP "
@@ -59,23 +61,26 @@ def around(image: Any, said: str) -> Towers:
         )
     stated = open_clip.pretrained.get_pretrained_cfg(*pair)
     config = open_clip.get_model_config(pair[0]) or {}
-    preprocessing = timm_models.preprocessing(image)
+    preprocessing = timm_models.read_preprocessing(image)
 
     def text() -> TextEncoder:
-        clip = openclip.whole(openclip.PREFIX + pair[0], pair[1], match="name", kwargs={})
-        x_BCHW, weight = example(preprocessing["input_size"]), next(image.parameters())
-        own = tried(image, x_BCHW.to(weight)).cpu().float()
-        other = tried(clip.visual.eval(), x_BCHW)
+        clip = openclip.create_clip_model(
+            openclip.NAME_PREFIX + pair[0], pair[1], match="name", kwargs={}
+        )
+        x_BCHW, weight = make_example_image(preprocessing["input_size"]), next(image.parameters())
+        own = run_trial_forward(image, x_BCHW.to(weight)).cpu().float()
+        other = run_trial_forward(clip.visual.eval(), x_BCHW)
         if own.shape != other.shape or float(cosine_similarity(own, other)) < ALIKE:
             raise UsageError(
                 f"{said}: these embeddings are not those of "
                 f"{' '.join(pair)} of open_clip, whose text encoder would belong to {released}"
             )
-        return openclip.text_encoder(clip, pair[0])
+        return openclip.build_text_encoder(clip, pair[0])
 
-    return Towers(
+    return EncoderPair(
         image=image,
-        preprocessing=preprocessing | (openclip.prepared(stated) if stated else {}),
+        preprocessing=preprocessing
+        | (openclip.translate_preprocess_config(stated) if stated else {}),
         siglip=config.get("init_logit_bias") is not None,
         source=["open_clip", version("open_clip_torch"), *pair],
         architecture=known["architecture"],
@@ -83,12 +88,12 @@ def around(image: Any, said: str) -> Towers:
     )
 
 
-def text_side(released: str, open_clip: Any) -> tuple[str, str] | None:
+def find_open_clip_release(released: str, open_clip: Any) -> tuple[str, str] | None:
     """Model and weights of open_clip that belong to a release of timm, None where that is not
     known: of many, both packages read the same repository of the Hugging Face hub."""
     plain = released.replace("_clip_quickgelu_", "_clip_")
-    if plain in TEXTS:
-        return TEXTS[plain]
+    if plain in OPEN_CLIP_RELEASES:
+        return OPEN_CLIP_RELEASES[plain]
     if found := SIGLIP.fullmatch(released):
         size, patch, pixels, second, many = found.groups()
         model = (

@@ -14,14 +14,19 @@ from torch import nn
 from torchvision.models import WeightsEnum, get_model, get_model_weights, list_models
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, Output, Plugins, as_it_is
-from pipeline.models.asked import AskedNetwork
-from pipeline.models.fitting import fit_weights
-from pipeline.models.loading import check_classes, check_settings, hash_weights, ready
+from pipeline.models import Device, Model, OutputKind, Plugins, build_resize_config
+from pipeline.models.loading import (
+    check_class_count,
+    check_model_settings,
+    hash_weights,
+    prepare_model,
+)
+from pipeline.models.questions import QuestionNetwork
 from pipeline.models.segmenters import Segmenter
 from pipeline.models.torchvision_detectors import TorchvisionDetector
-from pipeline.models.weights import one_at_a_time, read_weights
-from pipeline.system.failures import one_line
+from pipeline.models.weight_matching import load_matching_weights
+from pipeline.models.weights import hold_process_lock, read_weights
+from pipeline.system.error_messages import format_one_line
 
 logger = logging.getLogger(__name__)
 
@@ -55,11 +60,11 @@ class TorchvisionModel:
     # interpolation, ...
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # softmax | sigmoid: labels that do not exclude each other | scalar: one number
-    output: Output = "softmax"
+    output: OutputKind = "softmax"
 
     def __post_init__(self):
-        check_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
-        check_classes(self.kwargs.get("num_classes"), self.output)
+        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
+        check_class_count(self.kwargs.get("num_classes"), self.output)
         places = (torchvision.models, torchvision.models.detection, torchvision.models.segmentation)
         if self.name not in (known := [name for place in places for name in list_models(place)]):
             close = ", ".join(get_close_matches(self.name, known, 3, 0.4))
@@ -76,11 +81,11 @@ class TorchvisionModel:
         release = releases.DEFAULT if self.weights == "default" else None
         release = releases.__members__.get(self.weights, release)
         if release or self.weights == "random":
-            module = self._create(release)
+            module = self._create_network(release)
         else:
             state = read_weights(self.weights, plugins)
-            module = self._create(None, self._unsaid(state))
-            fit_weights(module, state, match=self.match, source=self.weights)
+            module = self._create_network(None, self._unsaid(state))
+            load_matching_weights(module, state, match=self.match, source=self.weights)
         file = Path(self.weights).name  # a release that was downloaded by hand keeps its name
         known = next((one for one in releases if Path(one.url).name == file), None)
         prepared = known or releases.DEFAULT
@@ -95,12 +100,13 @@ class TorchvisionModel:
             module = TorchvisionDetector(module)
         elif self.name in list_models(torchvision.models.segmentation):
             module = Segmenter(module)
-            module.trial_side = 256  # it reads images of any size
-        return ready(
+            module.max_trial_side = 256  # it reads images of any size
+        return prepare_model(
             module,
             name=self.label or (name if fixed else f"{name}@{digest[:8]}"),
             weights_hash=digest,
-            preprocessing=_preprocessing(release or prepared, module) | dict(self.preprocessing),
+            preprocessing=_read_release_preprocessing(release or prepared, module)
+            | dict(self.preprocessing),
             device=device,
             precision=precision,
             cam_layer=self.cam_layer,
@@ -125,14 +131,17 @@ class TorchvisionModel:
 
     def _names(self, module: nn.Module, release: WeightsEnum) -> Sequence[str]:
         """Of the classes of a detector or segmenter; none where it has others than the release."""
-        names = release.meta["categories"] if isinstance(module, AskedNetwork) else ()
+        names = release.meta["categories"] if isinstance(module, QuestionNetwork) else ()
         return names if self.kwargs.get("num_classes") in (None, len(names)) else ()
 
-    def _create(
+    def _create_network(
         self, release: WeightsEnum | None, unsaid: Mapping[str, Any] | None = None
     ) -> nn.Module:
         try:
-            with one_at_a_time() if release else nullcontext(), torch.random.fork_rng(devices=[]):
+            with (
+                hold_process_lock() if release else nullcontext(),
+                torch.random.fork_rng(devices=[]),
+            ):
                 torch.manual_seed(0)
                 whole = self.name in list_models(torchvision.models)
                 alone = {} if release or whole else {"weights_backbone": None}  # else downloaded
@@ -142,18 +151,22 @@ class TorchvisionModel:
                     module.pretrained_cfg = {"architecture": f"{self.name}, transform_input"}
                 return module
         except (TypeError, ValueError) as error:
-            raise UsageError(f"model.kwargs do not fit {self.name}: {one_line(error)}") from None
+            raise UsageError(
+                f"model.kwargs do not fit {self.name}: {format_one_line(error)}"
+            ) from None
         except (OSError, RuntimeError) as error:
             raise UsageError(
-                f"model.name={self.name!r}, model.weights={self.weights}: {one_line(error)}; if it "
+                f"model.name={self.name!r}, model.weights={self.weights}: {format_one_line(error)}; if it "
                 "cannot be downloaded, give model.weights=<file>"
             ) from None
 
 
-def _preprocessing(release: WeightsEnum, module: nn.Module | None = None) -> dict[str, Any]:
+def _read_release_preprocessing(
+    release: WeightsEnum, module: nn.Module | None = None
+) -> dict[str, Any]:
     """Resizing, cropping and normalising of a release in timm's words."""
     if isinstance(module, TorchvisionDetector):
-        return of_detector(module.network)
+        return read_detector_preprocessing(module.network)
     preset: Any = release.transforms()
     (resize,) = preset.resize_size
     if isinstance(module, Segmenter):
@@ -170,10 +183,10 @@ def _preprocessing(release: WeightsEnum, module: nn.Module | None = None) -> dic
     }
 
 
-def of_detector(network: Any) -> dict[str, Any]:
+def read_detector_preprocessing(network: Any) -> dict[str, Any]:
     """Detectors normalise and resize what they are given; images of one size share batches: a
     square as the network resizes it, or else the width and height that it is made for."""
     resizing = network.transform
     side = min(resizing.min_size[-1], resizing.max_size)
     width, height = resizing.fixed_size or (side, side)
-    return as_it_is((3, height, width), interpolation="bilinear")
+    return build_resize_config((3, height, width), interpolation="bilinear")

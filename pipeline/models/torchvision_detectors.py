@@ -10,10 +10,16 @@ from torchvision.models.detection import FCOS, RetinaNet
 from torchvision.models.detection.generalized_rcnn import GeneralizedRCNN
 from torchvision.models.detection.ssd import SSD
 
-from pipeline.models.detectors import BoxQuestion, Detector, Proposals, best, surest
-from pipeline.models.layers import entered, switched
+from pipeline.models.detectors import (
+    BoxQuestion,
+    Detector,
+    Proposals,
+    compute_box_values,
+    select_confident_proposals,
+)
+from pipeline.models.layers import enter_all, override_attribute
 
-KINDS = (GeneralizedRCNN, RetinaNet, FCOS, SSD)
+DETECTOR_CLASSES = (GeneralizedRCNN, RetinaNet, FCOS, SSD)
 UNSURE = 1e-3
 """Probability from which a detector reports a box while it is asked; its own threshold, often .05,
 would hide how a detection fades."""
@@ -28,7 +34,7 @@ class TorchvisionDetector(Detector):
     """Boxes after the network's own suppression of doubles. The network that was given is left as
     it is. Images go from 0 to 1: such networks normalise themselves."""
 
-    trial_side = 256
+    max_trial_side = 256
 
     @property
     def n_classes(self) -> int | None:
@@ -54,12 +60,15 @@ class TorchvisionDetector(Detector):
             part._apply(fn if name == "backbone" else long)
         return self
 
-    def detections(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
+    def detect(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
         """See `Detector`; of all classes, as the network reports them."""
         place = _reporting(self.network)
-        with switched([place], "score_thresh", min(place.score_thresh, least)):
+        with override_attribute([place], "score_thresh", min(place.score_thresh, least)):
             found = self.network(list(x_BCHW))
-        return [surest(one["boxes"], one["scores"], one["labels"], least) for one in found]
+        return [
+            select_confident_proposals(one["boxes"], one["scores"], one["labels"], least)
+            for one in found
+        ]
 
     def values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
         """See `Detector`."""
@@ -67,19 +76,19 @@ class TorchvisionDetector(Detector):
         asked_B = torch.tensor([one.label for one in questions], device=x_BCHW.device)
         least, most = min(place.score_thresh, UNSURE), max(place.detections_per_img, MOST)
         changes = {"asked_B": asked_B, "score_thresh": least, "detections_per_img": most}
-        with entered(switched([place], *change) for change in changes.items()):
+        with enter_all(override_attribute([place], *change) for change in changes.items()):
             found = self.network(list(x_BCHW))
         nothing_B = 0 * x_BCHW[:, 0, 0, 0].float()  # its gradient is 0 as well
         return torch.stack(
             [
-                best(one["boxes"][None], one["scores"][None], [question])[0]
+                compute_box_values(one["boxes"][None], one["scores"][None], [question])[0]
                 if len(one["boxes"])
                 else nothing
                 for one, question, nothing in zip(found, questions, nothing_B, strict=True)
             ]
         )
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """What all parts with weights give, before boxes are chosen: choices jump where numbers
         hardly differ, and a trial has to tell rounding from mistakes."""
         network: Any = self.network

@@ -12,16 +12,28 @@ from typing import Any
 import torch
 from torch import nn
 
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import UsageError
-from pipeline.models import PREPROCESSING, Device, Model, Output, Plugins, as_it_is
-from pipeline.models.fitting import fit
-from pipeline.models.loading import check_settings, hash_weights, ready
-from pipeline.models.transformers_tasks import CLASSES, WORDS, Task, task_of
-from pipeline.models.weights import no_network, one_at_a_time, read_weights
-from pipeline.system.failures import one_line
+from pipeline.models import (
+    PREPROCESSING_KEYS,
+    Device,
+    Model,
+    OutputKind,
+    Plugins,
+    build_resize_config,
+)
+from pipeline.models.loading import check_model_settings, hash_weights, prepare_model
+from pipeline.models.transformers_tasks import (
+    CLASSIFICATION_TASK,
+    LANGUAGE_TASK,
+    Task,
+    find_config_task,
+)
+from pipeline.models.weight_matching import load_transformers_weights
+from pipeline.models.weights import describe_offline_error, hold_process_lock, read_weights
+from pipeline.system.error_messages import format_one_line
 
-OUTPUTS: dict[str | None, Output] = {
+OUTPUTS: dict[str | None, OutputKind] = {
     "single_label_classification": "softmax",
     "multi_label_classification": "sigmoid",
     "regression": "scalar",
@@ -50,11 +62,11 @@ class TransformersModel:
     # over the image processor's, in timm's words: mean, std, crop_pct, interpolation, ...
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # softmax | sigmoid | scalar; null: as the model's configuration says (problem_type)
-    output: Output | None = None
+    output: OutputKind | None = None
 
     def __post_init__(self):
         output = self.output or "softmax"
-        check_settings(match="name", preprocessing=self.preprocessing, output=output)
+        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the module, fit the weights, make it ready; `plugins` may ship weights.
@@ -65,23 +77,23 @@ class TransformersModel:
         Raises UsageError for an unknown model, weights that do not fit, and images that are
         prepared in a way that cannot be followed.
         """
-        fetching = nullcontext() if self._is_folder else one_at_a_time()
-        with package_for(self.name) as package, fetching:
+        fetching = nullcontext() if self._is_folder else hold_process_lock()
+        with use_transformers(self.name) as package, fetching:
             task, network = self._network(package, plugins)
             processor, prepared = self._prepared(package, network.config, task)
-            made_as = architecture(network)
+            made_as = describe_architecture(network)
             if precision == "native":
                 config = package.AutoConfig.from_pretrained(self._source[0], **self._source[1])
-                precision = native_precision(config, task, torch.device(device))
+                precision = choose_native_precision(config, task, torch.device(device))
         digest = hash_weights(network)
-        if task is CLASSES and "input_size" in self.preprocessing:
-            at_any_size(network)
-        module: Any = task.module(network, processor)
-        if task is WORDS:
+        if task is CLASSIFICATION_TASK and "input_size" in self.preprocessing:
+            enable_position_interpolation(network)
+        module: Any = task.wrap_network(network, processor)
+        if task is LANGUAGE_TASK:
             made_as += f" {module.inputs.address}"
         module.pretrained_cfg = {"architecture": made_as}
         name = network.config.model_type if self._is_folder else self._source[0]
-        return ready(
+        return prepare_model(
             module,
             name=self.label or f"{name}@{digest[:8]}",
             weights_hash=digest,
@@ -89,16 +101,16 @@ class TransformersModel:
             device=device,
             precision=precision,
             cam_layer=self.cam_layer and f"network.{self.cam_layer.removeprefix('network.')}",
-            output=self.output or stated_output(network) or "softmax",
-            class_names=class_names(network.config),
+            output=self.output or read_output_kind(network) or "softmax",
+            class_names=read_class_names(network.config),
         )
 
     def class_names(self) -> list[str]:
         """Names by class index; none where nobody has given them. Raises UsageError as `load`."""
         place, safely = self._source
-        with package_for(self.name) as package, self._failing():
+        with use_transformers(self.name) as package, self._failing():
             config = package.AutoConfig.from_pretrained(place, **safely)
-            return class_names(self._config(config))
+            return read_class_names(self._config(config))
 
     def _network(self, package: Any, plugins: Plugins) -> tuple[Task, Any]:
         """What it is for, and transformers' own module, in float32."""
@@ -111,8 +123,8 @@ class TransformersModel:
                     f"model.name={self.name!r} is a model of timm: give model=timm "
                     f"model.name={source}:{self.name}"
                 )
-            task = task_of(package, config, self.name)
-            auto, config = getattr(package, task.auto), self._config(config)
+            task = find_config_task(package, config, self.name)
+            auto, config = getattr(package, task.auto_class), self._config(config)
             if self.weights in ("hub", "pickled"):
                 network, found = auto.from_pretrained(
                     place,
@@ -132,7 +144,7 @@ class TransformersModel:
                 torch.manual_seed(0)
                 network = auto.from_config(config, trust_remote_code=False, dtype=torch.float32)
         if self.weights != "random":
-            fit(network, read_weights(self.weights, plugins), self.weights)
+            load_transformers_weights(network, read_weights(self.weights, plugins), self.weights)
         return task, network
 
     def _config(self, config: Any) -> Any:
@@ -148,26 +160,26 @@ class TransformersModel:
     def _prepared(self, package: Any, config: Any, task: Task) -> tuple[Any, dict[str, Any]]:
         """The model's processor, None for classifiers without one, and what it does to images where
         the settings do not say it all."""
-        stated = set(PREPROCESSING) <= set(self.preprocessing)
-        reads_words = task.processor == "AutoProcessor"
+        stated = set(PREPROCESSING_KEYS) <= set(self.preprocessing)
+        reads_words = task.processor_class == "AutoProcessor"
         if stated and not reads_words:
             return None, {}
         place, safely = self._source
         try:
-            processor = getattr(package, task.processor).from_pretrained(place, **safely)
+            processor = getattr(package, task.processor_class).from_pretrained(place, **safely)
         except Exception as error:
             if reads_words:
                 raise UsageError(
                     f"model.name={self.name!r}: no processor turns prompts into tokens "
-                    f"({one_line(error)}); save it there, by processor.save_pretrained"
+                    f"({format_one_line(error)}); save it there, by processor.save_pretrained"
                 ) from None
             if self.weights == "random" or {"mean", "std"} <= set(self.preprocessing):
-                return None, assumed(config)
+                return None, build_default_preprocessing(config)
             raise UsageError(
                 f"model.name={self.name!r}: no image processor says how images are normalised "
-                f"({one_line(error)}); save it there, or give model.preprocessing.mean and .std"
+                f"({format_one_line(error)}); save it there, or give model.preprocessing.mean and .std"
             ) from None
-        return processor, {} if stated else task.prepared(processor)
+        return processor, {} if stated else task.read_preprocessing(processor)
 
     @property
     def _is_folder(self) -> bool:
@@ -188,9 +200,9 @@ class TransformersModel:
             raise
         except Exception as error:
             place = self._source[0]
-            if said := no_network(error, place, "model.name=<folder>"):
+            if said := describe_offline_error(error, place, "model.name=<folder>"):
                 raise UsageError(f"model.name={self.name!r}: {said}") from None
-            said = one_line(error)
+            said = format_one_line(error)
             if "trust_remote_code" in str(error):
                 said = "it needs code from its repository, which is never run"
             elif self.weights == "hub" and "safetensors" in str(error):
@@ -200,16 +212,16 @@ class TransformersModel:
             ) from None
 
 
-def native_precision(config: Any, task: Task, device: torch.device) -> str:
+def choose_native_precision(config: Any, task: Task, device: torch.device) -> str:
     """One of PRECISIONS: see `TransformersModel.load`; `config` as it was saved."""
     saved = getattr(config, "dtype", None) or getattr(config.get_text_config(), "dtype", None)
     is_half = str(saved).removeprefix("torch.") in ("bfloat16", "float16")
-    if task is not WORDS or not is_half or device.type != "cuda":
+    if task is not LANGUAGE_TASK or not is_half or device.type != "cuda":
         return "fp32"
     return "bf16" if torch.cuda.is_bf16_supported(including_emulation=False) else "fp32"
 
 
-def at_any_size(network: Any) -> None:
+def enable_position_interpolation(network: Any) -> None:
     """Let a Vision Transformer interpolate its positions where an image has another size than it
     was trained on, as timm's do. It refuses such images unless each call says so."""
     embeddings = getattr(network.base_model, "embeddings", None)
@@ -221,18 +233,18 @@ def _interpolating(_: nn.Module, given: Any, named: dict[str, Any]) -> tuple[Any
     return given, named | {INTERPOLATE: True}
 
 
-def is_own(module: nn.Module) -> bool:
+def is_transformers_model(module: nn.Module) -> bool:
     """Whether a module is one of transformers."""
     package: Any = sys.modules.get("transformers")
     return package is not None and isinstance(module, package.PreTrainedModel)
 
 
-def stated_output(network: Any) -> Output | None:
+def read_output_kind(network: Any) -> OutputKind | None:
     """What the configuration of a module of transformers says of its logits, if anything."""
     return OUTPUTS.get(network.config.problem_type)
 
 
-def image_processor(network: Any) -> Any:
+def load_image_processor(network: Any) -> Any:
     """That of the folder or repository from which a module of transformers was loaded; None where
     there is none."""
     import huggingface_hub
@@ -244,33 +256,33 @@ def image_processor(network: Any) -> Any:
     if not Path(place).is_dir() and not is_cached(place, "config.json"):
         return None  # a folder that is gone is no name of the hub
     try:
-        with package_for(place) as package:
+        with use_transformers(place) as package:
             return package.AutoImageProcessor.from_pretrained(place, trust_remote_code=False)
     except Exception:  # what is there is of no use: the caller says so
         return None
 
 
-def assumed(config: Any) -> dict[str, Any]:
+def build_default_preprocessing(config: Any) -> dict[str, Any]:
     """The usual way to prepare images, where nobody says another: resized to what the model was
     made for, from -1 to 1."""
     seen = getattr(config, "vision_config", config)
     size, channels = getattr(seen, "image_size", 224), getattr(seen, "num_channels", 3)
     height, width = (size, size) if isinstance(size, int) else size
-    return as_it_is((channels, height, width), 0.5, 0.5)
+    return build_resize_config((channels, height, width), 0.5, 0.5)
 
 
-def class_names(config: Any) -> list[str]:
+def read_class_names(config: Any) -> list[str]:
     """By index; none where nobody has given them."""
     names = [str(config.id2label.get(i, "")) for i in range(config.num_labels)]
     return [] if all(name == f"LABEL_{i}" for i, name in enumerate(names)) else names
 
 
-def architecture(network: Any) -> str:
+def describe_architecture(network: Any) -> str:
     """The class, and a hash of all that its configuration changes: one network in several folders
     is the same, and equal weights may compute something else."""
     config = network.config
     changed = _changes(config.to_dict(), type(config)().to_dict())
-    return f"{type(network).__name__} {fingerprint(changed)}"
+    return f"{type(network).__name__} {compute_fingerprint(changed)}"
 
 
 def _changes(given: Mapping[str, Any], default: Mapping[str, Any]) -> dict[str, Any]:
@@ -285,7 +297,7 @@ def _changes(given: Mapping[str, Any], default: Mapping[str, Any]) -> dict[str, 
 
 
 @contextmanager
-def package_for(name: str) -> Iterator[Any]:
+def use_transformers(name: str) -> Iterator[Any]:
     """transformers, which tells nobody what it loads. Raises UsageError where it is missing."""
     try:
         import transformers

@@ -8,11 +8,15 @@ import torch
 from torch import Tensor, nn
 
 from pipeline.errors import UsageError
-from pipeline.models.embedders import TextEncoder, Towers, of_transformers
-from pipeline.models.image_processors import preprocessing
-from pipeline.models.transformers import architecture, at_any_size, package_for
-from pipeline.models.weights import one_at_a_time
-from pipeline.system.failures import failing
+from pipeline.models.embedders import EncoderPair, TextEncoder, build_transformers_text_encoder
+from pipeline.models.image_processors import translate_processor
+from pipeline.models.transformers import (
+    describe_architecture,
+    enable_position_interpolation,
+    use_transformers,
+)
+from pipeline.models.weights import hold_process_lock
+from pipeline.system.error_messages import translate_errors
 
 KINDS = {
     "clip": ("CLIPModel", "CLIPVisionModelWithProjection"),
@@ -37,7 +41,7 @@ class ImageEncoder(nn.Module):
         return found.pooler_output.flatten(1) if pooled else found.last_hidden_state[:, 0]
 
 
-def is_named(name: str, weights: str, kwargs: dict[str, Any]) -> bool:
+def is_transformers_name(name: str, weights: str, kwargs: dict[str, Any]) -> bool:
     """Whether a name is one of transformers, not of timm or open_clip. Raises UsageError for
     settings that only these have."""
     if ":" in name or ("/" not in name and not Path(name, "config.json").is_file()):
@@ -50,12 +54,12 @@ def is_named(name: str, weights: str, kwargs: dict[str, Any]) -> bool:
     return True
 
 
-def encoder(name: str) -> tuple[nn.Module, dict[str, Any]]:
+def load_image_encoder(name: str) -> tuple[nn.Module, dict[str, Any]]:
     """That of images, and how these are prepared. Raises UsageError for what is not there."""
-    with package_for(name) as transformers:
+    with use_transformers(name) as transformers:
         config = _loaded(transformers.AutoConfig, name)
     if config.model_type in KINDS:
-        both = towers(name)
+        both = load_encoder_pair(name)
         return both.image, both.preprocessing
     if config.model_type == "timm_wrapper":
         source = "local-dir" if Path(name).is_dir() else "hf-hub"
@@ -63,15 +67,15 @@ def encoder(name: str) -> tuple[nn.Module, dict[str, Any]]:
     # DINO and its like were trained without the layer that these put behind the class token
     plain = {"add_pooling_layer": False} if config.model_type in ("vit", "deit") else {}
     network = _network(transformers.AutoModel, name, **plain)
-    at_any_size(network)
+    enable_position_interpolation(network)
     module: Any = ImageEncoder(network).eval()
-    module.pretrained_cfg = {"architecture": architecture(network)}
-    return module, preprocessing(_loaded(transformers.AutoImageProcessor, name))
+    module.pretrained_cfg = {"architecture": describe_architecture(network)}
+    return module, translate_processor(_loaded(transformers.AutoImageProcessor, name))
 
 
-def towers(name: str) -> Towers:
+def load_encoder_pair(name: str) -> EncoderPair:
     """Both encoders. Raises UsageError for what is not there or is neither CLIP nor SigLIP."""
-    with package_for(name) as transformers:
+    with use_transformers(name) as transformers:
         config = _loaded(transformers.AutoConfig, name)
     kind = config.model_type
     if kind not in KINDS:
@@ -87,11 +91,11 @@ def towers(name: str) -> Towers:
     def text() -> TextEncoder:
         model = _network(both, name)
         model.vision_model = model.visual_projection = None
-        return of_transformers(model, _loaded(transformers.AutoTokenizer, name))
+        return build_transformers_text_encoder(model, _loaded(transformers.AutoTokenizer, name))
 
-    return Towers(
+    return EncoderPair(
         image=ImageEncoder(_network(alone, name, config=vision)).eval(),
-        preprocessing=preprocessing(_loaded(transformers.AutoImageProcessor, name)),
+        preprocessing=translate_processor(_loaded(transformers.AutoImageProcessor, name)),
         siglip=kind == "siglip",
         source=["transformers", transformers.__version__, _stamp(name, config)],
         architecture=f"{kind}, {vision.hidden_act}, {vision.num_attention_heads} heads, "
@@ -114,7 +118,7 @@ def _network(kind: Any, name: str, **given: Any) -> Any:
 
 def _loaded(kind: Any, name: str, **given: Any) -> Any:
     """What a class of transformers reads from a folder or the hub, without running its code."""
-    with failing(f"model.name={name!r}"), one_at_a_time(), package_for(name):
+    with translate_errors(f"model.name={name!r}"), hold_process_lock(), use_transformers(name):
         return kind.from_pretrained(name, **given)
 
 

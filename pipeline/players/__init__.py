@@ -35,7 +35,7 @@ class View:
     sample: Sample | None = None
     blank: bool = False
 
-    def showing(self, image_CHW: Tensor) -> "View":
+    def with_image(self, image_CHW: Tensor) -> "View":
         """The same of another image."""
         return replace(self, image_CHW=image_CHW)
 
@@ -57,51 +57,51 @@ class Players(Protocol):
         ...
 
 
-def numbered(labels_HW: Tensor) -> Tensor:
+def renumber_regions(labels_HW: Tensor) -> Tensor:
     """Any labels (H, W) as players 0 to n - 1, in the same order, each with a pixel."""
     return labels_HW.unique(return_inverse=True)[1]
 
 
-def fractions(regions_HW: Tensor) -> Tensor:
+def compute_area_fractions(regions_HW: Tensor) -> Tensor:
     """Share of the image's pixels that each player holds, float64 (N,)."""
     return regions_HW.flatten().bincount().double() / regions_HW.numel()
 
 
-def blank(preprocessing: Mapping[str, Any]) -> View:
+def build_blank_view(preprocessing: Mapping[str, Any]) -> View:
     """A grey image of the model's size, to try settings on."""
     return View(torch.zeros(preprocessing["input_size"]), preprocessing, blank=True)
 
 
-def cells(grid: int, height: int, width: int) -> Tensor:
+def build_grid_regions(grid: int, height: int, width: int) -> Tensor:
     """Regions (H, W) of a grid that need not divide the image: some cells have a pixel more."""
     row_H, column_W = torch.arange(height) * grid // height, torch.arange(width) * grid // width
-    return numbered(row_H[:, None] * grid + column_W)
+    return renumber_regions(row_H[:, None] * grid + column_W)
 
 
-def stand_in(view: View) -> Tensor:
+def build_placeholder_regions(view: View) -> Tensor:
     """Regions (H, W) of a blank view for players that need a real image: 7 x 7, or a few less."""
-    return cells(7, *view.image_CHW.shape[-2:])
+    return build_grid_regions(7, *view.image_CHW.shape[-2:])
 
 
 CELLS = 56
 """Most cells a side of heat that is kept: of 224 pixels, 4 x 4 pixels each."""
 
 
-def ranks(order: Sequence[int], n_players: int) -> np.ndarray:
+def compute_rank_scores(order: Sequence[int], n_players: int) -> np.ndarray:
     """n to 1 along a full order, (N,); 0 for players without a place."""
     ranks_N = np.zeros(n_players)
     ranks_N[list(order)] = n_players - np.arange(len(order))
     return ranks_N
 
 
-def prefixes(order: Sequence[int], n_players: int) -> Tensor:
+def build_prefix_coalitions(order: Sequence[int], n_players: int) -> Tensor:
     """Sets (len(order), N): the first player, the first two, ..."""
     place_N = np.full(n_players, len(order))
     place_N[list(order)] = np.arange(len(order))
     return torch.from_numpy(place_N[None] <= np.arange(len(order))[:, None])
 
 
-def assigned_values(
+def compute_assigned_values(
     order: Sequence[int], values_G: Sequence[float] | np.ndarray, n_players: int
 ) -> np.ndarray:
     """v from 1, the first pick, down to 0, the last, (N,); all 1 where F never changes.
@@ -117,13 +117,13 @@ def assigned_values(
     return values_N
 
 
-def both_ways(shown_G: np.ndarray, left_G: np.ndarray) -> np.ndarray:
+def compute_two_sided_values(shown_G: np.ndarray, left_G: np.ndarray) -> np.ndarray:
     """F of a search that looks both ways, p(S) + 1 - p(V - S), from the probability with the picked
     players visible (the insertion curve), and with all others (the deletion curve)."""
     return np.asarray(shown_G, dtype=np.float64) + 1 - np.asarray(left_G, dtype=np.float64)
 
 
-def coarse(heat_HW: Tensor) -> Tensor:
+def downsample_heatmap(heat_HW: Tensor) -> Tensor:
     """Heat that is kept with a row: means of cells, (h, w), at most CELLS a side, float32 of half
     precision, in units of its largest magnitude. Judges see no other, so that a row is the same
     whether its heat has just been computed or is read."""
@@ -133,18 +133,18 @@ def coarse(heat_HW: Tensor) -> Tensor:
     return (cells_hw / cells_hw.abs().max().clamp_min(1e-300)).half().float()
 
 
-def fine(heat_hw: Tensor, size: Sequence[int]) -> Tensor:
+def upsample_heatmap(heat_hw: Tensor, size: Sequence[int]) -> Tensor:
     """Kept heat at every pixel, (H, W), bilinear."""
     return interpolate(heat_hw[None, None], list(size), mode="bilinear", align_corners=False)[0, 0]
 
 
-def packed(heat_hw: Tensor) -> bytes:
+def encode_heatmap(heat_hw: Tensor) -> bytes:
     """Kept heat as an .npy file, float16 (h, w)."""
     buffer = io.BytesIO()
     np.save(buffer, heat_hw.half().numpy())
     return buffer.getvalue()
 
 
-def unpacked(content: bytes) -> Tensor:
+def decode_heatmap(content: bytes) -> Tensor:
     """What `packed` has made of it."""
     return torch.from_numpy(np.load(io.BytesIO(content), allow_pickle=False)).float()

@@ -9,7 +9,7 @@ from torch import Tensor
 from pipeline.errors import UsageError
 
 
-def connected(regions_HW: Tensor) -> Tensor:
+def make_regions_connected(regions_HW: Tensor) -> Tensor:
     """Regions (H, W), as many as before: each keeps its largest piece (of equals, the first row by
     row), its other pieces go to the neighbour with the longest common border.
 
@@ -32,7 +32,7 @@ def connected(regions_HW: Tensor) -> Tensor:
 def _pieces(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Each pixel's piece, numbered row by row of first pixels, and each piece's region: -1 for all
     but the largest of a region."""
-    cv2, found_HW, count = opencv(), np.zeros(regions_HW.shape, dtype=np.int64), 0
+    cv2, found_HW, count = import_opencv(), np.zeros(regions_HW.shape, dtype=np.int64), 0
     for region in range(int(regions_HW.max()) + 1):
         inside_HW = regions_HW == region
         n, own_HW = cv2.connectedComponents(inside_HW.astype(np.uint8), connectivity=4)
@@ -62,7 +62,7 @@ def _borders(piece_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
     return pair_E // wide, pair_E % wide, length_E
 
 
-def opencv() -> Any:
+def import_opencv() -> Any:
     """The module cv2. Raises UsageError where it lacks superpixels: packages of OpenCV share one
     folder, and of a plain opencv-python installed last there is but an empty `ximgproc`."""
     try:

@@ -16,12 +16,12 @@ from PIL import Image
 from torch import Tensor
 
 from pipeline.data import Sample
-from pipeline.data.images import check_size, size, upright
-from pipeline.data.members import patiently
-from pipeline.data.urls import local_path, told
+from pipeline.data.images import check_image_size, orient_label_map, read_image_size
+from pipeline.data.members import read_with_retries
+from pipeline.data.shard_listing import to_local_path, translate_storage_errors
 from pipeline.errors import UsageError
-from pipeline.models import transform
-from pipeline.players import View, numbered, stand_in
+from pipeline.models import ImagePreprocessor
+from pipeline.players import View, build_placeholder_regions, renumber_regions
 
 MOST_BYTES = 1 << 30
 """Of all arrays of a file, unpacked."""
@@ -65,18 +65,18 @@ class LabelMaps:
         of another size."""
         if view.blank:
             self._check_folder()
-            return stand_in(view)
+            return build_placeholder_regions(view)
         if view.sample is None:
             raise UsageError("players: label maps are of a data set's samples; use other players")
         name, content = self._found(view.sample)
-        return numbered(_placed(name, content, view, numbered, follow))
+        return renumber_regions(_placed(name, content, view, renumber_regions, transform_regions))
 
     def _check_folder(self) -> None:
         """Raise UsageError for a folder that cannot be one."""
         if self.folder is not None:
-            with told("players.folder", self.folder):
+            with translate_storage_errors("players.folder", self.folder):
                 fsspec.core.url_to_fs(self.folder)
-                path = local_path(self.folder)
+                path = to_local_path(self.folder)
                 if path is not None and not os.path.isdir(path):
                     raise FileNotFoundError
 
@@ -88,13 +88,13 @@ class LabelMaps:
             return member, sample.members[member]
         for extension in ("png", "npz"):
             url = f"{str(self.folder).rstrip('/')}/{sample.key}.{extension}"
-            content = patiently(lambda url=url: _content(url), url)
+            content = read_with_retries(lambda url=url: _content(url), url)
             if content is not None:
                 return url, content
         raise ValueError(f"{url} does not exist, nor as .png (players.folder)")
 
 
-def class_map(member: str, view: View) -> Tensor:
+def read_class_map(member: str, view: View) -> Tensor:
     """The class of each pixel (H, W) of the model's input, by a PNG or .npz in the tar; -1 where
     the photograph does not reach. Raises ValueError as `LabelMaps`."""
     assert view.sample is not None
@@ -102,7 +102,7 @@ def class_map(member: str, view: View) -> Tensor:
         raise ValueError(f"{view.sample.key} has no member {member} (answer.member)")
 
     def along(class_HW: Tensor, preprocessing: Mapping[str, Any]) -> Tensor:
-        return followed(class_HW + 1, preprocessing) - 1
+        return transform_label_map(class_HW + 1, preprocessing) - 1
 
     return _placed(member, view.sample.members[member], view, lambda class_HW: class_HW, along)
 
@@ -123,9 +123,9 @@ def _placed(
         raise ValueError(f"{name} is no label map: {error}") from None
     encoded, exif = view.sample.encoded, view.sample.exif
     channels = len(view.image_CHW)
-    if exif is None and labels_HW.shape == size(encoded, channels=channels):
-        labels_HW = torch.from_numpy(upright(small(labels_HW).numpy(), encoded))
-    own_hw = size(encoded, exif=exif, channels=channels)
+    if exif is None and labels_HW.shape == read_image_size(encoded, channels=channels):
+        labels_HW = torch.from_numpy(orient_label_map(small(labels_HW).numpy(), encoded))
+    own_hw = read_image_size(encoded, exif=exif, channels=channels)
     input_hw = tuple(view.image_CHW.shape[-2:])
     if labels_HW.shape == own_hw:
         return along(labels_HW, view.preprocessing)
@@ -137,19 +137,19 @@ def _placed(
     )
 
 
-def follow(labels_HW: Tensor, preprocessing: Mapping[str, Any]) -> Tensor:
+def transform_regions(labels_HW: Tensor, preprocessing: Mapping[str, Any]) -> Tensor:
     """Regions (h, w) of a map (H, W) of an image, resized and cropped as the model's input is. What
     that adds around the image is a region of its own, the first."""
-    return numbered(followed(numbered(labels_HW) + 1, preprocessing))
+    return renumber_regions(transform_label_map(renumber_regions(labels_HW) + 1, preprocessing))
 
 
-def followed(code_HW: Tensor, preprocessing: Mapping[str, Any]) -> Tensor:
+def transform_label_map(code_HW: Tensor, preprocessing: Mapping[str, Any]) -> Tensor:
     """Numbers (H, W) of 24 bits, resized and cropped as the model's input is, nearest neighbour;
     what that adds is 0. They take the image's way as a picture whose colours are numbers."""
     colours_HWC = (code_HW[..., None] >> torch.tensor([16, 8, 0]) & 255).byte().numpy()
     plain = {"interpolation": "nearest", "mean": (0, 0, 0), "std": (1, 1, 1)}
     plain["input_size"] = (3, *preprocessing["input_size"][1:])
-    colours_Chw = transform({**preprocessing, **plain})(Image.fromarray(colours_HWC))
+    colours_Chw = ImagePreprocessor({**preprocessing, **plain})(Image.fromarray(colours_HWC))
     return _number((colours_Chw * 255).round().long().permute(1, 2, 0))
 
 
@@ -172,7 +172,7 @@ def _parsed(content: bytes) -> Tensor:
     if content.startswith(b"PK"):
         return _arrays(content)
     with Image.open(io.BytesIO(content), formats=["PNG"]) as picture:
-        check_size(*picture.size)
+        check_image_size(*picture.size)
         if picture.mode not in ("1", "L", "P", "I", "I;16", "RGB"):
             raise ValueError(f"a PNG of mode {picture.mode}; save it as grey, palette or RGB")
         labels = torch.from_numpy(np.asarray(picture).astype(np.int64))
@@ -195,14 +195,18 @@ def _arrays(content: bytes) -> Tensor:
             f"{name} are {found.dtype} {found.shape}; give integers (H, W) as regions or bool "
             "(M, H, W) as masks"
         )
-    return disjoint(found) if name == "masks" else torch.from_numpy(found.astype(np.int64))
+    return (
+        convert_masks_to_regions(found)
+        if name == "masks"
+        else torch.from_numpy(found.astype(np.int64))
+    )
 
 
 LEAST = 0.0005
 """A mask that holds no more than this share of the image is dropped."""
 
 
-def disjoint(masks_MHW: np.ndarray) -> Tensor:
+def convert_masks_to_regions(masks_MHW: np.ndarray) -> Tensor:
     """Regions (H, W) of masks, bool (M, H, W), in their order; what no mask covers is the last.
 
     Pair by pair, first by second, of two that overlap the smaller keeps the overlap (of equals the
@@ -221,16 +225,16 @@ def disjoint(masks_MHW: np.ndarray) -> Tensor:
     labels_P = np.full(height * width, n_masks, dtype=np.int64)
     for i in np.flatnonzero(area_M > LEAST * height * width):
         labels_P[np.unpackbits(bits_MP[i], count=height * width).astype(bool)] = i
-    return numbered(torch.from_numpy(labels_P).view(height, width))
+    return renumber_regions(torch.from_numpy(labels_P).view(height, width))
 
 
-def visible(
+def rasterise_boxes(
     boxes: Sequence[Sequence[float]], form: str, sample: Sample, preprocessing: Any
 ) -> Tensor:
     """Where boxes lie on the model's input, bool (H, W). Raises ValueError for what is no box, or
     was cut away."""
     channels = preprocessing["input_size"][0]
-    height, width = size(sample.encoded, exif=sample.exif is True, channels=channels)
+    height, width = read_image_size(sample.encoded, exif=sample.exif is True, channels=channels)
     if sample.exif is None:
         _check_stored(boxes, form, sample, (height, width))
     inside_HW = torch.zeros(height, width, dtype=torch.long)
@@ -244,8 +248,8 @@ def visible(
     if not inside_HW.any():
         raise ValueError(f"{sample.key}: the boxes lie outside its {height} x {width} pixels")
     if sample.exif is None:
-        inside_HW = torch.from_numpy(upright(inside_HW.numpy(), sample.encoded))
-    seen_HW = followed(inside_HW, preprocessing) == 1
+        inside_HW = torch.from_numpy(orient_label_map(inside_HW.numpy(), sample.encoded))
+    seen_HW = transform_label_map(inside_HW, preprocessing) == 1
     if not seen_HW.any():
         raise ValueError(f"{sample.key}: the boxes are cut away with the image's border")
     return seen_HW
@@ -256,7 +260,7 @@ def _check_stored(
 ) -> None:
     """Raise ValueError for boxes that only the upright image has room for."""
     height, width = stored_hw
-    if size(sample.encoded, exif=True) == stored_hw:
+    if read_image_size(sample.encoded, exif=True) == stored_hw:
         return
     for left, top, *far in boxes:
         right, bottom = far if form == "xyxy" else (left + far[0], top + far[1])
@@ -268,7 +272,7 @@ def _check_stored(
             )
 
 
-def boxes_of(sample: Sample, field: str, setting: str = "judge") -> list[list[float]]:
+def read_sample_boxes(sample: Sample, field: str, setting: str = "judge") -> list[list[float]]:
     """The boxes that a sample's json holds; `setting`: where `field` was given.
 
     Raises ValueError where it holds none.

@@ -25,7 +25,7 @@ class PatchGrid:
         return f"grid{self.grid}"
 
     def __post_init__(self):
-        limits.check(self, "players")
+        limits.check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Regions (H, W); raises UsageError where the grid does not divide the input."""
@@ -34,7 +34,7 @@ class PatchGrid:
     def cut(self, height: int, width: int) -> Tensor:
         """Regions (H, W) of any image of that size."""
         if height % self.grid or width % self.grid:
-            near = sorted(nearest(self.grid, height, width)[:4])
+            near = sorted(list_dividing_grids(self.grid, height, width)[:4])
             raise UsageError(
                 f"players.grid={self.grid} does not divide the model's {height}x{width} input; "
                 f"use one of {near}"
@@ -44,12 +44,12 @@ class PatchGrid:
         return row[:, None] * self.grid + column[None, :]
 
 
-def nearest(grid: int, height: int, width: int) -> list[int]:
+def list_dividing_grids(grid: int, height: int, width: int) -> list[int]:
     """The grids that divide an image, those of nearly as many patches first."""
     fits = [g for g in range(2, min(height, width) + 1) if not (height % g or width % g)]
     return sorted(fits, key=lambda g: abs(g - grid))
 
 
-def grid_for(input_hw: tuple[int, int], grid: int | None) -> PatchGrid:
+def choose_patch_grid(input_hw: tuple[int, int], grid: int | None) -> PatchGrid:
     """Patches of `grid`; None for 7, or what is nearest to it and divides the input."""
-    return PatchGrid(grid=grid or next(iter(nearest(7, *input_hw)), 7))
+    return PatchGrid(grid=grid or next(iter(list_dividing_grids(7, *input_hw)), 7))

@@ -8,7 +8,7 @@ from PIL import Image
 from torch import Tensor
 
 
-def packed(regions_HW: Tensor) -> bytes:
+def encode_regions(regions_HW: Tensor) -> bytes:
     """A grey PNG, a pixel's level its player, of 8 bits up to 256 players, else of 16."""
     players_HW = regions_HW.numpy()
     depth = np.uint8 if players_HW.max() < 256 else np.uint16
@@ -17,7 +17,7 @@ def packed(regions_HW: Tensor) -> bytes:
     return buffer.getvalue()
 
 
-def unpacked(content: bytes) -> Tensor:
+def decode_regions(content: bytes) -> Tensor:
     """The regions (H, W) that were packed."""
     with Image.open(io.BytesIO(content), formats=["PNG"]) as picture:
         return torch.from_numpy(np.asarray(picture).astype(np.int64))

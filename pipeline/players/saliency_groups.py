@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.components import with_changes
+from pipeline.components import format_with_changed_settings
 from pipeline.errors import UsageError
 from pipeline.players import View
 
@@ -31,7 +31,9 @@ class SaliencyGroups:
     size: int = 4  # cells a group
 
     def __str__(self) -> str:
-        return with_changes(self, f"groups{self.cells}x{self.size}", said=("cells", "size"))
+        return format_with_changed_settings(
+            self, f"groups{self.cells}x{self.size}", omit=("cells", "size")
+        )
 
     def __post_init__(self):
         if not hasattr(self.prior, "heat"):

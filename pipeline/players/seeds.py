@@ -7,11 +7,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import limits, with_changes
+from pipeline.components import format_with_changed_settings, limits
 from pipeline.components.limits import at_least, one_of, setting
 from pipeline.errors import UsageError
-from pipeline.players import View, numbered
-from pipeline.players.connected import connected, opencv
+from pipeline.players import View, renumber_regions
+from pipeline.players.connected import import_opencv, make_regions_connected
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,10 +30,12 @@ class Seeds:
     connected: bool = False  # true: every superpixel in one piece
 
     def __str__(self) -> str:
-        return with_changes(self, f"seeds{self.num_superpixels}", said=("num_superpixels",))
+        return format_with_changed_settings(
+            self, f"seeds{self.num_superpixels}", omit=("num_superpixels",)
+        )
 
     def __post_init__(self):
-        limits.check(self, "players")
+        limits.check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Regions (H, W). Raises UsageError where superpixels would have fewer than 4 pixels."""
@@ -43,12 +45,12 @@ class Seeds:
                 f"players.num_superpixels={self.num_superpixels} are too many for the model's "
                 f"{height}x{width} input; give at most {height * width // 4}"
             )
-        found = opencv().ximgproc.createSuperpixelSEEDS(
+        found = import_opencv().ximgproc.createSuperpixelSEEDS(
             *(width, height, channels, self.num_superpixels, self.num_levels),
             prior=self.smoothing,
             histogram_bins=self.histogram_bins,
         )
         bgr_HWC = np.ascontiguousarray(view.pixels_HWC[..., ::-1])  # as OpenCV reads files
         found.iterate(bgr_HWC, self.iterations)
-        regions_HW = numbered(torch.from_numpy(found.getLabels()))
-        return connected(regions_HW) if self.connected else regions_HW
+        regions_HW = renumber_regions(torch.from_numpy(found.getLabels()))
+        return make_regions_connected(regions_HW) if self.connected else regions_HW

@@ -10,11 +10,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import with_changes
+from pipeline.components import format_with_changed_settings
 from pipeline.errors import UsageError
-from pipeline.players import View, stand_in
-from pipeline.players.label_maps import disjoint
-from pipeline.system.failures import one_line
+from pipeline.players import View, build_placeholder_regions
+from pipeline.players.label_maps import convert_masks_to_regions
+from pipeline.system.error_messages import format_one_line
 
 _turn = threading.Lock()
 """A generator holds the image that it works on: one at a time."""
@@ -39,19 +39,23 @@ class SegmentAnything:
     kept: ClassVar[bool] = True
 
     def __str__(self) -> str:
-        return with_changes(self, f"sam_{self.network}", said=("checkpoint", "network"))
+        return format_with_changed_settings(
+            self, f"sam_{self.network}", omit=("checkpoint", "network")
+        )
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Regions (H, W). Raises UsageError where package or checkpoint are missing."""
         if view.blank:
             _package()
             self._check()
-            return stand_in(view)
+            return build_placeholder_regions(view)
         with _turn:
             generator = _generator(self)
             found = generator.generate(np.ascontiguousarray(view.pixels_HWC))
         masks = [mask["segmentation"] for mask in found]
-        return disjoint(np.array(masks, bool).reshape(-1, *view.image_CHW.shape[-2:]))
+        return convert_masks_to_regions(
+            np.array(masks, bool).reshape(-1, *view.image_CHW.shape[-2:])
+        )
 
     def _check(self) -> None:
         if not os.path.isfile(self.checkpoint):
@@ -72,7 +76,7 @@ def _generator(players: SegmentAnything) -> Any:
     except Exception as error:  # of a file that is no checkpoint, of another network's
         raise UsageError(
             f"players.checkpoint={players.checkpoint} holds no weights of {players.network}: "
-            f"{one_line(error)}"
+            f"{format_one_line(error)}"
         ) from None
     device = "cuda" if torch.cuda.is_available() else "cpu"
     return sam.SamAutomaticMaskGenerator(

@@ -7,11 +7,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import limits, with_changes
+from pipeline.components import format_with_changed_settings, limits
 from pipeline.components.limits import above, at_least, setting
 from pipeline.errors import UsageError
-from pipeline.players import View, numbered
-from pipeline.players.connected import connected, opencv
+from pipeline.players import View, renumber_regions
+from pipeline.players.connected import import_opencv, make_regions_connected
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,10 +27,10 @@ class Slico:
     connected: bool = False  # true: every superpixel in one piece
 
     def __str__(self) -> str:
-        return with_changes(self, f"slico{self.region_size}", said=("region_size",))
+        return format_with_changed_settings(self, f"slico{self.region_size}", omit=("region_size",))
 
     def __post_init__(self):
-        limits.check(self, "players")
+        limits.check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
         """Regions (H, W). Raises UsageError where a superpixel would be larger than the input."""
@@ -40,11 +40,11 @@ class Slico:
                 f"players.region_size={self.region_size} is more than the model's {height}x{width} "
                 "input; give less"
             )
-        processing = opencv().ximgproc
+        processing = import_opencv().ximgproc
         bgr_HWC = np.ascontiguousarray(view.pixels_HWC[..., ::-1])  # as OpenCV reads files
         found = processing.createSuperpixelSLIC(
             bgr_HWC, processing.SLICO, self.region_size, float(self.ruler)
         )
         found.iterate(self.iterations)
-        regions_HW = numbered(torch.from_numpy(found.getLabels()))
-        return connected(regions_HW) if self.connected else regions_HW
+        regions_HW = renumber_regions(torch.from_numpy(found.getLabels()))
+        return make_regions_connected(regions_HW) if self.connected else regions_HW

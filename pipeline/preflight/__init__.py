@@ -19,26 +19,32 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from pipeline.answers import Answer, about
-from pipeline.components import name_of
+from pipeline.answers import Answer, attach_question
+from pipeline.components import get_component_name
 from pipeline.data import Sample, SampleRef
-from pipeline.data.class_numbers import renumbered
+from pipeline.data.class_matching import remap_sample_label
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
-from pipeline.game.session import ImageSession, Turn
+from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
-from pipeline.methods.planted import Planted, planted, shares_found
+from pipeline.methods.planted import PlantedScenes, measure_localisation, plant_images
 from pipeline.models import Model
-from pipeline.models.asked import YES, Question
-from pipeline.models.layers import example
+from pipeline.models.layers import make_example_image
+from pipeline.models.questions import YES_CLASS, Question
 from pipeline.players import View
-from pipeline.preflight.readings import FEWEST, LEVEL, Checked, by_chance, compared
-from pipeline.preflight.readings import NORMALISATIONS as NORMALISATIONS
-from pipeline.report.tables import ruled
+from pipeline.preflight.preprocessing import (
+    FEWEST,
+    LEVEL,
+    CheckBatch,
+    compare_preprocessing,
+    compute_sign_flip_p_value,
+)
+from pipeline.preflight.preprocessing import NORMALISATIONS as NORMALISATIONS
+from pipeline.report.tables import format_text_table
 from pipeline.studies import work
-from pipeline.studies.work import classes_of, prepared
-from pipeline.system.failures import grouped
+from pipeline.studies.work import match_classes, preprocess_sample
+from pipeline.system.failures import format_failure_reasons
 
 UNIFORM = 0.95
 """Mean entropy of the softmax, as a share of log K, from which on it hardly prefers any class."""
@@ -67,7 +73,7 @@ class CheckReport:
     tables: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
-    def text(self) -> str:
+    def format_text(self) -> str:
         """Facts, tables, warnings."""
         wide = max(map(len, self.facts))
         facts = "\n".join(f"{name.ljust(wide)}  {found}" for name, found in self.facts.items())
@@ -75,7 +81,7 @@ class CheckReport:
         return "\n\n".join([facts, *self.tables, warnings or "no warnings"])
 
 
-def check(
+def check_model_and_data(
     model: Model,
     data: Shards,
     refs: Iterable[SampleRef],
@@ -91,18 +97,18 @@ def check(
     `answer`, `target`: what is explained, as settings say it; `quick`: only what a forward an image
     tells. Raises UsageError where there are none, and where a masking does not suit the model."""
     _ = model.transform  # refused where no image can be read
-    known = classes_of(data, model, asked=answer is None)
+    known = match_classes(data, model, explains_classes=answer is None)
     members = getattr(answer, "members", ()) if target == "label" else ()
     samples, x_BCHW = _read(model, data, refs, images, members)
-    if known.places is not None:
-        samples = [renumbered(one, known.places) for one in samples]
-    checked = Checked(
+    if known.model_indices is not None:
+        samples = [remap_sample_label(one, known.model_indices) for one in samples]
+    checked = CheckBatch(
         x_BCHW=x_BCHW,
         labels_B=torch.tensor([-1 if one.label is None else one.label for one in samples]),
         samples=samples,
         model=model,
         answer=answer,
-        target=work.target({"target": target}, known.names),
+        target=work.resolve_target_setting({"target": target}, known.names),
     )
     report, logits_BK = CheckReport(), checked.logits(checked.x_BCHW)
     _preprocessing(report, checked)
@@ -110,8 +116,8 @@ def check(
         _answers(report, checked)
     elif model.output != "scalar":
         _labels(report, checked, logits_BK)
-        if known.doubt and not quick:  # which a run tells by itself
-            report.warnings.append(known.doubt)
+        if known.warning and not quick:  # which a run tells by itself
+            report.warnings.append(known.warning)
     _features(report, checked)
     if model.output != "softmax":  # what follows compares classes that exclude each other
         report.facts["output"] = model.output
@@ -121,16 +127,16 @@ def check(
     if quick:
         return report
     _ends(report, checked, maskings, logits_BK)
-    table, doubts = compared(checked, logits_BK)
+    table, doubts = compare_preprocessing(checked, logits_BK)
     report.tables.append(table)
     report.warnings += doubts
     _maps(report, checked, methods)
     return report
 
 
-def seconds_per_forward(model: Model) -> float:
+def measure_seconds_per_forward(model: Model) -> float:
     """On its device, in a batch of FORWARDS: the least of several, since others may be at work."""
-    x_BCHW = example(model.preprocessing["input_size"])[:1].expand(FORWARDS, -1, -1, -1)
+    x_BCHW = make_example_image(model.preprocessing["input_size"])[:1].expand(FORWARDS, -1, -1, -1)
     x_BCHW, tried = x_BCHW.to(model.device, model.dtype), list[float]()
     with torch.inference_mode():
         while len(tried) < 2 or sum(tried) < PATIENCE_S:
@@ -148,7 +154,7 @@ def _read(
     for ref in refs:
         with suppress(ValueError):
             sample = data.read(ref, members)
-            inputs.append(prepared(model, sample))
+            inputs.append(preprocess_sample(model, sample))
             samples.append(sample)
         if len(samples) == images:
             break
@@ -157,7 +163,7 @@ def _read(
     return samples, torch.stack(inputs)
 
 
-def _preprocessing(report: CheckReport, checked: Checked) -> None:
+def _preprocessing(report: CheckReport, checked: CheckBatch) -> None:
     known = checked.model.preprocessing
     size = " x ".join(map(str, known["input_size"]))
     crop = f"crop {known['crop_pct']:g} {known['crop_mode']}"
@@ -170,16 +176,18 @@ def _preprocessing(report: CheckReport, checked: Checked) -> None:
     }
 
 
-def _answers(report: CheckReport, checked: Checked) -> None:
+def _answers(report: CheckReport, checked: CheckBatch) -> None:
     """What is explained instead of a class, and where there is none."""
     lost = Counter(str(one) for one in checked.asked if isinstance(one, ValueError))
-    count, name = len(checked.asked), name_of(checked.answer)
+    count, name = len(checked.asked), get_component_name(checked.answer)
     report.facts["answer"] = f"{name}; {count - lost.total()} of {count} images have one"
     if lost:
-        report.warnings.append(f"answer: {lost.total()} images have none: {grouped(lost)}")
+        report.warnings.append(
+            f"answer: {lost.total()} images have none: {format_failure_reasons(lost)}"
+        )
 
 
-def _labels(report: CheckReport, checked: Checked, logits_BK: Tensor) -> None:
+def _labels(report: CheckReport, checked: CheckBatch, logits_BK: Tensor) -> None:
     classes, labels_L = logits_BK.shape[1], checked.labels_B[checked.labels_B >= 0]
     said = "no labels"
     if len(labels_L):
@@ -210,7 +218,7 @@ def _softmax(report: CheckReport, logits_BK: Tensor) -> None:
         )
 
 
-def _features(report: CheckReport, checked: Checked) -> None:
+def _features(report: CheckReport, checked: CheckBatch) -> None:
     model = checked.model
     report.facts["features"] = (
         f"{model.n_features} numbers, then one linear classifier"
@@ -229,16 +237,16 @@ def _features(report: CheckReport, checked: Checked) -> None:
 
 
 def _ends(
-    report: CheckReport, checked: Checked, maskings: Sequence[Masking], logits_BK: Tensor
+    report: CheckReport, checked: CheckBatch, maskings: Sequence[Masking], logits_BK: Tensor
 ) -> None:
     """v of everything and of nothing, as probability and log-odds of what is explained."""
     there = [i for i, one in enumerate(checked.asked) if not isinstance(one, ValueError)]
     if not there:
         return
     p_BK, chance = logits_BK[there].softmax(1), 0.0 if checked.answer else 1 / logits_BK.shape[1]
-    full, cells = float((p_BK[:, YES] if checked.answer else p_BK.amax(1)).mean()), []
+    full, cells = float((p_BK[:, YES_CLASS] if checked.answer else p_BK.amax(1)).mean()), []
     for masking in maskings:
-        name = name_of(masking)
+        name = get_component_name(masking)
         tasks = [_played(checked, i, masking) for i in there]
         found = torch.tensor(list(Engine(checked.model).run(tasks, in_flight=len(tasks)))).double()
         empty = float(found.sigmoid().mean(0)[0])  # log-odds to probabilities
@@ -251,26 +259,28 @@ def _ends(
                 "model prefers it whatever it sees; curves begin that high"
             )
     heads = ["masking", "p, all", "p, none", "log-odds, all", "log-odds, none"]
-    report.tables.append(f"{ruled(heads, cells)}\nchance is {chance:.3f}")
+    report.tables.append(f"{format_text_table(heads, cells)}\nchance is {chance:.3f}")
 
 
-def _played(checked: Checked, i: int, masking: Masking) -> Turn[list[float]]:
+def _played(checked: CheckBatch, i: int, masking: Masking) -> EngineCoroutine[list[float]]:
     """Log-odds of what is explained with nothing and with everything visible."""
     model, question = checked.model, checked.asked[i]
     one_HW = torch.zeros(model.input_hw, dtype=torch.long)
     session = ImageSession(model, View(checked.x_BCHW[i], model.preprocessing), one_HW, "")
 
-    def play(target: int | None) -> Turn[list[float]]:
-        yield from session.meet(masking, target)
-        return (yield from session.open(masking)).ends.value_C.tolist()
+    def play(target: int | None) -> EngineCoroutine[list[float]]:
+        yield from session.evaluate_full_image(masking, target)
+        return (yield from session.open_game(masking)).ends.value_C.tolist()
 
-    return about(question, play(YES)) if isinstance(question, Question) else play(None)
+    return (
+        attach_question(question, play(YES_CLASS)) if isinstance(question, Question) else play(None)
+    )
 
 
-def _maps(report: CheckReport, checked: Checked, methods: Mapping[str, Any]) -> None:
+def _maps(report: CheckReport, checked: CheckBatch, methods: Mapping[str, Any]) -> None:
     """Whether they find a photograph in a grey image, and tell it from another one."""
     x_BCHW = checked.x_BCHW
-    scene, asked = planted(x_BCHW), ()
+    scene, asked = plant_images(x_BCHW), ()
     if checked.answer is None:
         targets = checked.logits(scene.image_BCHW).argmax(1).tolist()
         pairs = []  # of an image and the next one that is seen as another class
@@ -280,16 +290,16 @@ def _maps(report: CheckReport, checked: Checked, methods: Mapping[str, Any]) -> 
     else:  # what the model itself finds there
         posed = replace(checked, x_BCHW=scene.image_BCHW, target="prediction").asked
         there = [i for i, one in enumerate(posed) if isinstance(one, Question)]
-        scene, asked = Planted(*(one[there] for one in scene)), [posed[i] for i in there]
-        targets, pairs = [YES] * len(there), []
+        scene, asked = PlantedScenes(*(one[there] for one in scene)), [posed[i] for i in there]
+        targets, pairs = [YES_CLASS] * len(there), []
     if len(targets) < FEWEST:
         return
-    found, cells = dict(shares_found(checked.model, methods, scene, targets, asked)), []
+    found, cells = dict(measure_localisation(checked.model, methods, scene, targets, asked)), []
     told: dict[str, Tensor | str] = {}
     if len(pairs) >= FEWEST:
         own, others = (list(one) for one in zip(*pairs, strict=True))
-        both = planted(x_BCHW[own], x_BCHW[others])
-        told = dict(shares_found(checked.model, methods, both, [targets[i] for i in own]))
+        both = plant_images(x_BCHW[own], x_BCHW[others])
+        told = dict(measure_localisation(checked.model, methods, both, [targets[i] for i in own]))
     for name, share_B in found.items():
         if isinstance(share_B, str):
             report.warnings.append(share_B)
@@ -299,7 +309,7 @@ def _maps(report: CheckReport, checked: Checked, methods: Mapping[str, Any]) -> 
             if not isinstance(shares, Tensor):
                 line += ["-", "-"]
                 continue
-            mean, p = float(shares.mean()), by_chance(shares - 0.5)
+            mean, p = float(shares.mean()), compute_sign_flip_p_value(shares - 0.5)
             line += [f"{mean:.3f}", f"{p:.3f}"]
             if p >= LEVEL:
                 report.warnings.append(f"{name}: {said.format(mean)}")
@@ -307,4 +317,4 @@ def _maps(report: CheckReport, checked: Checked, methods: Mapping[str, Any]) -> 
         cells.append(line + ["-"] * (5 - len(line)))
     if cells:
         heads = ["maps", "photograph hotter than grey", "by chance", "than another", "by chance"]
-        report.tables.append(ruled(heads, cells))
+        report.tables.append(format_text_table(heads, cells))

@@ -19,19 +19,20 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.answers import about, posed
-from pipeline.components import name_of
+from pipeline.answers import attach_question, request_question
+from pipeline.components import get_component_name
 from pipeline.data import SampleRef
 from pipeline.engine import Engine
-from pipeline.engine.device import Peak
+from pipeline.engine.device import PeakMemory
 from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import Guesses
-from pipeline.evaluation.work import CurvesWork, Ready
-from pipeline.game import Ask, Coalitions
-from pipeline.game.session import Turn
+from pipeline.evaluation.dry_run import RandomOutputs
+from pipeline.evaluation.work import CurvesWork, PreparedImage
+from pipeline.game import Coalitions, Query
+from pipeline.game.session import EngineCoroutine
 from pipeline.masking import Masking
-from pipeline.models.asked import Question
-from pipeline.system.failures import grouped, one_line
+from pipeline.models.questions import Question
+from pipeline.system.error_messages import format_one_line
+from pipeline.system.failures import format_failure_reasons
 
 WARM, TIMED = 8, 32
 """Rows of an image at each size: first some that are not timed."""
@@ -47,7 +48,7 @@ class MethodCost:
     of the timed images, those on which it fails, as jobs.evaluate would tell in their rows.
 
     `peak_bytes`: the most memory that a batch took, of its coalitions or of other programs, beyond
-    the model (`pipeline.engine.device.Peak`). `counted`: not played to its end for want of time,
+    the model (`pipeline.engine.device.PeakMemory`). `counted`: not played to its end for want of time,
     but taken for the forwards it may need at most.
     """
 
@@ -58,7 +59,7 @@ class MethodCost:
     bytes: int
     peak_bytes: int
     failures: Mapping[str, int] = field(default_factory=dict)
-    counted: bool = False
+    is_upper_bound: bool = False
 
 
 @dataclass
@@ -73,13 +74,13 @@ class _Cost:
     failures: Counter = field(default_factory=Counter)
 
 
-def plan(
+def estimate_costs(
     work: CurvesWork,
     refs: Sequence[SampleRef],
     *,
     timed_images: int,
     seconds: float = math.inf,
-    say: Callable[[str], None] = lambda text: None,
+    report_progress: Callable[[str], None] = lambda text: None,
 ) -> list[MethodCost]:
     """Time rows on the first readable images; one Plan a method. `seconds`: about how long that may
     take; `say` is told what is timed.
@@ -88,12 +89,12 @@ def plan(
     """
     begun = time.monotonic()
     end = begun + seconds
-    say(f"trying the settings on {work.model.name}")
-    work.check()
-    readable = list[Ready]()
+    report_progress(f"trying the settings on {work.model.name}")
+    work.check_settings()
+    readable = list[PreparedImage]()
     for ref in refs:
         with suppress(ValueError):
-            readable.append(work.read(ref, work.wanted, {}))
+            readable.append(work.prepare_image(ref, work.expected_rows, {}))
         if len(readable) == timed_images:
             break
     if not readable:
@@ -106,16 +107,18 @@ def plan(
     images = [one for one in found if isinstance(one, _Posed)]
     unclear = Counter(one for one in found if isinstance(one, str))
     if not images:
-        raise UsageError(f"answer: none of {len(found)} images has one: {grouped(unclear)}")
+        raise UsageError(
+            f"answer: none of {len(found)} images has one: {format_failure_reasons(unclear)}"
+        )
     posing, each = engine.counters, len(refs) / len(found)
     explained = round(len(images) * each)
     price, peaks = {}, {}
     maskings = dict.fromkeys((work.masking, work.curve_masking))
     for masking in maskings:
-        say(f"timing forwards under {name_of(masking)}")
-        peak, share = Peak(work.model.device), (end - time.monotonic()) / (2 * len(maskings))
+        report_progress(f"timing forwards under {get_component_name(masking)}")
+        peak, share = PeakMemory(work.model.device), (end - time.monotonic()) / (2 * len(maskings))
         price[masking] = _seconds_per_row(work, masking, images, share)
-        peaks[masking] = peak.bytes()
+        peaks[masking] = peak.measure_bytes()
     ends = 2 if work.masking == work.curve_masking else 3
     hours = ends * explained * float(price[work.masking][1].max()) / 3600
     plans = [
@@ -129,14 +132,14 @@ def plan(
         )
     ]
     for i, name in enumerate(work.methods):
-        say(f"timing {name} ({i + 1} of {len(work.methods)})")
+        report_progress(f"timing {name} ({i + 1} of {len(work.methods)})")
         until = time.monotonic() + max(0.0, end - time.monotonic()) / (len(work.methods) - i)
-        cost, engine, peak = _Cost(), Engine(work.model), Peak(work.model.device)
+        cost, engine, peak = _Cost(), Engine(work.model), PeakMemory(work.model.device)
         cost.failures |= unclear
         whole = _within(engine, [_tried(work, image, name, cost) for image in images], until)
         coalitions = ((work.masking, cost.searched), (work.curve_masking, cost.judged))
         asked = [masking for masking, rows in coalitions if rows]
-        peak_bytes = max(peak.bytes(), *(peaks[masking] for masking in asked), 0)
+        peak_bytes = max(peak.measure_bytes(), *(peaks[masking] for masking in asked), 0)
         forwards = cost.searched.total() + cost.judged.total() + engine.counters.forwards
         seconds = cost.seconds + _price(cost.searched, price[work.masking])
         seconds += _price(cost.judged, price[work.curve_masking])
@@ -156,13 +159,13 @@ def plan(
                 bytes=round(cost.bytes * share),
                 peak_bytes=peak_bytes,
                 failures=cost.failures,
-                counted=not whole,
+                is_upper_bound=not whole,
             )
         )
     return plans
 
 
-def _within(engine: Engine, tasks: list[Turn[None]], until: float) -> bool:
+def _within(engine: Engine, tasks: list[EngineCoroutine[None]], until: float) -> bool:
     """Whether the tasks have ended in time; an engine that has not is of no further use."""
     for first in range(0, len(tasks), IN_FLIGHT):
         for task in tasks[first : first + IN_FLIGHT]:
@@ -178,9 +181,9 @@ def _counted(
 ) -> tuple[int, float, int]:
     """Forwards, seconds and bytes of an image at most, by the price of a row of the search, as far
     as it was seen, and of the judge."""
-    wanted, spent = [pair for pair in work.wanted if pair[0] == name], engine.counters
+    wanted, spent = [pair for pair in work.expected_rows if pair[0] == name], engine.counters
     search = work.methods[name].most_forwards(work.n_players)
-    judge = work.judging(name)
+    judge = work.estimate_metric_forwards(name)
     each = spent.seconds / spent.forwards if spent.forwards else searched
     size = len(wanted) * (200 + 6 * 4 * work.n_players)
     return search + judge, search * each + judge * judged, size
@@ -189,45 +192,49 @@ def _counted(
 class _Posed(NamedTuple):
     """An image, and what is explained of it, None for a class."""
 
-    ready: Ready
+    ready: PreparedImage
     question: Question | None
 
-    def play(self, coroutine: Turn[Any]) -> Turn[Any]:
+    def play(self, coroutine: EngineCoroutine[Any]) -> EngineCoroutine[Any]:
         """The same coroutine, which asks about that."""
-        return coroutine if self.question is None else about(self.question, coroutine)
+        return coroutine if self.question is None else attach_question(self.question, coroutine)
 
 
-def _posed(work: CurvesWork, ready: Ready) -> Turn[_Posed | str]:
+def _posed(work: CurvesWork, ready: PreparedImage) -> EngineCoroutine[_Posed | str]:
     """An image as it is explained, or why it cannot be."""
     if work.answer is None:
         return _Posed(ready, None)
     try:
         image_CHW = ready.view.image_CHW
-        return _Posed(ready, (yield from posed(work.answer, image_CHW, ready.sample, work.target)))
+        return _Posed(
+            ready, (yield from request_question(work.answer, image_CHW, ready.sample, work.target))
+        )
     except Exception as error:
-        return one_line(error)
+        return format_one_line(error)
 
 
-def _tried(work: CurvesWork, image: _Posed, name: str, cost: _Cost) -> Turn[None]:
+def _tried(work: CurvesWork, image: _Posed, name: str, cost: _Cost) -> EngineCoroutine[None]:
     """A rehearsal that may fail, as the image's row then does."""
     try:
         yield from image.play(_rehearsal(work, image.ready, name, cost))
     except Exception as error:
-        cost.failures[one_line(error)] += 1
+        cost.failures[format_one_line(error)] += 1
 
 
-def _rehearsal(work: CurvesWork, ready: Ready, name: str, cost: _Cost) -> Turn[None]:
+def _rehearsal(
+    work: CurvesWork, ready: PreparedImage, name: str, cost: _Cost
+) -> EngineCoroutine[None]:
     """Play a method and its judge on one image, coalitions answered at random."""
-    session, method = (yield from work.session(ready)), work.methods[name]
-    guesses = partial(Guesses, rng=np.random.default_rng(0))
-    session.answering = guesses
-    yield from session.meet(work.masking, 0)
-    game = yield from session.open(work.masking)
-    session.answering = partial(guesses, asked=cost.searched)
+    session, method = (yield from work.open_session(ready)), work.methods[name]
+    guesses = partial(RandomOutputs, rng=np.random.default_rng(0))
+    session.program_factory = guesses
+    yield from session.evaluate_full_image(work.masking, 0)
+    game = yield from session.open_game(work.masking)
+    session.program_factory = partial(guesses, asked=cost.searched)
     explanation, spent = yield from session.play(method.explain(game), work.masking)
     cost.seconds += spent.seconds
     own = work.masking == work.curve_masking
-    session.answering = partial(guesses, asked=cost.judged)
+    session.program_factory = partial(guesses, asked=cost.judged)
     for objective, found in explanation.items():
         along = replace(found, path=found.path if own else None, method=method)
         judgement = work.judge.judge(along, objective, game)
@@ -271,14 +278,16 @@ def _seconds_per_row(
     return np.array(SIZES), np.array(seconds)
 
 
-def _rows(work: CurvesWork, masking: Masking, ready: Ready, share: float, rows: int) -> Turn[Any]:
-    session = yield from work.session(ready)
+def _rows(
+    work: CurvesWork, masking: Masking, ready: PreparedImage, share: float, rows: int
+) -> EngineCoroutine[Any]:
+    session = yield from work.open_session(ready)
     session.classes = (0,)
     yield from session.prepare(masking)
     n_players = len(session.share_N)
     places_CN = torch.rand(rows, n_players).argsort(1).argsort(1)
 
-    def ask() -> Generator[Ask, Any, None]:
+    def ask() -> Generator[Query, Any, None]:
         yield Coalitions(places_CN < max(1, round(share * n_players)))
 
     yield from session.play(ask(), masking)

@@ -17,11 +17,16 @@ import pyarrow as pa
 
 from pipeline import studies
 from pipeline.errors import UsageError
-from pipeline.report.tables import Table, interval
-from pipeline.statistics.certainty import Estimate, estimate, few, side
+from pipeline.report.tables import Table, format_interval
+from pipeline.statistics.certainty import (
+    Estimate,
+    estimate_mean,
+    has_too_few_samples,
+    locate_interval,
+)
 from pipeline.storage import Storage
-from pipeline.studies.work import load
-from pipeline.system.failures import one_line
+from pipeline.studies.work import load_configured_model
+from pipeline.system.error_messages import format_one_line
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,17 +41,17 @@ class Candidates:
     @classmethod
     def of(cls, settings: Mapping[str, Any], objectives: Collection[str]) -> Self:
         """Of the settings' methods, each tried alone. Raises UsageError where one or none fits."""
-        model = load(settings, "cpu")
+        model = load_configured_model(settings, "cpu")
         price, judged, refused = dict[str, int](), dict[str, int](), dict[str, str]()
         for name, node in settings["methods"].items():
             try:
                 alone = {**settings, "methods": {name: node}}
-                work: Any = studies.build("curves", alone, model=model)
+                work: Any = studies.build_work("curves", alone, model=model)
                 if lacking := [o for o in objectives if (name, o) not in work.wanted]:
                     raise UsageError(f"it has no order for {lacking[0]}")
                 work.check()
             except UsageError as error:
-                why_not = one_line(error).removeprefix(f"methods.{name}: ")
+                why_not = format_one_line(error).removeprefix(f"methods.{name}: ")
                 refused[name] = why_not.removeprefix(f"{name}: ")
                 continue
             method = work.methods[name]
@@ -60,7 +65,7 @@ class Candidates:
 
 
 IMAGE = ("dataset", "shard", "key")
-COLUMNS = (
+RESULT_COLUMNS = (
     *(*IMAGE, "fingerprint", "objective", "status", "order", "evaluations", "seconds"),
     "auc_probability",
 )
@@ -70,31 +75,35 @@ Image = tuple[str, ...]
 
 
 @dataclass
-class Known:
+class Measurements:
     """By method: what it is worth by image, NaN where it failed, and what it took: forwards
     and seconds of the device."""
 
-    worth: dict[str, dict[Image, float]] = field(default_factory=dict)
+    quality: dict[str, dict[Image, float]] = field(default_factory=dict)
     forwards: dict[str, dict[Image, float]] = field(default_factory=dict)
     device_s: dict[str, dict[Image, float]] = field(default_factory=dict)
 
-    def columns(self) -> dict[str, np.ndarray]:
+    def get_quality_arrays(self) -> dict[str, np.ndarray]:
         """An array for each method over the same images."""
-        images = sorted({image for worth in self.worth.values() for image in worth})
+        images = sorted({image for worth in self.quality.values() for image in worth})
         return {
             name: np.array([worth.get(image, np.nan) for image in images], dtype=float)
-            for name, worth in self.worth.items()
+            for name, worth in self.quality.items()
         }
 
-    def price(self, name: str) -> float:
+    def compute_mean_forwards(self, name: str) -> float:
         """Forwards an image, on average, without those of its curves."""
         return _mean(self.forwards.get(name, {}))
 
-    def by_price(self, names: Sequence[str]) -> list[str]:
+    def sort_by_cost(self, names: Sequence[str]) -> list[str]:
         """The cheapest first, of equal ones the better on the images that these know, then by name;
         what is not known stands behind."""
-        price = {name: np.nan_to_num(self.price(name), nan=np.inf) for name in names}
-        columns = {name: values_n for name, values_n in self.columns().items() if name in price}
+        price = {
+            name: np.nan_to_num(self.compute_mean_forwards(name), nan=np.inf) for name in names
+        }
+        columns = {
+            name: values_n for name, values_n in self.get_quality_arrays().items() if name in price
+        }
 
         def place(name: str) -> tuple[float, float, str]:
             alike = [values_n for other, values_n in columns.items() if price[other] == price[name]]
@@ -104,34 +113,36 @@ class Known:
 
         return sorted(names, key=place)
 
-    def seconds(self, name: str) -> float:
+    def compute_mean_seconds(self, name: str) -> float:
         """Of the device, an image."""
         return _mean(self.device_s.get(name, {}))
 
 
-def known(rows: pa.Table, prints: Mapping[str, str], objectives: Collection[str]) -> Known:
+def collect_measurements(
+    rows: pa.Table, prints: Mapping[str, str], objectives: Collection[str]
+) -> Measurements:
     """Of the methods whose rows have these addresses. Worth is the mean of the areas of the
     objectives, that of deletion counted from 1 down."""
     names = {fingerprint: name for name, fingerprint in prints.items()}
     rows_of: dict[tuple[str, Image], list[Mapping]] = {}
-    for row in rows.select(list(COLUMNS)).to_pylist():
+    for row in rows.select(list(RESULT_COLUMNS)).to_pylist():
         name = names.get(row["fingerprint"])
         if name is not None and row["objective"] in objectives:
             rows_of.setdefault((name, tuple(row[c] for c in IMAGE)), []).append(row)
-    result = Known(*({name: {} for name in prints} for _ in range(3)))
+    result = Measurements(*({name: {} for name in prints} for _ in range(3)))
     for (name, image), mine in rows_of.items():
         if len(mine) < len(objectives):
             continue
         if all(row["status"] == "ok" for row in mine):
             areas = [GOOD[row["objective"]] * row["auc_probability"] for row in mine]
             areas += [1 for row in mine if row["objective"] == "deletion"]
-            result.worth[name][image] = sum(areas) / len(mine)
+            result.quality[name][image] = sum(areas) / len(mine)
             # a search for each order: objectives that share an order share its forwards
             searches = {tuple(row["order"]): row["evaluations"] for row in mine}
             result.forwards[name][image] = sum(searches.values())
             result.device_s[name][image] = max(row["seconds"] for row in mine)  # of all its orders
         else:
-            result.worth[name][image] = np.nan
+            result.quality[name][image] = np.nan
     return result
 
 
@@ -163,7 +174,7 @@ class Race:
     rounds: int
     settled: dict[tuple[str, str], Comparison] = field(default_factory=dict)
 
-    def look(self, values: Mapping[str, np.ndarray]) -> list[Comparison]:
+    def compare_methods(self, values: Mapping[str, np.ndarray]) -> list[Comparison]:
         """Every method beside the best of the cheaper ones. `values`: what each is worth on each
         image, more being better, NaN where that is not known."""
         best, comparisons = self.names[0], []
@@ -179,23 +190,23 @@ class Race:
     def _compared(self, name: str, best: str, values: Mapping[str, np.ndarray]) -> Comparison:
         gain_n = values[name] - values[best]
         confidence = 1 - self.alpha / self.rounds
-        gain = estimate(gain_n[np.isfinite(gain_n)], confidence=confidence, within=(-1, 1))
+        gain = estimate_mean(gain_n[np.isfinite(gain_n)], confidence=confidence, within=(-1, 1))
         verdict: Verdict = "open"
-        if not few(gain, 1 - self.alpha):
-            if side(gain.low, gain.high) == "above" and gain.mean > self.margin:
+        if not has_too_few_samples(gain, 1 - self.alpha):
+            if locate_interval(gain.low, gain.high) == "above" and gain.mean > self.margin:
                 verdict = "better"
-            elif side(gain.low, gain.high, self.margin, floor=-math.inf) == "within":
+            elif locate_interval(gain.low, gain.high, self.margin, floor=-math.inf) == "within":
                 verdict = "no better"
         return Comparison(method=name, against=best, verdict=verdict, gain=gain)
 
 
-def needed(compared: Sequence[Comparison]) -> list[str]:
+def list_undecided_methods(compared: Sequence[Comparison]) -> list[str]:
     """Methods that further images have to be explained with, so that what is open is settled."""
     waiting = [pair for pair in compared if pair.verdict == "open"]
     return list(dict.fromkeys(name for pair in waiting for name in (pair.against, pair.method)))
 
 
-def front(names: Sequence[str], compared: Sequence[Comparison]) -> list[str]:
+def list_worthwhile_methods(names: Sequence[str], compared: Sequence[Comparison]) -> list[str]:
     """Methods that are worth their price, the cheapest first; the last one is the first choice."""
     return [names[0], *(pair.method for pair in compared if pair.verdict == "better")]
 
@@ -214,8 +225,8 @@ class Recommendation:
     and why."""
 
     names: Sequence[str]
-    compared: Sequence[Comparison]
-    known: Known
+    comparisons: Sequence[Comparison]
+    measurements: Measurements
     margin: float
     confidence: float
     refused: Mapping[str, str] = field(default_factory=dict)
@@ -223,20 +234,20 @@ class Recommendation:
     @property
     def front(self) -> list[str]:
         """What is worth its price, the cheapest first."""
-        return front(self.names, self.compared)
+        return list_worthwhile_methods(self.names, self.comparisons)
 
     @property
     def choice(self) -> str:
         """The best that is worth its price."""
         return self.front[-1]
 
-    def text(self) -> str:
+    def format_advice(self) -> str:
         """The answer first, then what to take where it costs too much."""
         lines = [f"use {self.choice}: {self._price(self.choice)}"]
         for name in reversed(self.front[:-1]):
             less = _text(self._less(self.choice, name))
             lines.append(f"or {name}, {self._price(name)}: worse by {less}")
-        for pair in self.compared:
+        for pair in self.comparisons:
             if pair.verdict == "open":
                 lines.append(
                     f"not decided: {pair.method} less {pair.against} is {_text(pair.gain)} on "
@@ -245,19 +256,22 @@ class Recommendation:
         lines += [f"left out: {name}: {why}" for name, why in self.refused.items()]
         return "\n".join(lines)
 
-    def table(self) -> Table:
+    def build_table(self) -> Table:
         """A line for each method, in order of price."""
-        by = {pair.method: pair for pair in self.compared}
-        columns = self.known.columns()
+        by = {pair.method: pair for pair in self.comparisons}
+        columns = self.measurements.get_quality_arrays()
         rows, records = [], []
         for name in self.names:
             worth_n = columns[name][np.isfinite(columns[name])]
-            worth = estimate(worth_n, confidence=self.confidence, within=(0, 1))
+            worth = estimate_mean(worth_n, confidence=self.confidence, within=(0, 1))
             pair = by.get(name)
             word = WORDS[pair.verdict if pair else "better"]
             word = "first choice" if name == self.choice else word
             less = None if name == self.choice else self._less(self.choice, name)
-            price, said = self.known.price(name), "" if less is None else _text(less)
+            price, said = (
+                self.measurements.compute_mean_forwards(name),
+                "" if less is None else _text(less),
+            )
             rows.append([name, f"{price:,.0f}", f"{worth.mean:.3f}", said, str(len(worth_n)), word])
             records.append(
                 {
@@ -266,7 +280,7 @@ class Recommendation:
                     **_bounds(worth, "worth"),
                     **_bounds(less, "less"),
                     "images": len(worth_n),
-                    "device_s": self.known.seconds(name),
+                    "device_s": self.measurements.compute_mean_seconds(name),
                     "against": pair.against if pair else None,
                     "difference": pair.gain.mean if pair else None,
                     "low": pair.gain.low if pair else None,
@@ -279,13 +293,15 @@ class Recommendation:
         return Table(HEADS, rows, records=records)
 
     def _price(self, name: str) -> str:
-        forwards = self.known.price(name)
+        forwards = self.measurements.compute_mean_forwards(name)
         return f"{forwards:,.0f} forward{'' if round(forwards) == 1 else 's'} an image"
 
     def _less(self, name: str, other: str) -> Estimate:
-        columns = self.known.columns()
+        columns = self.measurements.get_quality_arrays()
         gain_n = columns[name] - columns[other]
-        return estimate(gain_n[np.isfinite(gain_n)], confidence=self.confidence, within=(-1, 1))
+        return estimate_mean(
+            gain_n[np.isfinite(gain_n)], confidence=self.confidence, within=(-1, 1)
+        )
 
 
 def _bounds(found: Estimate | None, name: str) -> dict[str, float | None]:
@@ -294,12 +310,16 @@ def _bounds(found: Estimate | None, name: str) -> dict[str, float | None]:
 
 
 def _text(difference: Estimate) -> str:
-    return "unknown" if math.isnan(difference.mean) else interval(_bounds(difference, "by"), "by")
+    return (
+        "unknown"
+        if math.isnan(difference.mean)
+        else format_interval(_bounds(difference, "by"), "by")
+    )
 
 
-def save(out: str, recommendation: Recommendation) -> None:
+def save_recommendation(out: str, recommendation: Recommendation) -> None:
     """The table as recommendation.csv and .md, below the answer in words."""
-    run, table = Storage(out), recommendation.table()
-    run.write(run.path("recommendation.csv"), table.csv().encode())
-    text = "".join(f"- {line}\n" for line in recommendation.text().splitlines())
-    run.write(run.path("recommendation.md"), f"{text}\n{table.markdown()}".encode())
+    run, table = Storage(out), recommendation.build_table()
+    run.write(run.path("recommendation.csv"), table.to_csv().encode())
+    text = "".join(f"- {line}\n" for line in recommendation.format_advice().splitlines())
+    run.write(run.path("recommendation.md"), f"{text}\n{table.to_markdown()}".encode())

@@ -13,9 +13,9 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from pipeline.comparison.matching import chosen, few
+from pipeline.comparison.matching import filter_rows, format_first_values
 from pipeline.components import check_targets
-from pipeline.data.selection import lines
+from pipeline.data.selection import format_key_list
 from pipeline.errors import UsageError
 from pipeline.storage import RowKind, RunDir, Storage
 from pipeline.studies.work import SCHEMA_VERSION
@@ -39,7 +39,7 @@ class Baseline:
     promoted: str = ""
 
 
-def found(place: str, name: str, kind: RowKind, where: Mapping[str, Any]) -> Baseline:
+def load_baseline(place: str, name: str, kind: RowKind, where: Mapping[str, Any]) -> Baseline:
     """A baseline by its name below `place`, or by its run directory.
 
     Raises UsageError where there is neither, or where the directory holds several ways.
@@ -57,23 +57,27 @@ def found(place: str, name: str, kind: RowKind, where: Mapping[str, Any]) -> Bas
         if not prints <= set(run.read(["fingerprint"])["fingerprint"].unique().to_pylist()):
             # a later release has put others in the place of some
             meant = {"method": list(known.fingerprints), "weights": known.weights}
-        return baseline(run, meant, name, known.promoted)
+        return build_baseline(run, meant, name, known.promoted)
     run = RunDir(name, kind)
-    if not run.sealed():
-        there = ", ".join(n.removesuffix(".json") for n in pointers.names() if n.endswith(".json"))
+    if not run.list_parts():
+        there = ", ".join(
+            n.removesuffix(".json") for n in pointers.list_names() if n.endswith(".json")
+        )
         raise UsageError(
             f"baseline={name}: neither a name in {place} ({there or 'none there'}) nor a run "
             "directory; name one: pixel-quorum reevaluate promote=true baseline=<name> "
             "out=<run directory>"
         )
-    return baseline(run, where, name)
+    return build_baseline(run, where, name)
 
 
-def baseline(run: RunDir, where: Mapping[str, Any], name: str, promoted: str = "") -> Baseline:
+def build_baseline(
+    run: RunDir, where: Mapping[str, Any], name: str, promoted: str = ""
+) -> Baseline:
     """The rows of a run directory that `where` chooses. Raises UsageError where they were made in
     several ways."""
     columns = ["model", *LABELS, "shard", "key", "method", "fingerprint"]
-    rows = chosen(run.read(columns), where, "where")
+    rows = filter_rows(run.read(columns), where, "where")
     ways = rows.select(list(LABELS)).group_by(list(LABELS)).aggregate([]).to_pylist()
     models = sorted(set(map(str, rows["model"].to_pylist())))
     if len(ways) > 1:
@@ -82,7 +86,7 @@ def baseline(run: RunDir, where: Mapping[str, Any], name: str, promoted: str = "
         if column == "weights" and len(models) > 1:
             column, values = "model", models
         raise UsageError(
-            f"{run.out} holds rows of several ways: {column} is {few(values)}; choose one with "
+            f"{run.out} holds rows of several ways: {column} is {format_first_values(values)}; choose one with "
             f"+where.{column}=<value>"
         )
     pairs = rows.group_by(["method", "fingerprint"], use_threads=False).aggregate([]).to_pylist()
@@ -104,7 +108,7 @@ def baseline(run: RunDir, where: Mapping[str, Any], name: str, promoted: str = "
     )
 
 
-def promote(place: str, base: Baseline, run: str) -> str:
+def write_pointer(place: str, base: Baseline, run: str) -> str:
     """Point a name at a run, whose place is `run`; returns the pointer's path. Raises UsageError
     for a name that is none."""
     if not NAME.fullmatch(base.name):
@@ -117,7 +121,7 @@ def promote(place: str, base: Baseline, run: str) -> str:
     return path
 
 
-def settings(base: Baseline, kind: RowKind, plugins: Sequence[str]) -> dict[str, Any]:
+def load_baseline_settings(base: Baseline, kind: RowKind, plugins: Sequence[str]) -> dict[str, Any]:
     """The settings that made a baseline, with all its methods. Classes are ours or of `plugins`.
 
     Raises UsageError where its files do not say, or a release made it whose rows were others.
@@ -125,7 +129,7 @@ def settings(base: Baseline, kind: RowKind, plugins: Sequence[str]) -> dict[str,
     prints = set(base.fingerprints.values())
     made = [
         entry
-        for entry in RunDir(base.run, kind).metadata()
+        for entry in RunDir(base.run, kind).read_all_metadata()
         if prints & set(entry.get("fingerprints", {}).values()) and entry.get("config")
     ]
     if not made:
@@ -154,9 +158,9 @@ def settings(base: Baseline, kind: RowKind, plugins: Sequence[str]) -> dict[str,
     return config
 
 
-def pinned(base: Baseline, kind: RowKind) -> str:
+def format_image_list(base: Baseline, kind: RowKind) -> str:
     """The baseline's images as `<shard> <key>` lines, which dataset.keys reads."""
     rows = RunDir(base.run, kind).read(["shard", "key", "fingerprint"])
-    mine = chosen(rows, {"fingerprint": list(base.fingerprints.values())}, base.run)
+    mine = filter_rows(rows, {"fingerprint": list(base.fingerprints.values())}, base.run)
     pairs = mine.group_by(["shard", "key"]).aggregate([]).to_pylist()
-    return lines(sorted(((pair["shard"], pair["key"]) for pair in pairs), key=" ".join))
+    return format_key_list(sorted(((pair["shard"], pair["key"]) for pair in pairs), key=" ".join))

@@ -16,11 +16,11 @@ import torch
 from torch import Tensor
 
 from pipeline import players
-from pipeline.data.members import contents
+from pipeline.data.members import read_sample_members
 from pipeline.methods import Attribution
-from pipeline.metrics import values
-from pipeline.metrics.boxes import boxes_of, visible
-from pipeline.report.gallery import Photographs
+from pipeline.metrics import compute_player_importance
+from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
+from pipeline.report.gallery import RunImageReader
 from pipeline.storage import RunDir
 
 ORDER = ("n_players", "order", "scores", "heat", "regions")
@@ -29,7 +29,7 @@ Row = dict[str, Any]
 Image = tuple[str, str]
 
 
-def with_box_overlap(
+def add_box_overlap(
     drift: pa.Table,
     runs: tuple[RunDir, RunDir],
     *,
@@ -51,7 +51,7 @@ def with_box_overlap(
         _RunSide(run, {row[column] for row in rows}, plugins)
         for run, column in zip(runs, ("fingerprint", "against_fingerprint"), strict=True)
     ]
-    troubles = (side.photographs.trouble for side in sides)
+    troubles = (side.photographs.open_error for side in sides)
     problems = Counter({trouble: len(of_image) for trouble in troubles if trouble})
     for image in sorted(of_image):
         if not here.has_boxes(image, field):
@@ -83,17 +83,19 @@ class _RunSide:
     """One run's attributions and photographs."""
 
     def __init__(self, run: RunDir, prints: set[str], plugins: Sequence[str]):
-        made = {p: entry for entry in run.metadata() for p in entry["fingerprints"].values()}
+        made = {
+            p: entry for entry in run.read_all_metadata() for p in entry["fingerprints"].values()
+        }
         self._run, self._prints = run, prints
-        self.photographs = Photographs(min(prints), made, plugins)
+        self.photographs = RunImageReader(min(prints), made, plugins)
 
     def has_boxes(self, image: Image, field: str) -> bool:
         """Whether the sample's json says something in `field`."""
-        ref = self.photographs.ref(*image)
+        ref = self.photographs.find_sample(*image)
         if ref is None or "json" not in ref.members:
             return False
         try:
-            held = json.loads(contents(ref, ["json"])["json"])
+            held = json.loads(read_sample_members(ref, ["json"])["json"])
         except (ValueError, OSError):
             return False
         return isinstance(held, dict) and bool(held.get(field))
@@ -103,16 +105,16 @@ class _RunSide:
         self.photographs.read(*image, members=("json",))
         view = self.photographs.view
         assert view.sample is not None
-        boxes = boxes_of(view.sample, field)
-        self._inside_HW = visible(boxes, form, view.sample, view.preprocessing)
+        boxes = read_sample_boxes(view.sample, field)
+        self._inside_HW = rasterise_boxes(boxes, form, view.sample, view.preprocessing)
         self._regions: dict[str, Tensor] = {}
 
     def share(self, image: Image, fingerprint: str, objective: str) -> float | None:
         """Of the positive heat of one row, inside the boxes; None where there is none."""
         row = self._rows[(*image, fingerprint, objective)]
         if fingerprint not in self._regions:
-            self._regions[fingerprint] = torch.from_numpy(self.photographs.regions(row))
-        heat_HW = heat(row, self._regions[fingerprint]).double().clamp_min(0)
+            self._regions[fingerprint] = torch.from_numpy(self.photographs.compute_regions(row))
+        heat_HW = build_heatmap(row, self._regions[fingerprint]).double().clamp_min(0)
         total = heat_HW.sum()
         return float(heat_HW[self._inside_HW].sum() / total) if total else None
 
@@ -123,10 +125,10 @@ class _RunSide:
         return {tuple(row[c] for c in COLUMNS[:4]): row for row in rows.filter(mine).to_pylist()}
 
 
-def heat(row: Row, regions_HW: Tensor) -> Tensor:
+def build_heatmap(row: Row, regions_HW: Tensor) -> Tensor:
     """Importance of each pixel (H, W), as a row keeps it."""
     if row["heat"] is not None:
-        return players.fine(players.unpacked(row["heat"]), regions_HW.shape)
+        return players.upsample_heatmap(players.decode_heatmap(row["heat"]), regions_HW.shape)
     scores_N = None if row["scores"] is None else torch.tensor(row["scores"])
     attribution = Attribution(order=list(row["order"]), evaluations=0, scores_N=scores_N)
-    return values(attribution, row["n_players"])[regions_HW]
+    return compute_player_importance(attribution, row["n_players"])[regions_HW]

@@ -17,28 +17,39 @@ import matplotlib.dates
 import numpy as np
 from markupsafe import Markup
 
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import UsageError
 from pipeline.reevaluation.baselines import Baseline
-from pipeline.reevaluation.verdicts import INCONCLUSIVE, REGRESSION, QuantityVerdict, Word, overall
-from pipeline.report import Name, figures
-from pipeline.report.tables import Table, number
+from pipeline.reevaluation.verdicts import (
+    INCONCLUSIVE,
+    REGRESSION,
+    QuantityVerdict,
+    Verdict,
+    combine_verdicts,
+)
+from pipeline.report import GroupName, figures
+from pipeline.report.tables import Table, format_number
 from pipeline.storage import Storage
 
 Record = Mapping[str, Any]
 
 
-def record(address: Mapping[str, Any], result: Mapping[str, Any], now: str) -> dict[str, Any]:
+def build_history_record(
+    address: Mapping[str, Any], result: Mapping[str, Any], now: str
+) -> dict[str, Any]:
     """What is kept of a night; `result`: baseline, checkpoint, verdict, each quantity's numbers."""
-    return {"address": fingerprint(address), "first": now, "last": now} | dict(result)
+    return {"address": compute_fingerprint(address), "first": now, "last": now} | dict(result)
 
 
-def keep(place: str, night: Record) -> tuple[list[Record], bool]:
+def add_to_history(place: str, night: Record) -> tuple[list[Record], bool]:
     """Write a night down; return all that are there by their first time, and whether it is new.
 
     Raises UsageError for a file that is no record.
     """
-    nights, address = {earlier["address"]: earlier for earlier in read(place)}, night["address"]
+    nights, address = (
+        {earlier["address"]: earlier for earlier in read_history(place)},
+        night["address"],
+    )
     new = address not in nights
     nights[address] = {**night, "first": nights.get(address, night)["first"]}
     folder = Storage(place)
@@ -47,10 +58,10 @@ def keep(place: str, night: Record) -> tuple[list[Record], bool]:
     return sorted(nights.values(), key=lambda earlier: earlier["first"]), new
 
 
-def read(place: str) -> list[Record]:
+def read_history(place: str) -> list[Record]:
     """Every night."""
     folder = Storage(place)
-    paths = [folder.path(name) for name in folder.names() if name.endswith(".json")]
+    paths = [folder.path(name) for name in folder.list_names() if name.endswith(".json")]
     contents: Any = folder.fs.cat(paths) if paths else {}
     nights = []
     for path, content in contents.items():
@@ -62,23 +73,25 @@ def read(place: str) -> list[Record]:
     return nights
 
 
-def numbers(verdict: QuantityVerdict) -> dict[str, Any]:
+def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:
     """A verdict as a record holds it; NaN, which JSON lacks, is null."""
     return {
         k: None if isinstance(v, float) and np.isnan(v) else v for k, v in asdict(verdict).items()
     }
 
 
-def trend(nights: Sequence[Record]) -> Markup:
+def plot_trend(nights: Sequence[Record]) -> Markup:
     """Means with their intervals over the nights, a panel for each kind of quantity; its tolerance
     is the dotted line. Nothing of a single night."""
     if len(nights) < 2:
         return Markup("")
     kinds = list(dict.fromkeys(q["kind"] for night in nights for q in night["quantities"]))
-    figure, panels = figures.panels(kinds)
+    figure, panels = figures.create_panels(kinds)
     subjects = list(dict.fromkeys(q["subject"] for night in nights for q in night["quantities"]))
     parted = [subject.partition(", ") for subject in subjects]
-    looks = figures.styles([Name(method=a or "all", variant=c, model="") for a, _, c in parted])
+    looks = figures.assign_line_styles(
+        [GroupName(method=a or "all", variant=c, model="") for a, _, c in parted]
+    )
     for panel, kind in zip(panels, kinds, strict=True):
         for subject, look in zip(subjects, looks, strict=True):
             points = [
@@ -103,8 +116,8 @@ def trend(nights: Sequence[Record]) -> Markup:
         )
         panel.tick_params(axis="x", labelsize=8)
     panels[0].set_ylabel("worse by")
-    figures.legend(figure, panels[0])
-    return figures.svg(figure, "trend", "how much worse, night by night, with intervals")
+    figures.add_legend(figure, panels[0])
+    return figures.render_svg(figure, "trend", "how much worse, night by night, with intervals")
 
 
 HEADS = ("quantity", "verdict", "worse by", "interval", "tolerance", "images", "images needed")
@@ -124,20 +137,20 @@ class NightlyResult:
     notes: Sequence[str] = ()
 
     @property
-    def word(self) -> Word:
+    def verdict(self) -> Verdict:
         """The verdict on the whole."""
-        return overall(self.verdicts)
+        return combine_verdicts(self.verdicts)
 
     @property
-    def needed(self) -> int | None:
+    def images_needed(self) -> int | None:
         """Images that should decide everything, None where nothing is open or it takes too many."""
         asked = [verdict.needed for verdict in self.verdicts if verdict.word == INCONCLUSIVE]
         return None if None in asked or not asked else max(filter(None, asked))
 
-    def lines(self) -> list[str]:
+    def format_summary(self) -> list[str]:
         """The verdict, and why it is not a pass."""
         lines = [
-            f"{self.word}: {self.checkpoint.model} ({self.checkpoint.weights}) against "
+            f"{self.verdict}: {self.checkpoint.model} ({self.checkpoint.weights}) against "
             f"{self.baseline.name}, {self.baseline.model} ({self.baseline.weights}), "
             f"{self.images} images"
         ]
@@ -146,53 +159,53 @@ class NightlyResult:
             for verdict in self.verdicts
             if verdict.word == REGRESSION or verdict.word == INCONCLUSIVE
         ]
-        if self.word == INCONCLUSIVE and self.needed is not None:
+        if self.verdict == INCONCLUSIVE and self.images_needed is not None:
             lines.append(
-                f"warning: not decided; {self.needed - self.images} images more, {self.needed} in "
+                f"warning: not decided; {self.images_needed - self.images} images more, {self.images_needed} in "
                 "all, should decide: pin a baseline of so many"
             )
-        elif self.word == INCONCLUSIVE:
+        elif self.verdict == INCONCLUSIVE:
             lines.append("warning: not decided, and more images will hardly do: see the tolerance")
-        if self.word == REGRESSION and self.changed:
+        if self.verdict == REGRESSION and self.changed:
             lines.append(f"changed most: {', '.join(self.changed)}")
         return lines
 
-    def table(self) -> Table:
+    def build_table(self) -> Table:
         """A line a quantity."""
         rows = []
         for v in self.verdicts:
             asked = "-" if v.word != INCONCLUSIVE else "too many" if v.needed is None else v.needed
             rows.append(
                 [
-                    *(v.title, v.word, number(v.mean, "+.4f")),
-                    f"[{number(v.low, '+.4f')}, {number(v.high, '+.4f')}]",
+                    *(v.title, v.word, format_number(v.mean, "+.4f")),
+                    f"[{format_number(v.low, '+.4f')}, {format_number(v.high, '+.4f')}]",
                     f"{'± ' if v.two_sided else ''}{v.tolerance:g}",
                     *(str(v.n), str(asked)),
                 ]
             )
         return Table(HEADS, rows)
 
-    def record(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """As JSON has it."""
         return {
-            "verdict": self.word,
+            "verdict": self.verdict,
             "images": self.images,
-            "needed": self.needed,
+            "needed": self.images_needed,
             "strict": self.strict,
             "baseline": vars(self.baseline),
             "checkpoint": vars(self.checkpoint),
-            "quantities": [numbers(verdict) for verdict in self.verdicts],
+            "quantities": [verdict_to_dict(verdict) for verdict in self.verdicts],
             "changed_most": list(self.changed),
             "notes": list(self.notes),
         }
 
-    def markdown(self) -> str:
+    def to_markdown(self) -> str:
         """For a job's summary."""
-        first, *rest = self.lines()
+        first, *rest = self.format_summary()
         notes = [f"- {note}" for note in (*rest, *self.notes)]
-        return "\n".join([f"# {first}", "", self.table().markdown(), *notes, ""])
+        return "\n".join([f"# {first}", "", self.build_table().to_markdown(), *notes, ""])
 
-    def junit(self) -> bytes:
+    def to_junit(self) -> bytes:
         """A test a quantity: regressions fail, what is not decided is skipped, or fails too."""
         words = [verdict.word for verdict in self.verdicts]
         failing = (REGRESSION, INCONCLUSIVE) if self.strict else (REGRESSION,)
@@ -220,6 +233,6 @@ class NightlyResult:
 
     def save(self, run: Storage) -> None:
         """verdict.json, verdict.xml (JUnit), verdict.md."""
-        run.write(run.path("verdict.json"), f"{json.dumps(self.record(), indent=1)}\n".encode())
-        run.write(run.path("verdict.xml"), self.junit())
-        run.write(run.path("verdict.md"), self.markdown().encode())
+        run.write(run.path("verdict.json"), f"{json.dumps(self.to_dict(), indent=1)}\n".encode())
+        run.write(run.path("verdict.xml"), self.to_junit())
+        run.write(run.path("verdict.md"), self.to_markdown().encode())

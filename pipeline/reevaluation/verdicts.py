@@ -28,27 +28,27 @@ import pyarrow.compute as pc
 from scipy.special import ndtri
 from scipy.stats import binom, binomtest
 
-from pipeline.comparison.agreement import floats, groups
-from pipeline.statistics.attributes import extent, of_difference
+from pipeline.comparison.agreement import iter_groups, to_float_array
+from pipeline.statistics.attributes import get_difference_range, get_value_range
 from pipeline.statistics.certainty import (
-    EVERYWHERE,
+    UNBOUNDED,
     Range,
     Side,
-    estimate,
-    interval,
-    share,
-    side,
-    steps,
+    apply_holm_steps,
+    compute_difference_interval,
+    estimate_mean,
+    estimate_proportion,
+    locate_interval,
 )
 
-LEAST = 8
+MIN_IMAGES = 8
 """Images below which nothing is decided: fewer do not tell their spread."""
-MOST = 10_000_000
+MAX_IMAGES_NEEDED = 10_000_000
 """Images beyond which it is no use to ask for more: the mean lies on the tolerance."""
 PASS, REGRESSION, INCONCLUSIVE = "pass", "regression", "inconclusive"
-Word = Literal["pass", "regression", "inconclusive"]
-_BEYOND: tuple[Word, str] = (REGRESSION, "the interval lies wholly beyond the tolerance")
-WORDS: Mapping[Side, tuple[Word, str]] = {
+Verdict = Literal["pass", "regression", "inconclusive"]
+_BEYOND: tuple[Verdict, str] = (REGRESSION, "the interval lies wholly beyond the tolerance")
+WORDS: Mapping[Side, tuple[Verdict, str]] = {
     "within": (PASS, "the interval lies inside the tolerance"),
     "above": _BEYOND,
     "below": _BEYOND,
@@ -71,9 +71,9 @@ class Quantity:
     tolerance: float
     values_n: np.ndarray = field(repr=False)
     two_sided: bool = False
-    share: bool = False
-    same: bool = False
-    within: Range = EVERYWHERE
+    is_binary: bool = False
+    has_same_rows: bool = False
+    within: Range = UNBOUNDED
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,7 +85,7 @@ class QuantityVerdict:
     subject: str
     tolerance: float
     two_sided: bool
-    word: Word
+    word: Verdict
     n: int
     mean: float
     low: float
@@ -101,7 +101,7 @@ class QuantityVerdict:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Rule:
+class DecisionRule:
     """The confidence of intervals, and with which chance the images that are asked for should
     decide. `resamples` and `seed` are part of a night's address, and decide nothing."""
 
@@ -111,45 +111,51 @@ class Rule:
     power: float
 
 
-def decided(quantities: Sequence[Quantity], rule: Rule) -> list[QuantityVerdict]:
+def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> list[QuantityVerdict]:
     """The verdicts on all quantities of a night."""
-    verdicts = [decide(quantity, rule) for quantity in quantities]
-    p_m = np.array([beyond(quantity) for quantity in quantities])
-    for i, (p, stepped) in enumerate(zip(p_m, steps(p_m), strict=True)):
+    verdicts = [decide_quantity(quantity, rule) for quantity in quantities]
+    p_m = np.array([compute_p_value(quantity) for quantity in quantities])
+    for i, (p, stepped) in enumerate(zip(p_m, apply_holm_steps(p_m), strict=True)):
         if verdicts[i].word == REGRESSION and stepped > 1 - rule.confidence:
             level = 1 - (1 - rule.confidence) * p / stepped
-            verdicts[i] = decide(quantities[i], replace(rule, confidence=level))
+            verdicts[i] = decide_quantity(quantities[i], replace(rule, confidence=level))
     return verdicts
 
 
-def beyond(quantity: Quantity) -> float:
+def compute_p_value(quantity: Quantity) -> float:
     """The p value of the claim that the true mean is on the border of the tolerance, of a mean that
     lies beyond; of others 1."""
     values_n, t = quantity.values_n, quantity.tolerance
-    mean = float(values_n.mean()) if len(values_n) >= LEAST else 0.0
+    mean = float(values_n.mean()) if len(values_n) >= MIN_IMAGES else 0.0
     if not (mean > t or (quantity.two_sided and mean < -t)):
         return 1.0
-    if quantity.share:
+    if quantity.is_binary:
         return min(1.0, 2 * float(binom.sf(values_n.sum() - 1, len(values_n), t)))
-    return estimate(values_n).p(math.copysign(t, mean))
+    return estimate_mean(values_n).compute_p_value(math.copysign(t, mean))
 
 
-def decide(quantity: Quantity, rule: Rule) -> QuantityVerdict:
+def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
     """The verdict on one quantity that is looked at alone."""
     values_n, n = quantity.values_n, len(quantity.values_n)
     mean = float(values_n.mean()) if n else math.nan
     sd = float(values_n.std(ddof=1)) if n > 1 else math.nan
-    low, high = bounds(quantity, rule)
+    low, high = compute_mean_interval(quantity, rule)
     needed: int | None = None
-    if quantity.same and n and not values_n.any():
+    if quantity.has_same_rows and n and not values_n.any():
         word, why = PASS, "the same rows: checkpoint, settings and images are those of the baseline"
-    elif n < LEAST:
-        word, why, needed = INCONCLUSIVE, f"{n} images are too few, {LEAST} is the least", LEAST
+    elif n < MIN_IMAGES:
+        word, why, needed = (
+            INCONCLUSIVE,
+            f"{n} images are too few, {MIN_IMAGES} is the least",
+            MIN_IMAGES,
+        )
     else:
         t = quantity.tolerance
-        word, why = WORDS[side(low, high, t, floor=-t if quantity.two_sided else -math.inf)]
+        word, why = WORDS[
+            locate_interval(low, high, t, floor=-t if quantity.two_sided else -math.inf)
+        ]
         if word == INCONCLUSIVE:
-            needed = images_needed(quantity, mean, sd, rule)
+            needed = estimate_images_needed(quantity, mean, sd, rule)
             more = "too many: the mean lies on the tolerance" if needed is None else f"{needed:,}"
             why = f"{why}; images that should decide: {more}"
     return QuantityVerdict(
@@ -168,38 +174,40 @@ def decide(quantity: Quantity, rule: Rule) -> QuantityVerdict:
     )
 
 
-def overall(verdicts: Sequence[QuantityVerdict]) -> Word:
+def combine_verdicts(verdicts: Sequence[QuantityVerdict]) -> Verdict:
     """The worst of all; inconclusive of none."""
     words = {verdict.word for verdict in verdicts} or {INCONCLUSIVE}
     return next(word for word in (REGRESSION, INCONCLUSIVE, PASS) if word in words)
 
 
-def bounds(quantity: Quantity, rule: Rule) -> Range:
+def compute_mean_interval(quantity: Quantity, rule: DecisionRule) -> Range:
     """The interval of a quantity's mean."""
     values_n = quantity.values_n
-    if quantity.share and len(values_n) and not quantity.same:
+    if quantity.is_binary and len(values_n) and not quantity.has_same_rows:
         count, n = int(values_n.sum()), len(values_n)
         exact = binomtest(count, n).proportion_ci(rule.confidence, "exact")
-        return float(exact.low), share(count, n, rule.confidence)[2]
-    return interval(values_n, confidence=rule.confidence, within=quantity.within)
+        return float(exact.low), estimate_proportion(count, n, rule.confidence)[2]
+    return compute_difference_interval(values_n, confidence=rule.confidence, within=quantity.within)
 
 
-def images_needed(quantity: Quantity, mean: float, sd: float, rule: Rule) -> int | None:
+def estimate_images_needed(
+    quantity: Quantity, mean: float, sd: float, rule: DecisionRule
+) -> int | None:
     """How many images should decide, if the mean and the spread are what they seem; more than there
     are. None beyond MOST."""
     t = quantity.tolerance
     gap = abs(t - (abs(mean) if quantity.two_sided else mean))
     surely, likely = float(ndtri((1 + rule.confidence) / 2)), float(ndtri(rule.power))
-    if quantity.share:
+    if quantity.is_binary:
         spread = surely * math.sqrt(t * (1 - t)) + likely * math.sqrt(mean * (1 - mean))
     else:
         spread = (surely + likely) * sd
-    if spread >= gap * math.sqrt(MOST):
+    if spread >= gap * math.sqrt(MAX_IMAGES_NEEDED):
         return None
     return max(len(quantity.values_n) + 1, math.ceil((spread / gap) ** 2))
 
 
-def quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -> list[Quantity]:
+def collect_quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -> list[Quantity]:
     """Every quantity whose tolerance, by kind, is not None.
 
     auc: of each method and objective, how much worse the measure has become; a measure that has no
@@ -207,14 +215,14 @@ def quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -> list[Q
     that has left the boxes, of images that have some. flips: whether an image's prediction changed.
     """
     judged = []
-    for key, rows in groups(drift, ("method", "objective", "measure")):
+    for key, rows in iter_groups(drift, ("method", "objective", "measure")):
         measure = key["measure"] or "auc_probability"
         directed = rows["loss"].null_count < len(rows)
-        changed_n = floats(rows["loss"] if directed else rows["difference"])
+        changed_n = to_float_array(rows["loss"] if directed else rows["difference"])
         values = {
-            "auc": (changed_n, of_difference(extent(measure))),
-            "orders": (1 - floats(rows["spearman"]), (0.0, 2.0)),
-            "moved": (floats(rows["moved"]), (-1.0, 1.0)),
+            "auc": (changed_n, get_difference_range(get_value_range(measure))),
+            "orders": (1 - to_float_array(rows["spearman"]), (0.0, 2.0)),
+            "moved": (to_float_array(rows["moved"]), (-1.0, 1.0)),
         }
         for kind, (values_n, within) in values.items():
             known_n, limit = values_n[np.isfinite(values_n)], tolerance[kind]
@@ -225,17 +233,22 @@ def quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -> list[Q
                     tolerance=limit,
                     values_n=known_n,
                     two_sided=kind == "auc" and not directed,
-                    same=_same(rows),
+                    has_same_rows=_same(rows),
                     within=within,
                 )
                 judged.append(one)
     if (limit := tolerance["flips"]) is not None:
         images = drift.group_by(["dataset", "shard", "key"], use_threads=False)
-        flipped_n = floats(images.aggregate([("flipped", "max")])["flipped_max"])
+        flipped_n = to_float_array(images.aggregate([("flipped", "max")])["flipped_max"])
         known_n, same = flipped_n[np.isfinite(flipped_n)], _same(drift)
         judged.append(
             Quantity(
-                kind="flips", subject="", tolerance=limit, values_n=known_n, share=True, same=same
+                kind="flips",
+                subject="",
+                tolerance=limit,
+                values_n=known_n,
+                is_binary=True,
+                has_same_rows=same,
             )
         )
     return judged

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Name:
+class GroupName:
     """What a group of rows is called in every figure, table, gallery and tracked key.
 
     `title` is the method and, where more than methods varies, the variant; `model` is the name
@@ -43,7 +43,7 @@ class MeanCurve:
     `x_G`: fractions of the pixels.
     """
 
-    name: Name
+    name: GroupName
     labels: Mapping[str, str]
     objective: str
     quantity: str
@@ -54,7 +54,7 @@ class MeanCurve:
 
 
 @dataclass(frozen=True, kw_only=True)
-class PhotoView:
+class ImageView:
     """A photograph as one model sees it, as a data URI, and what is drawn over it.
 
     `classes`: names of `predicted`, `target` and `label`, as far as they are known; `answer`: what
@@ -71,13 +71,13 @@ class PhotoView:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Exhibit:
+class GalleryEntry:
     """One image, what was found of it and what went wrong; `regions`: maps of players by name."""
 
     dataset: str
     shard: str
     key: str
-    views: Sequence[PhotoView]
+    views: Sequence[ImageView]
     errors: Sequence[str]
     regions: Mapping[str, str]
 
@@ -96,8 +96,8 @@ class Section:
     run: RunDir | None = None
     curves: Sequence[MeanCurve] = ()
     roles: Mapping[str, str] = field(default_factory=dict)
-    images: int = 0
-    mistakes: int = 0
-    exhibits: Iterable[Exhibit] = field(default=())
-    groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    opens: bool = False
+    n_images: int = 0
+    n_mistakes: int = 0
+    gallery_entries: Iterable[GalleryEntry] = field(default=())
+    image_groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    show_first: bool = False

@@ -10,7 +10,7 @@ from markupsafe import Markup, escape
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from pipeline.report import Name
+from pipeline.report import GroupName
 from pipeline.statistics import Band
 
 COLOURS = (
@@ -18,17 +18,17 @@ COLOURS = (
     *("#4b4b4b", "#8f6fc2", "#a3a500"),
 )
 """Okabe and Ito's, told apart by the colour-blind, and a few more."""
-HEAT = "viridis"
+HEAT_COLORMAP = "viridis"
 """Perceptually even, and told apart by the colour-blind."""
-SIGNED = "RdBu_r"
+SIGNED_COLORMAP = "RdBu_r"
 """Of -1 (blue) to 0 (white) to 1 (red)."""
 DASHES = ("-", "--", ":", "-.")
 MARKERS = ("", "o", "s", "^", "D", "v", "P", "X")
-WIDTH = 9.5
+FIGURE_WIDTH_INCHES = 9.5
 """Inches."""
 
 
-def styles(names: Sequence[Name]) -> list[dict[str, Any]]:
+def assign_line_styles(names: Sequence[GroupName]) -> list[dict[str, Any]]:
     """Looks of groups: methods differ by colour, variants by dashes and marker."""
     methods = list(dict.fromkeys(name.method for name in names))
     variants = list(dict.fromkeys(name.variant for name in names))
@@ -47,9 +47,9 @@ def styles(names: Sequence[Name]) -> list[dict[str, Any]]:
     return looks
 
 
-def panels(titles: Sequence[str], *, share: bool = False) -> tuple[Figure, Sequence[Axes]]:
+def create_panels(titles: Sequence[str], *, share: bool = False) -> tuple[Figure, Sequence[Axes]]:
     """A figure of axes side by side, each with its title."""
-    figure = Figure(figsize=(WIDTH, 3.6), layout="constrained")
+    figure = Figure(figsize=(FIGURE_WIDTH_INCHES, 3.6), layout="constrained")
     (axes,) = figure.subplots(1, len(titles), sharex=share, sharey=share, squeeze=False)
     for panel, title in zip(axes, titles, strict=True):
         panel.set_title(title)
@@ -57,13 +57,13 @@ def panels(titles: Sequence[str], *, share: bool = False) -> tuple[Figure, Seque
     return figure, axes
 
 
-def band(panel: Axes, x_G: Any, found: Band, look: Mapping[str, Any], label: str) -> None:
+def plot_band(panel: Axes, x_G: Any, found: Band, look: Mapping[str, Any], label: str) -> None:
     """A mean over `x_G` and its interval."""
     panel.plot(x_G, found.mean_G, lw=1.8, label=label, **look)
     panel.fill_between(x_G, found.low_G, found.high_G, color=look["color"], alpha=0.15, lw=0)
 
 
-def legend(figure: Figure, panel: Axes) -> None:
+def add_legend(figure: Figure, panel: Axes) -> None:
     """What the panel shows, below all panels: never over a curve, whatever its length."""
     handles, labels = panel.get_legend_handles_labels()
     if not labels:
@@ -76,7 +76,7 @@ def legend(figure: Figure, panel: Axes) -> None:
     )
 
 
-def svg(figure: Figure, salt: str, title: str) -> Markup:
+def render_svg(figure: Figure, salt: str, title: str) -> Markup:
     """Inline SVG, the same for the same figure; `salt` tells its ids from other figures', `title`
     is read to those who do not see it."""
     buffer = io.StringIO()
@@ -87,7 +87,7 @@ def svg(figure: Figure, salt: str, title: str) -> Markup:
     return Markup(named + text[text.index("<svg") + 5 :])
 
 
-def lit(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
+def highlight_image(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
     """A photograph, in 0..1, as bright as its heat: what has none is dark and grey."""
     dark_HWC = 0.16 * pixels_HWC.mean(2, keepdims=True) + 0.09
     share_HW = np.where(heat_HW > 0, 0.4 + 0.6 * heat_HW, 0)

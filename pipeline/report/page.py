@@ -18,20 +18,20 @@ import matplotlib
 import numpy as np
 from markupsafe import Markup
 
-from pipeline.report import Exhibit, MeanCurve, Section, figures
-from pipeline.report.provenance import failures, provenance
-from pipeline.report.tables import rendered
+from pipeline.report import GalleryEntry, MeanCurve, Section, figures
+from pipeline.report.provenance import collect_provenance, group_failures
+from pipeline.report.tables import render_template
 from pipeline.storage import Storage
 
-INLINE = 200
+MAX_INLINE_IMAGES = 200
 """Images within the page."""
-CHUNK = 50
+IMAGES_PER_CHUNK = 50
 """Images of a further file."""
 _IMPORT = re.compile(r'^import (\{[^}]*\}) from "\./([a-z_]+)\.js";$', re.MULTILINE)
 _EXPORT = re.compile(r"^export ((?:async )?(?:function|const) (\w+))", re.MULTILINE)
 
 
-def write(
+def write_report(
     run: Storage,
     sections: Sequence[Section],
     *,
@@ -41,29 +41,29 @@ def write(
     name: str = "index",
 ) -> str:
     """Write <out>/report/<name>.html, `notes` on top; returns its place."""
-    exhibits = (exhibit for section in sections for exhibit in section.exhibits)
+    exhibits = (exhibit for section in sections for exhibit in section.gallery_entries)
     index: list[dict[str, Any]] = []
-    inline = _chunk(islice(exhibits, INLINE), index, 0)
+    inline = _chunk(islice(exhibits, MAX_INLINE_IMAGES), index, 0)
     number = 0
-    while more := list(islice(exhibits, CHUNK)):
+    while more := list(islice(exhibits, IMAGES_PER_CHUNK)):
         number += 1
         text = f"pixelQuorum.chunk({number}, {_json(_chunk(more, index, number))});\n"
         run.write(run.path("report", "images", f"{number}.js"), text.encode())
     runs = [section.run for section in sections if section.run is not None]
-    images = max([len(index), *(section.images for section in sections)])
+    images = max([len(index), *(section.n_images for section in sections)])
     mistakes = sum(image["mistaken"] or image["right"] is False for image in index)
     data = {
         "curves": [_curve(curve) for section in sections for curve in section.curves],
         "index": index,
         "colours": figures.COLOURS,
         "roles": {title: role for section in sections for title, role in section.roles.items()},
-        "groups": {title: names for one in sections for title, names in one.groups.items()},
+        "groups": {title: names for one in sections for title, names in one.image_groups.items()},
         "images": images,
-        "heat": _lookup(figures.HEAT),
-        "signed": _lookup(figures.SIGNED),
+        "heat": _lookup(figures.HEAT_COLORMAP),
+        "signed": _lookup(figures.SIGNED_COLORMAP),
         "confidence": 100 * confidence,
     }
-    html = rendered(
+    html = render_template(
         Path(__file__).with_name("page.html"),
         title=title,
         out=run.out,
@@ -71,25 +71,27 @@ def write(
         datasets=list(dict.fromkeys(name for section in sections for name in section.datasets)),
         confidence=f"{100 * confidence:g}",
         notes=notes,
-        sections=[one.html for one in sorted(sections, key=lambda one: not one.opens)],
-        mistakes=max([mistakes, *(section.mistakes for section in sections)]),
+        sections=[one.html for one in sorted(sections, key=lambda one: not one.show_first)],
+        mistakes=max([mistakes, *(section.n_mistakes for section in sections)]),
         images=images,
         whole=bool(runs),
-        failures=[reason for one in runs for reason in failures(one)],
+        failures=[reason for one in runs for reason in group_failures(one)],
         errors=[(image["id"], error) for image in index for error in image["errors"]],
-        provenance=provenance(run, runs),
-        style=Markup(style()),
-        uplot=Markup(uplot()),
-        script=Markup(script()),
+        provenance=collect_provenance(run, runs),
+        style=Markup(read_style_sheets()),
+        uplot=Markup(read_uplot_script()),
+        script=Markup(bundle_scripts()),
         data=_json(data),
         inline=[(i, _json(image)) for i, image in enumerate(inline["images"])],
         regions=_json(inline["regions"]),
     )
     run.write(run.path("report", f"{name}.html"), html.encode())
-    return run.place("report", f"{name}.html")
+    return run.location("report", f"{name}.html")
 
 
-def _chunk(exhibits: Iterable[Exhibit], index: list[dict[str, Any]], number: int) -> dict[str, Any]:
+def _chunk(
+    exhibits: Iterable[GalleryEntry], index: list[dict[str, Any]], number: int
+) -> dict[str, Any]:
     """What the page holds of some images: photographs and items, maps of players once each. What it
     holds of all images, for lists and filters, is added to `index`."""
     images, regions = list[dict[str, Any]](), dict[str, str]()
@@ -144,11 +146,11 @@ def _json(value: Mapping[str, Any]) -> Markup:
     return Markup(text.replace("<", "\\u003c").replace("\u2028", "\\u2028"))
 
 
-APP, ASSETS = Path(__file__).with_name("app"), Path(__file__).with_name("assets")
+APP_DIRECTORY, ASSETS = Path(__file__).with_name("app"), Path(__file__).with_name("assets")
 
 
 @cache
-def script(entry: str = "main") -> str:
+def bundle_scripts(entry: str = "main") -> str:
     """`app/<entry>.js` and every module that it imports, each in a scope of its own, imported ones
     first."""
     found: dict[str, str] = {}
@@ -157,23 +159,24 @@ def script(entry: str = "main") -> str:
 
 
 @cache
-def uplot() -> str:
+def read_uplot_script() -> str:
     """uPlot's script, its licence before it."""
     licence = (ASSETS / "uPlot.LICENSE.txt").read_text("utf-8").strip()
     return f"/*!\n{licence}\n*/\n" + (ASSETS / "uPlot.iife.min.js").read_text("utf-8")
 
 
-def style() -> str:
+def read_style_sheets() -> str:
     """The page's style sheet and uPlot's."""
     return "".join(
-        sheet.read_text("utf-8") for sheet in (APP / "theme.css", ASSETS / "uPlot.min.css")
+        sheet.read_text("utf-8")
+        for sheet in (APP_DIRECTORY / "theme.css", ASSETS / "uPlot.min.css")
     )
 
 
 def _gather(name: str, found: dict[str, str]) -> None:
     if name in found:
         return
-    code = (APP / f"{name}.js").read_text("utf-8")
+    code = (APP_DIRECTORY / f"{name}.js").read_text("utf-8")
     for _, other in _IMPORT.findall(code):
         _gather(other, found)
     names = ", ".join(exported for _, exported in _EXPORT.findall(code))

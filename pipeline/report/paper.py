@@ -15,14 +15,14 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from pipeline.errors import UsageError
-from pipeline.report import MeanCurve, Name, figures
-from pipeline.report.tables import slug
-from pipeline.statistics import LABELS, Band
+from pipeline.report import GroupName, MeanCurve, figures
+from pipeline.report.tables import slugify
+from pipeline.statistics import LABEL_COLUMNS, Band
 from pipeline.storage import Storage
 
 FILE = "curves.parquet"
 POINT = ("fraction", "mean", "low", "high")
-KEY = (*("title", *LABELS, "objective", "fingerprint", "n", "seeds"), "subset", "quantity")
+KEY = (*("title", *LABEL_COLUMNS, "objective", "fingerprint", "n", "seeds"), "subset", "quantity")
 STYLE: dict[Any, Any] = {
     "font.size": 8,
     "axes.titlesize": 8,
@@ -47,7 +47,7 @@ CELL = ("dataset", "model", "curve_masking", "judge")
 UNDATED = {"pdf": {"CreationDate": None}, "svg": {"Date": None}, "png": {}}
 
 
-def load(run: Storage) -> list[MeanCurve]:
+def load_mean_curves(run: Storage) -> list[MeanCurve]:
     """Those of seeds of one control together, not those of each. Raises UsageError where the file
     is not there."""
     try:
@@ -74,15 +74,15 @@ def _curve(points: Sequence[dict[str, Any]]) -> MeanCurve:
     column = {c: np.array([p[c] for p in points], dtype=np.float64) for c in POINT}
     variant = one["title"].removeprefix(one["method"]).removeprefix(", ")
     return MeanCurve(
-        name=Name(method=one["method"], variant=variant, model=one["model"]),
-        labels={c: one[c] for c in LABELS if c != "method" and one[c] is not None},
+        name=GroupName(method=one["method"], variant=variant, model=one["model"]),
+        labels={c: one[c] for c in LABEL_COLUMNS if c != "method" and one[c] is not None},
         x_G=column["fraction"],
         band=Band(mean_G=column["mean"], low_G=column["low"], high_G=column["high"]),
         **{c: one[c] for c in ("objective", "quantity", "subset", "n")},
     )
 
 
-def drawn(
+def draw_paper_figures(
     curves: Sequence[MeanCurve], single: float, double: float
 ) -> Iterator[tuple[str, Figure]]:
     """Figures with their names: each objective in a column `single` inches wide, both beside each
@@ -93,9 +93,9 @@ def drawn(
         cells.setdefault(cell, []).append(curve)
     several = len({cell[:-1] for cell in cells}) > 1
     names = list(dict.fromkeys(curve.name for curve in curves))
-    looks = dict(zip(names, figures.styles(names), strict=True))
+    looks = dict(zip(names, figures.assign_line_styles(names), strict=True))
     for (*cell, quantity), mine in cells.items():
-        where = f"{slug(' '.join(cell))}_" if several else ""
+        where = f"{slugify(' '.join(cell))}_" if several else ""
         by = {o: [c for c in mine if c.objective == o] for o in MOVED}
         there = {objective: found for objective, found in by.items() if found}
         for objective, found in there.items():
@@ -105,7 +105,9 @@ def drawn(
             yield f"{where}{quantity}_double", _figure(there, looks, double)
 
 
-def files(figure: Figure, formats: Sequence[str], dpi: int) -> Iterator[tuple[str, bytes]]:
+def render_figure_files(
+    figure: Figure, formats: Sequence[str], dpi: int
+) -> Iterator[tuple[str, bytes]]:
     """A figure by extension, the same bytes for the same figure."""
     for form in formats:
         buffer = io.BytesIO()

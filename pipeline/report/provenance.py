@@ -11,9 +11,9 @@ from typing import Any
 
 import pyarrow.compute as pc
 
-from pipeline.statistics import IMAGE
+from pipeline.statistics import IMAGE_COLUMNS
 from pipeline.storage import RunDir, Storage
-from pipeline.system.failures import reasons
+from pipeline.system.failures import group_failure_reasons
 
 FILES = {
     "config.yaml": "Settings that were accepted last",
@@ -26,10 +26,10 @@ LONGEST = 20_000
 """Characters of a file that the page shows."""
 SHOWN = 50
 """Rows of one reason that the page lists."""
-COLUMNS = [*IMAGE, "method", "status", "error"]
+COLUMNS = [*IMAGE_COLUMNS, "method", "status", "error"]
 
 
-def provenance(place: Storage, runs: Sequence[RunDir]) -> dict[str, Any]:
+def collect_provenance(place: Storage, runs: Sequence[RunDir]) -> dict[str, Any]:
     """Of a run directory whose rows lie in `runs`: `commands` that made it, `files` (name, title,
     text), and what its parts say, each way that they were `made` with facts by name and its
     configuration as JSON."""
@@ -38,7 +38,11 @@ def provenance(place: Storage, runs: Sequence[RunDir]) -> dict[str, Any]:
     commands = [re.sub(r"^\S+ (jobs\.)?", "", line) for line in lines]
     commands = [f"pixel-quorum {one.removeprefix('pixel-quorum ')}" for one in commands]
     made = []
-    entries = {json.dumps(entry, sort_keys=True): entry for run in runs for entry in run.metadata()}
+    entries = {
+        json.dumps(entry, sort_keys=True): entry
+        for run in runs
+        for entry in run.read_all_metadata()
+    }
     for entry in entries.values():
         config = entry.get("config", {})
         versions, prints = entry.get("versions", {}), entry.get("fingerprints", {})
@@ -71,7 +75,7 @@ def _text(place: Storage, name: str) -> str:
 
 
 @dataclass(frozen=True)
-class Reason:
+class FailureGroup:
     """What was said of the first of rows whose reasons are alike, how many these are, and the first
     of them: sample, method, what was said."""
 
@@ -80,16 +84,16 @@ class Reason:
     first: Sequence[tuple[str, str, str]]
 
 
-def failures(run: RunDir) -> Iterator[Reason]:
+def group_failures(run: RunDir) -> Iterator[FailureGroup]:
     """Most frequent first."""
     rows = run.read(COLUMNS)
     lost = rows.filter(pc.not_equal(rows["status"], "ok")).sort_by(
-        [(name, "ascending") for name in (*IMAGE, "method")]
+        [(name, "ascending") for name in (*IMAGE_COLUMNS, "method")]
     )
     by_reason: dict[str, list[tuple[str, str, str]]] = {}
     for row in lost.to_pylist():
-        ((common, _),) = reasons({str(row["error"]): 1})
-        place = "/".join(str(row[column]) for column in IMAGE)
+        ((common, _),) = group_failure_reasons({str(row["error"]): 1})
+        place = "/".join(str(row[column]) for column in IMAGE_COLUMNS)
         by_reason.setdefault(common, []).append((place, str(row["method"]), str(row["error"])))
     for mine in sorted(by_reason.values(), key=len, reverse=True):
-        yield Reason(mine[0][2], len(mine), mine[:SHOWN])
+        yield FailureGroup(mine[0][2], len(mine), mine[:SHOWN])

@@ -20,7 +20,7 @@ LONGEST = 150
 LATEX = {"\\": r"\textbackslash{}", "~": r"\textasciitilde{}", "^": r"\textasciicircum{}"}
 
 
-def rendered(template: Path, **values: Any) -> Markup:
+def render_template(template: Path, **values: Any) -> Markup:
     """A template filled in; it may import the macros that lie beside this file."""
     import jinja2  # only pages need it, workers have tables as well
 
@@ -31,22 +31,22 @@ def rendered(template: Path, **values: Any) -> Markup:
     return Markup(environment.get_template(template.name).render(**values))
 
 
-def interval(summary: Mapping[str, Any], name: str, form: str = ".3f") -> str:
+def format_interval(summary: Mapping[str, Any], name: str, form: str = ".3f") -> str:
     """Mean and bounds, the mean alone where there are none, or a dash."""
     every = [summary[name], *(summary[f"{name}_{side}"] for side in ("low", "high"))]
     if math.isnan(every[0]):
         return "-"
-    form = visible([value for value in every if not math.isnan(value)], form)
+    form = choose_number_format([value for value in every if not math.isnan(value)], form)
     mean, low, high = (format(value, form) for value in every)
     return mean if math.isnan(every[1]) else f"{mean} [{low}, {high}]"
 
 
-def number(value: float, form: str) -> str:
+def format_number(value: float, form: str) -> str:
     """A number, or a dash for NaN."""
     return "-" if math.isnan(value) else format(value, form)
 
 
-def visible(values: Sequence[float], form: str) -> str:
+def choose_number_format(values: Sequence[float], form: str) -> str:
     """`.3f` or `+.3f` with more digits, up to MOST, where something else than 0 would read as 0; 0
     has no sign."""
     start, _, digits = form.removesuffix("f").partition(".")
@@ -58,14 +58,14 @@ def visible(values: Sequence[float], form: str) -> str:
     return f"{start}.1e" if hidden else f"{start}z.{digits}f"
 
 
-def counted(summary: Mapping[str, Any], what: str = "") -> str:
+def format_image_count(summary: Mapping[str, Any], what: str = "") -> str:
     """Images that went in, and what failed."""
     return f"{summary['n']}" + (
         f" (+{summary['failed']} {what}failed)" if summary["failed"] else ""
     )
 
 
-def ruled(heads: Sequence[str], cells: Sequence[Sequence[str]]) -> str:
+def format_text_table(heads: Sequence[str], cells: Sequence[Sequence[str]]) -> str:
     """A table as text."""
     widths = [max(len(row[i]) for row in [heads, *cells]) for i in range(len(heads))]
     lines = [heads, ["-" * w for w in widths], *cells]
@@ -89,11 +89,13 @@ class Table:
     title: str = ""
     records: Sequence[Mapping[str, Any]] = field(default_factory=tuple)
 
-    def text(self) -> str:
+    def to_text(self) -> str:
         """In columns of one width."""
-        return "\n".join([*([self.title] if self.title else []), ruled(self.heads, self.rows)])
+        return "\n".join(
+            [*([self.title] if self.title else []), format_text_table(self.heads, self.rows)]
+        )
 
-    def csv(self) -> str:
+    def to_csv(self) -> str:
         """With a head line."""
         records = self.records or [dict(zip(self.heads, row, strict=True)) for row in self.rows]
         names = list(dict.fromkeys(name for record in records for name in record))
@@ -103,7 +105,7 @@ class Table:
         writer.writerows(records)
         return buffer.getvalue()
 
-    def markdown(self) -> str:
+    def to_markdown(self) -> str:
         """As GitHub shows it."""
         lines = [self.heads, ["---"] * len(self.heads), *self.rows]
         body = "\n".join(
@@ -111,7 +113,7 @@ class Table:
         )
         return f"**{self.title}**\n\n{body}\n" if self.title else f"{body}\n"
 
-    def latex(self) -> str:
+    def to_latex(self) -> str:
         """A table of booktabs."""
         lines = [" & ".join(map(_escaped, line)) + r" \\" for line in (self.heads, *self.rows)]
         body = [r"\toprule", lines[0], r"\midrule", *lines[1:], r"\bottomrule"]
@@ -120,25 +122,25 @@ class Table:
         caption = [rf"\caption{{{_escaped(self.title)}}}"] if self.title else []
         return "\n".join([r"\begin{table}", r"\centering", *caption, *inner, r"\end{table}", ""])
 
-    def files(self) -> dict[str, str]:
+    def to_all_formats(self) -> dict[str, str]:
         """By extension."""
         return {
-            "txt": f"{self.text()}\n",
-            "csv": self.csv(),
-            "md": self.markdown(),
-            "tex": self.latex(),
+            "txt": f"{self.to_text()}\n",
+            "csv": self.to_csv(),
+            "md": self.to_markdown(),
+            "tex": self.to_latex(),
         }
 
 
-def slug(title: str) -> str:
+def slugify(title: str) -> str:
     """A title as a file's name: letters and digits of any alphabet."""
     plain = re.sub(r"[\W_]+", "_", unicodedata.normalize("NFC", title).lower()).strip("_")
     return plain or (_number(title) if title else "table")
 
 
-def file_name(key: str) -> str:
+def key_to_file_name(key: str) -> str:
     """An image's key as the name of a file that is no other image's: `cat (1)` is not `cat 1`."""
-    name = slug(key)
+    name = slugify(key)
     short = name.encode()[:LONGEST].decode(errors="ignore")
     same = short == name and not re.search(r"[^\w\s/.-]", key)
     return name if same else f"{short}_{_number(key)}"

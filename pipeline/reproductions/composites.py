@@ -12,10 +12,10 @@ from pathlib import Path
 import numpy as np
 from PIL import Image, ImageOps
 
-from pipeline.data.images import decode
+from pipeline.data.images import decode_image
 from pipeline.data.packers import Entry
 from pipeline.data.packers.demo import Demo
-from pipeline.reproductions.setsum.digits import png
+from pipeline.reproductions.setsum.digits import encode_png
 
 SIDE = 224
 
@@ -34,7 +34,7 @@ class Composites:
             for half, label in (("left", a.label), ("right", b.label)):
                 yield Entry(
                     key=f"{a.key}+{b.key}-{half}",
-                    image=png(np.asarray(composite)),
+                    image=encode_png(np.asarray(composite)),
                     extension="png",
                     label=label,
                     details={"half": half},
@@ -47,4 +47,4 @@ class Composites:
 
 def _half(path: Path) -> Image.Image:
     size = (SIDE // 2, SIDE)
-    return ImageOps.fit(decode(path.read_bytes()), size, Image.Resampling.BICUBIC)
+    return ImageOps.fit(decode_image(path.read_bytes()), size, Image.Resampling.BICUBIC)

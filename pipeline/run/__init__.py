@@ -3,6 +3,6 @@
 docs/architecture.md says in which order it is best read.
 """
 
-from pipeline.system import files as system
+from pipeline.system.files import ensure_writable_cache_dirs
 
-system.settle()
+ensure_writable_cache_dirs()

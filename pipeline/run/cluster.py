@@ -30,17 +30,18 @@ from ray.job_config import JobConfig
 from ray.util.client import ray as client
 
 from pipeline.errors import UsageError
-from pipeline.run.lock import LostError
-from pipeline.run.settings import ENVIRONMENT, ClusterSettings
-from pipeline.system import files as system
-from pipeline.system.failures import one_line, ray_token
+from pipeline.run.lock import ClusterLostError
+from pipeline.run.settings import WORKER_ENVIRONMENT, ClusterSettings
+from pipeline.system.credentials import read_ray_token
+from pipeline.system.error_messages import format_one_line
+from pipeline.system.files import is_writable
 
 logger = logging.getLogger(__name__)
 
-LONGEST = 36
+MAX_TEMP_DIR_LENGTH = 36
 """Letters of a temporary folder to which Ray can add the names of its sockets."""
 PLAIN = re.compile(r"/[\w./+=@-]*", re.ASCII)
-SETTINGS = {
+RAY_DEFAULT_ENVIRONMENT = {
     "RAY_USAGE_STATS_ENABLED": "0",
     # on a busy machine Ray's own agent may take longer than the 15 s that its node waits
     "RAY_agent_register_timeout_ms": "60000",
@@ -49,7 +50,7 @@ SETTINGS = {
     "RAY_enable_worker_prestart": "0",
 }
 """What holds unless the environment says otherwise; a release of Ray ignores what it has not."""
-PREPARED = "prepared"
+PREPARED_RESOURCE = "prepared"
 """Resource of a Ray whose workers inherit ENVIRONMENT, and that could make them no other one."""
 IDLE = "import os, time\nnode = os.getppid()\nwhile os.getppid() == node: time.sleep(3)"
 AGENTS = dict.fromkeys(
@@ -62,13 +63,13 @@ ENDING_S = 5.0
 """A killed process needs some time to give its memory back, more on a busy machine."""
 EXACT = 1e4
 """Parts of a resource that Ray counts: what it rounds up would be more than there is."""
-LOOK_S = 3.0
-SILENT_S = 20.0
+HEALTH_CHECK_INTERVAL_S = 3.0
+CLUSTER_TIMEOUT_S = 20.0
 """A cluster that does not answer for so long is gone."""
 
 
 @contextmanager
-def session(cluster: ClusterSettings) -> Iterator[None]:
+def connect_to_ray(cluster: ClusterSettings) -> Iterator[None]:
     """Be connected to the cluster at `cluster.address`, or to an embedded Ray of our own.
 
     An embedded one leaves no process behind, nor, where all went well, its session's folder.
@@ -80,22 +81,26 @@ def session(cluster: ClusterSettings) -> Iterator[None]:
         options["job_config"] = job = JobConfig()
         job._py_driver_sys_path = _Ours()
     if address is None:
-        os.environ.update(SETTINGS | os.environ | ENVIRONMENT)  # which workers inherit
-        options |= {"include_dashboard": False, "resources": {PREPARED: 1}}
+        os.environ.update(
+            RAY_DEFAULT_ENVIRONMENT | os.environ | WORKER_ENVIRONMENT
+        )  # which workers inherit
+        options |= {"include_dashboard": False, "resources": {PREPARED_RESOURCE: 1}}
         usual = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
-        if not (len(usual) <= LONGEST and PLAIN.fullmatch(usual) and system.can_write(usual)):
-            options["_temp_dir"] = short(usual)
+        if not (
+            len(usual) <= MAX_TEMP_DIR_LENGTH and PLAIN.fullmatch(usual) and is_writable(usual)
+        ):
+            options["_temp_dir"] = choose_short_temp_dir(usual)
     try:
         with _alone() if address is None else nullcontext():
             ray.init(address=address or "local", **options)
     except Exception as error:  # a node that starts too slowly is told as a plain one
         raise _refused(address, error) from None
-    ray_token()  # so that nobody else reads it
+    read_ray_token()  # so that nobody else reads it
     node: Any = worker._global_node if address is None else None
     leave = partial(_stop, node) if node else ray.shutdown
     try:
         yield
-    except LostError:
+    except ClusterLostError:
         leave = _abandon
         raise
     finally:
@@ -108,7 +113,7 @@ def _refused(address: str | None, error: Exception) -> UsageError:
     locked = address is not None and os.environ.get("RAY_AUTH_MODE") != "token"
     hint = "; if it has a token, export RAY_AUTH_MODE=token" if locked else ""
     return UsageError(
-        f"cluster.address={address}: cannot start or join Ray ({one_line(error)}){hint}; "
+        f"cluster.address={address}: cannot start or join Ray ({format_one_line(error)}){hint}; "
         "check it, or leave it out to run on this machine"
     )
 
@@ -166,15 +171,15 @@ def _without_agents(
     return start(command, *more, **options)
 
 
-def short(usual: str) -> str:
+def choose_short_temp_dir(usual: str) -> str:
     """Another folder for Ray's sockets than the usual one: their paths may not be longer than 107
     bytes, as those of Slurm and macOS are, and Ray knows plain letters only."""
     for other in ("/tmp", "/var/tmp", "/dev/shm"):
-        if system.can_write(other):
+        if is_writable(other):
             return f"{other}/ray_{os.getuid()}"
     raise UsageError(
         f"TMPDIR={usual}: Ray needs a folder for its sockets that can be written, of at most "
-        f"{LONGEST} plain letters: give one, RAY_TMPDIR=<folder>"
+        f"{MAX_TEMP_DIR_LENGTH} plain letters: give one, RAY_TMPDIR=<folder>"
     )
 
 
@@ -237,7 +242,7 @@ class ActorLayout:
     threads: int
 
 
-def plan(
+def plan_actor_layout(
     cluster: ClusterSettings,
     total: Mapping[str, float] | None = None,
     nodes: Sequence[Mapping[str, float]] = (),
@@ -303,7 +308,7 @@ def _check(groups: list[ActorGroup], total: Mapping[str, float], cluster: Cluste
             )
 
 
-class Health:
+class HealthMonitor:
     """Looks at the cluster on a thread of its own, since a dead one may never answer, until
     `stop` is called."""
 
@@ -322,10 +327,12 @@ class Health:
     def check(self) -> frozenset[str]:
         """Nodes that are about to go. Raises LostError where Ray is no longer alive."""
         silent = time.monotonic() - self._answered
-        trouble = self._trouble or (f"no answer for {silent:.0f} s" if silent > SILENT_S else None)
+        trouble = self._trouble or (
+            f"no answer for {silent:.0f} s" if silent > CLUSTER_TIMEOUT_S else None
+        )
         if trouble is not None:
             self.stop()
-            raise LostError(
+            raise ClusterLostError(
                 f"Ray has died ({trouble}); what is committed stays: run the same command to do "
                 "the rest"
             )
@@ -333,7 +340,7 @@ class Health:
 
     def _look(self) -> None:
         node: Any = worker._global_node
-        while not self._over.wait(LOOK_S):
+        while not self._over.wait(HEALTH_CHECK_INTERVAL_S):
             try:
                 if dead := [kind for kind, _ in node.dead_processes()] if node else []:
                     self._trouble = f"its {', '.join(dead)} ended"

@@ -24,14 +24,14 @@ from pipeline.counters import Counters
 from pipeline.engine import Engine
 from pipeline.run.schedule import ActorReport, Image, Lease
 from pipeline.storage import RunDir, Writer
-from pipeline.studies.work import Known, Row, Work
-from pipeline.system.failures import retried
+from pipeline.studies.work import KnownRows, Row, Work
+from pipeline.system.retry import call_with_retries
 
 logger = logging.getLogger(__name__)
 
 ROWS_PER_PART = 4096
-FIRST_PART_S = 15.0
-LONGEST_PART_S = 600.0
+FIRST_SEAL_INTERVAL_S = 15.0
+MAX_SEAL_INTERVAL_S = 600.0
 """A writer seals early in its life, for whoever looks, then less and less often."""
 DECODERS = 2
 
@@ -45,16 +45,16 @@ class ImagePipeline:
         engine: Engine,
         writer: Writer,
         *,
-        in_engine: int,
+        images_in_engine: int,
         threads: int,
         deadline_s: float,
-        fatal: Callable[[BaseException], None],
+        on_fatal_error: Callable[[BaseException], None],
     ):
         """`in_engine`: images that the engine is given at once; `threads`: of the engine; `fatal`:
         told of what ends the engine's thread."""
-        self.work, self.engine, self.writer, self.fatal = work, engine, writer, fatal
-        self.in_engine, self.threads, self.deadline_s = in_engine, threads, deadline_s
-        self.window = in_engine + max(2, min(DECODERS * 8, in_engine // 2))
+        self.work, self.engine, self.writer, self.fatal = work, engine, writer, on_fatal_error
+        self.in_engine, self.threads, self.deadline_s = images_in_engine, threads, deadline_s
+        self.window = images_in_engine + max(2, min(DECODERS * 8, images_in_engine // 2))
         self._queue: deque[Lease] = deque()
         self._under_way: dict[Image, float] = {}
         self._waited = 0.0  # seconds that one who is always in the engine has waited for the others
@@ -73,7 +73,7 @@ class ImagePipeline:
         self._committer.start()
         threading.Thread(target=self._compute, name="engine", daemon=True).start()
 
-    def put(self, leases: Iterable[Lease] = ()) -> None:
+    def add_leases(self, leases: Iterable[Lease] = ()) -> None:
         """Line images up, and decode as many as there is room for."""
         with self._changed:
             self._queue.extend(leases)
@@ -90,7 +90,7 @@ class ImagePipeline:
             self._changed.notify_all()
         return left
 
-    def report(self, low: int = 0, patience_s: float = 0.0) -> ActorReport:
+    def wait_for_report(self, low: int = 0, patience_s: float = 0.0) -> ActorReport:
         """What nobody has been told yet, once images are durable and no more than `low` are left,
         or something went wrong, or it is over, or time is up."""
         late = time.monotonic() + patience_s
@@ -110,12 +110,12 @@ class ImagePipeline:
                 failures=self._failures,
                 in_flight=len(began),
                 oldest=None if oldest is None else (oldest, now - began[oldest]),
-                longest=max(taken.values(), default=0.0),
-                old=[image for image in taken if taken[image] > self.deadline_s / 2],
+                longest_image_s=max(taken.values(), default=0.0),
+                slow_images=[image for image in taken if taken[image] > self.deadline_s / 2],
                 counters=replace(self.engine.counters),
                 seconds=now - self._started,
-                sealed=self.writer.sealed,
-                refused=self._refused,
+                sealed=self.writer.last_claim,
+                commit_error=self._refused,
             )
             self._done, self._durable, self._failures = [], 0, Counter()
         return report
@@ -131,18 +131,18 @@ class ImagePipeline:
         self._decoders.shutdown(wait=False)
         if self._refused is None:
             self.writer.close()
-        return self.report()
+        return self.wait_for_report()
 
     def _decode(self, lease: Lease) -> None:
         image, ref, wanted, _ = lease
         try:
-            known = known_orders(self.work, lease) if lease.orders else {}
-            ready = self.work.read(ref, wanted, known)
+            known = read_stored_orders(self.work, lease) if lease.orders else {}
+            ready = self.work.prepare_image(ref, wanted, known)
         except Exception as error:
-            self._rows.put((image, self.work.failures(ref.shard, ref.key, wanted, error)))
+            self._rows.put((image, self.work.build_failed_rows(ref.shard, ref.key, wanted, error)))
         else:
             self._decoded[image] = self._waited
-            self._ready.put((image, self.work.explain(ready, wanted, known)))
+            self._ready.put((image, self.work.compute_rows(ready, wanted, known)))
 
     def _compute(self) -> None:
         torch.set_num_threads(self.threads)  # OpenMP's setting belongs to the thread
@@ -169,7 +169,7 @@ class ImagePipeline:
     def _commit(self) -> None:
         """Stage all that has come since the last time, seal when it is time; a store that refuses
         ends it."""
-        age, sealed_at, more = FIRST_PART_S, time.monotonic(), True
+        age, sealed_at, more = FIRST_SEAL_INTERVAL_S, time.monotonic(), True
         try:
             while more:
                 rows, images = list[Row](), list[Image]()
@@ -190,26 +190,29 @@ class ImagePipeline:
                             self._under_way.pop(image, None)
                             self._decoded.pop(image, None)
                         self._changed.notify_all()
-                    self.put()
+                    self.add_leases()
                 now = time.monotonic()
-                if self.writer.rows >= ROWS_PER_PART or now - sealed_at > age:
+                if self.writer.n_staged_rows >= ROWS_PER_PART or now - sealed_at > age:
                     self.writer.seal()
-                    sealed_at, age = now, min(2 * age, LONGEST_PART_S)
+                    sealed_at, age = now, min(2 * age, MAX_SEAL_INTERVAL_S)
         except Exception as error:
             with self._changed:
                 self._refused = error
                 self._changed.notify_all()
 
 
-def known_orders(work: Work, lease: Lease) -> Known:
+def read_stored_orders(work: Work, lease: Lease) -> KnownRows:
     """Rows that hold an order which is asked for, as parts have them. Raises ValueError where one
     is there no more."""
-    kind, known = work.holder or work.kind, dict[tuple[str, Any], Row]()
+    kind, known = work.source_kind or work.kind, dict[tuple[str, Any], Row]()
     place = {"shard": lease.ref.shard, "key": lease.ref.key, "status": "ok"}
     for part in set(lease.orders.values()):
         read = partial(RunDir(part.out, kind).read_rows, part.name, **place)
         try:
-            rows = {(row["order_fingerprint"], row[kind.facet]): row for row in retried(read)}
+            rows = {
+                (row["order_fingerprint"], row[kind.variant_column]): row
+                for row in call_with_retries(read)
+            }
         except FileNotFoundError:  # nobody locks a run that another one reads
             raise ValueError(
                 f"{part.out} was rewritten meanwhile: {part.name}, which held the order, is "

@@ -33,12 +33,13 @@ from typing import Any, Self
 
 from pipeline.errors import RunError, UsageError
 from pipeline.storage.directory import Storage
-from pipeline.system.failures import redacted, retried
+from pipeline.system.credentials import redact_secrets
+from pipeline.system.retry import call_with_retries
 
 logger = logging.getLogger(__name__)
 
 NAME, GENERATION = "{:06d}.json", re.compile(r"(\d{6,})\.json")
-ECHO_S = 2.0
+DUPLICATE_SIGTERM_S = 2.0
 """A SIGTERM so soon after another is the same one: Slurm's scancel sends it to every process of a
 job, and the job's script hands its own on."""
 MACHINE: str | None = None
@@ -55,11 +56,11 @@ class Lock:
     Waits up to `wait_s`, saying once for whom, then raises UsageError.
     """
 
-    place: Storage
+    storage: Storage
     wait_s: float
-    beat_s: float = 5.0
+    heartbeat_s: float = 5.0
     expiry_s: float = 30.0
-    say: Callable[[str], None] = print
+    log: Callable[[str], None] = print
     _waited: bool = False
     _taker: dict[str, Any] | None = None
     _trouble: Exception | None = None
@@ -72,9 +73,9 @@ class Lock:
             "host": socket.gethostname(),
             "machine": MACHINE,
             "pid": os.getpid(),
-            "started": started(os.getpid()),
+            "started": read_process_start_time(os.getpid()),
             "since": datetime.now(UTC).isoformat(" ", "seconds"),
-            "command": redacted(shlex.join(sys.orig_argv)),
+            "command": redact_secrets(shlex.join(sys.orig_argv)),
             "beats": 0,
             "released": False,
         }
@@ -82,7 +83,9 @@ class Lock:
         began = changed = time.monotonic()
         seen: tuple[int, dict[str, Any]] = (0, {})
         try:
-            while (highest := retried(self._highest))[1].get("token") != self._me["token"]:
+            while (highest := call_with_retries(self._highest))[1].get("token") != self._me[
+                "token"
+            ]:
                 (number, holder), now = highest, time.monotonic()
                 if highest != seen:
                     seen, changed = highest, now
@@ -90,9 +93,9 @@ class Lock:
                 if number and not (holder.get("released") or self._is_dead(holder) or expired):
                     self._wait(holder, now - began)
                     continue
-                path = self.place.path("lock", NAME.format(number + 1))
+                path = self.storage.path("lock", NAME.format(number + 1))
                 try:
-                    retried(partial(self.place.create, path, content))
+                    call_with_retries(partial(self.storage.create, path, content))
                 except FileExistsError:  # another has made it
                     pass
                 except FileNotFoundError:  # whoever has made one sweeps what is half written
@@ -100,10 +103,10 @@ class Lock:
                         raise
         except OSError as error:
             raise UsageError(
-                f"out={self.place.out} cannot be written ({error}); mend it or give another out="
+                f"out={self.storage.out} cannot be written ({error}); mend it or give another out="
             ) from None
         self._number, self._renewed = highest[0], time.monotonic()
-        self._path = self.place.path("lock", NAME.format(self._number))
+        self._path = self.storage.path("lock", NAME.format(self._number))
         self._thread = threading.Thread(target=self._beat, name="lock", daemon=True)
         self._thread.start()
         return self
@@ -113,7 +116,7 @@ class Lock:
         self._thread.join()
         if self._taker is None:
             try:
-                retried(partial(self._write, released=True))
+                call_with_retries(partial(self._write, released=True))
             except Exception as trouble:
                 logger.warning("%s is not released, it will expire: %s", self._path, trouble)
 
@@ -123,34 +126,34 @@ class Lock:
         Looks for itself where the heartbeat is late, as in a process that was suspended. A store
         that is away for a while ends no run: whoever takes over first fences its writers off.
         """
-        if self._taker is None and time.monotonic() - self._renewed > 2 * self.beat_s:
+        if self._taker is None and time.monotonic() - self._renewed > 2 * self.heartbeat_s:
             self._renew()
         if self._taker is not None:
             raise RunError(
-                f"out={self.place.out} was taken over by {_who(self._taker)} while this run was "
+                f"out={self.storage.out} was taken over by {_who(self._taker)} while this run was "
                 "silent; what is committed stays: run the same command to do the rest"
             )
         if (silent := time.monotonic() - self._renewed) > max(self.expiry_s, self.wait_s):
             raise RunError(
-                f"out={self.place.out}: its lock could not be renewed for {silent:.0f} s "
+                f"out={self.storage.out}: its lock could not be renewed for {silent:.0f} s "
                 f"({self._trouble}); run the same command to do the rest"
             )
 
     def _wait(self, holder: dict[str, Any], waited_s: float) -> None:
         """A moment longer for whoever holds it. Raises UsageError after `wait_s`."""
-        used = f"out={self.place.out} is in use by {_who(holder)}"
+        used = f"out={self.storage.out} is in use by {_who(holder)}"
         if waited_s >= self.wait_s:
             raise UsageError(
                 f"{used}, still so after {self.wait_s:g} s: wait longer (lock.wait_s), stop "
                 "that run, or give another out="
             )
         if not self._waited:
-            self.say(f"{used}; waiting up to {self.wait_s:g} s (lock.wait_s)")
+            self.log(f"{used}; waiting up to {self.wait_s:g} s (lock.wait_s)")
             self._waited = True
-        time.sleep(min(1.0, self.beat_s))
+        time.sleep(min(1.0, self.heartbeat_s))
 
     def _beat(self) -> None:
-        while not self._stop.wait(self.beat_s):
+        while not self._stop.wait(self.heartbeat_s):
             self._renew()
 
     def _renew(self) -> None:
@@ -163,10 +166,10 @@ class Lock:
                     self._taker = holder
                     return
                 self._write(beats=self._me["beats"] + 1)
-                for name in self.place.names("lock", unfinished=True):
+                for name in self.storage.list_names("lock", include_temporary=True):
                     if name < NAME.format(self._number):  # dots are first
                         with suppress(FileNotFoundError):
-                            self.place.fs.rm_file(self.place.path("lock", name))
+                            self.storage.fs.rm_file(self.storage.path("lock", name))
                 self._renewed = time.monotonic()
             except Exception as error:
                 self._trouble = error
@@ -177,12 +180,12 @@ class Lock:
         moment."""
         while numbers := [
             int(match[1])
-            for name in self.place.names("lock")
+            for name in self.storage.list_names("lock")
             if (match := GENERATION.fullmatch(name))
         ]:
             with suppress(FileNotFoundError):  # swept since it was listed: there is a higher one
-                path = self.place.path("lock", NAME.format(max(numbers)))
-                content: Any = self.place.fs.cat_file(path)
+                path = self.storage.path("lock", NAME.format(max(numbers)))
+                content: Any = self.storage.fs.cat_file(path)
                 with suppress(ValueError):
                     return max(numbers), json.loads(content)
                 return max(numbers), {}
@@ -190,7 +193,7 @@ class Lock:
 
     def _write(self, **said: Any) -> None:
         self._me |= said
-        self.place.write(self._path, json.dumps(self._me, indent=1).encode())
+        self.storage.write(self._path, json.dumps(self._me, indent=1).encode())
 
     def _is_dead(self, holder: dict[str, Any]) -> bool:
         """Whether the holder was a process of this machine that is no more."""
@@ -203,7 +206,7 @@ class Lock:
             return True
         except PermissionError:  # it lives, or its number does, as somebody else's
             return False
-        return started(holder["pid"]) != holder["started"]
+        return read_process_start_time(holder["pid"]) != holder["started"]
 
 
 def _who(holder: dict[str, Any]) -> str:
@@ -212,7 +215,7 @@ def _who(holder: dict[str, Any]) -> str:
     return f"{holder['host']} pid {holder['pid']} since {holder['since']}"
 
 
-def started(pid: int) -> str | None:
+def read_process_start_time(pid: int) -> str | None:
     """When a process began, which tells it from another of the same pid; None if it has ended."""
     try:
         said = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace")  # its name is cut anywhere
@@ -222,7 +225,7 @@ def started(pid: int) -> str | None:
     return None if state in "ZX" else fields[18]
 
 
-class LostError(RunError):
+class ClusterLostError(RunError):
     """Ray has died under the run, and would not answer a farewell."""
 
 
@@ -232,7 +235,7 @@ class StopSignal:
     A second signal ends at once."""
 
     signals: Sequence[int] = ()
-    until: float = math.inf
+    deadline: float = math.inf
     limit_s: float | None = None
     _signal: str | None = None
     _terminated: float = -math.inf
@@ -240,11 +243,11 @@ class StopSignal:
     @property
     def reason(self) -> str | None:
         """What asked first, if anything has."""
-        if self._signal is None and time.monotonic() > self.until:
+        if self._signal is None and time.monotonic() > self.deadline:
             return f"the time limit of {self.limit_s:g} s"
         return self._signal
 
-    def listen(self) -> None:
+    def install_handlers(self) -> None:
         """Take the signals from whoever has them."""
         for number in self.signals:
             signal.signal(number, self._asked)
@@ -253,7 +256,7 @@ class StopSignal:
         name = "Ctrl-C" if number == signal.SIGINT else signal.Signals(number).name
         if number == signal.SIGTERM:
             before, self._terminated = self._terminated, time.monotonic()
-            if self._terminated - before < ECHO_S:
+            if self._terminated - before < DUPLICATE_SIGTERM_S:
                 return
         if self._signal is not None:
             raise KeyboardInterrupt(name)
@@ -261,16 +264,16 @@ class StopSignal:
 
 
 @contextmanager
-def stop_of(settings: Mapping[str, Any]) -> Iterator[StopSignal]:
+def listen_for_stop(settings: Mapping[str, Any]) -> Iterator[StopSignal]:
     """What may end a run early, in this context. The time limit is kept with the grace in it.
     Python takes signals in the main thread alone: elsewhere only the time limit counts."""
     limit_s, grace_s = settings["cluster"]["time_limit_s"], settings["cluster"]["grace_s"]
     until = math.inf if limit_s is None else time.monotonic() + limit_s - grace_s
     main = threading.current_thread() is threading.main_thread()
     signals = (signal.SIGTERM, signal.SIGINT) if main else ()
-    stop = StopSignal(signals=signals, until=until, limit_s=limit_s)
+    stop = StopSignal(signals=signals, deadline=until, limit_s=limit_s)
     before = {number: signal.getsignal(number) for number in signals}
-    stop.listen()
+    stop.install_handlers()
     try:
         yield stop
     finally:

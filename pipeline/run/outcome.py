@@ -26,21 +26,22 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pipeline.counters import Counters
-from pipeline.data import dataset
-from pipeline.data.index import ShardIndex
+from pipeline.data import build_dataset
+from pipeline.data.tar_index import ShardIndex
 from pipeline.errors import RunError, UsageError
-from pipeline.run.worklist import Chosen
-from pipeline.storage import Committed, RunDir, Storage
-from pipeline.storage.writer import Identity
-from pipeline.system.failures import one_line, told
+from pipeline.run.worklist import ShardSelection
+from pipeline.storage import CommittedIndex, RunDir, Storage
+from pipeline.storage.writer import RowIdentity
+from pipeline.system.error_messages import format_one_line
+from pipeline.system.failures import format_failure_summary
 
 if TYPE_CHECKING:
     from pipeline.studies.work import Work
 
 logger = logging.getLogger(__name__)
 
-FILE = "finished.json"
-KEPT = 100
+CACHE_FILE = "finished.json"
+MAX_CACHE_ENTRIES = 100
 """Settings of a run directory, the last ones."""
 ASIDE = ("out", "cluster", "lock", "tracking", "max_failed", "retry", "until")
 """Settings on which no row depends."""
@@ -49,7 +50,7 @@ DATASETS = ("pipeline.data.shards.Shards", "pipeline.data.unpacked.Images")
 PLAIN = re.compile(r"[^./\\:~]*")
 """Text that names no file."""
 NO_REASON = "no reason"
-Requested = tuple["Addresses | Work", Iterable[Chosen]]
+RowRequest = tuple["CachedFingerprints | Work", Iterable[ShardSelection]]
 """Rows that are asked for of each image, and the images."""
 
 
@@ -59,25 +60,25 @@ class RowCounts:
     they should, and by reason how many of those there failed, whichever run made them."""
 
     expected: int = 0
-    there: int = 0
+    present: int = 0
     duplicates: int = 0
     failures: Counter[str] = field(default_factory=Counter)
 
     def __str__(self) -> str:
-        return f"{self.expected} expected, {self.there} rows, {self.duplicates} duplicates"
+        return f"{self.expected} expected, {self.present} rows, {self.duplicates} duplicates"
 
     def __add__(self, other: "RowCounts") -> "RowCounts":
         return RowCounts(
             expected=self.expected + other.expected,
-            there=self.there + other.there,
+            present=self.present + other.present,
             duplicates=self.duplicates + other.duplicates,
             failures=self.failures + other.failures,
         )
 
     @property
-    def lacking(self) -> RunError | None:
+    def missing_rows_error(self) -> RunError | None:
         """What is said where some are missing that nothing says why."""
-        missing = self.expected - self.there
+        missing = self.expected - self.present
         said = f"{missing} of {self.expected} rows are not there; run the same command again"
         return RunError(said) if missing else None
 
@@ -89,119 +90,125 @@ class Outcome:
     it early, if anything did."""
 
     images: int = 0
-    computed: int = 0
-    rows: int = 0
+    computed_images: int = 0
+    computed_rows: int = 0
     counters: Counters = field(default_factory=Counters)
     seconds: float = 0.0
     remarks: Sequence[str] = ()
-    counted: RowCounts = field(default_factory=RowCounts)
+    row_counts: RowCounts = field(default_factory=RowCounts)
     fingerprints: Mapping[str, str] = field(default_factory=dict)
     max_failed: float = 1.0
     error: UsageError | RunError | None = None
 
     @property
-    def trouble(self) -> UsageError | RunError | None:
+    def failure(self) -> UsageError | RunError | None:
         """Why it is no success: what ended it early, or that more than the share `max_failed` of
         the rows that are there failed, now or in an earlier run."""
-        there = self.counted
-        if self.error is None and there.failures.total() > self.max_failed * there.there:
+        there = self.row_counts
+        if self.error is None and there.failures.total() > self.max_failed * there.present:
             return RunError(
-                f"{self.failed}; that is more than max_failed={self.max_failed:g}: mend what can "
+                f"{self.failure_summary}; that is more than max_failed={self.max_failed:g}: mend what can "
                 "be mended and run the same command with retry=failed"
             )
         return self.error
 
     @property
-    def failed(self) -> str:
+    def failure_summary(self) -> str:
         """How many of the rows that are there failed, and why; empty where none did."""
-        return told(self.counted.failures, self.counted.there)
+        return format_failure_summary(self.row_counts.failures, self.row_counts.present)
 
-    def text(self) -> str:
+    def format_summary(self) -> str:
         """What there is to say of it; progress.json has what was spent."""
-        return "\n".join([f"{self.computed} images in {self.seconds:.0f} s", *self.remarks])
+        return "\n".join([f"{self.computed_images} images in {self.seconds:.0f} s", *self.remarks])
 
 
-def together(outcomes: Sequence[Outcome], counted: RowCounts) -> Outcome:
+def merge_outcomes(outcomes: Sequence[Outcome], counted: RowCounts) -> Outcome:
     """What several runs did that computed anything; `counted`: their rows, each once."""
     spent = [vars(one.counters) for one in outcomes]
     return Outcome(
         images=max((one.images for one in outcomes), default=0),
-        computed=sum(one.computed for one in outcomes),
-        rows=sum(one.rows for one in outcomes),
+        computed_images=sum(one.computed_images for one in outcomes),
+        computed_rows=sum(one.computed_rows for one in outcomes),
         counters=Counters(**{name: sum(one[name] for one in spent) for name in vars(Counters())}),
         seconds=sum(one.seconds for one in outcomes),
         remarks=outcomes[-1].remarks if outcomes else (),
-        counted=counted,
+        row_counts=counted,
     )
 
 
-def counted(run: RunDir, *asked: Requested) -> RowCounts:
+def count_rows(run: RunDir, *asked: RowRequest) -> RowCounts:
     """How many there are now of the rows that are asked for of some samples, those that are asked
     for twice counted once, and why some of them failed."""
-    every = [(one.fingerprints[name], facet) for one, _ in asked for name, facet in one.wanted]
+    every = [
+        (one.fingerprints[name], facet) for one, _ in asked for name, facet in one.expected_rows
+    ]
     pairs = list(dict.fromkeys(every))
     shards: dict[str, tuple[ShardIndex, np.ndarray]] = {}
     for one, chosen in asked:
-        mine = [pairs.index((one.fingerprints[name], facet)) for name, facet in one.wanted]
+        mine = [pairs.index((one.fingerprints[name], facet)) for name, facet in one.expected_rows]
         for index, places in chosen:
             none_nW = np.zeros((len(index), len(pairs)), bool)
             shards.setdefault(index.shard, (index, none_nW))[1][places[:, None], mine] = True
-    committed, failed = Committed.read(run, pairs), list[Identity]()
+    committed, failed = CommittedIndex.read(run, pairs), list[RowIdentity]()
     expected = present = duplicates = 0
     for index, wanted_nW in shards.values():
-        there = committed.of(index.shard, index.keys)
+        there = committed.get_shard_status(index.shard, index.keys)
         expected += int(wanted_nW.sum())
-        present += int(np.count_nonzero(there.rows_nW[wanted_nW]))
-        duplicates += int(np.maximum(there.rows_nW - 1, 0)[wanted_nW].sum())
+        present += int(np.count_nonzero(there.row_counts_nW[wanted_nW]))
+        duplicates += int(np.maximum(there.row_counts_nW - 1, 0)[wanted_nW].sum())
         for place, j in np.argwhere(there.failed_nW & wanted_nW).tolist():
             failed.append((index.shard, index.keys[place].as_py(), *pairs[j]))
     reasons = _reasons(run, {fingerprint for fingerprint, _ in pairs}) if failed else {}
     return RowCounts(
         expected=expected,
-        there=present,
+        present=present,
         duplicates=duplicates,
         failures=Counter(reasons.get(row, NO_REASON) for row in failed),
     )
 
 
-def _reasons(run: RunDir, fingerprints: Collection[str]) -> dict[Identity, str]:
+def _reasons(run: RunDir, fingerprints: Collection[str]) -> dict[RowIdentity, str]:
     """Why rows of these addresses failed."""
     mine = pa.array(sorted(fingerprints), pa.string())
 
-    def of_part(name: str, table: pa.Table) -> list[tuple[Identity, str]]:
+    def of_part(name: str, table: pa.Table) -> list[tuple[RowIdentity, str]]:
         bad = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
         failed = table.filter(pc.and_(bad, pc.is_in(table["fingerprint"], value_set=mine)))
-        identities = zip(*(failed[column].to_pylist() for column in run.kind.identity), strict=True)
+        identities = zip(
+            *(failed[column].to_pylist() for column in run.kind.identity_columns), strict=True
+        )
         errors = (error or NO_REASON for error in failed["error"].to_pylist())
         return list(zip(identities, errors, strict=True))
 
-    columns = [*run.kind.identity, "status", "error"]
-    return {place: error for found in run.each(columns, of_part) for place, error in found}
+    columns = [*run.kind.identity_columns, "status", "error"]
+    return {
+        place: error for found in run.map_part_tables(columns, of_part) for place, error in found
+    }
 
 
 @contextmanager
-def write_errors_named(out: str) -> Iterator[None]:
+def translate_write_errors(out: str) -> Iterator[None]:
     """Turn the store's errors, of whatever class, into a RunError of one line."""
     try:
         yield
     except (UsageError, RunError):
         raise
     except Exception as error:
-        reason = f"{type(error).__name__}: {one_line(error)}"
+        reason = f"{type(error).__name__}: {format_one_line(error)}"
         raise RunError(
             f"out={out}: rows cannot be committed ({reason}); what is staged there is kept: mend "
             "it and run the same command again"
         ) from error
 
 
-class Addresses(NamedTuple):
+class CachedFingerprints(NamedTuple):
     """Rows that are asked for of each image, and the address of each method's."""
 
     wanted: Sequence[tuple[str, Any]]
     fingerprints: Mapping[str, str]
 
 
-def origin_of(study: str, settings: Mapping[str, Any]) -> str | None:
+def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
     """A hash of all that addresses follow from; None where it may change without being seen."""
     others = ("plugins", "orders", "sweep")
     if any(map(settings.get, others)) or (settings.get("until") or {}).get("method"):
@@ -216,7 +223,7 @@ def origin_of(study: str, settings: Mapping[str, Any]) -> str | None:
     rest = {name: value for name, value in asked.items() if name not in ("model", "dataset")}
     rest |= {name: data.get(name) for name in ("keys", "class_names", "labels")}
     rest["model"] = model | {"name": "", "weights": "" if released else model["weights"]}
-    named = None if data.get("class_names") else dataset(settings).names()
+    named = None if data.get("class_names") else build_dataset(settings).names()
 
     root = Path(__file__).parents[1]
     files = [(str(path.relative_to(root)), path.stat()) for path in root.rglob("*.py")]
@@ -246,20 +253,20 @@ def origin_of(study: str, settings: Mapping[str, Any]) -> str | None:
     return digest.hexdigest()
 
 
-def remembered(place: Storage, origin: str | None) -> Addresses | None:
+def load_cached_fingerprints(place: Storage, origin: str | None) -> CachedFingerprints | None:
     """Those that follow from it, if they are known."""
     with suppress(OSError):  # whoever writes there is told
-        if found := place.noted(FILE, dict).get(origin):
-            return Addresses([(name, facet) for name, facet in found[0]], found[1])
+        if found := place.read_optional_json(CACHE_FILE, dict).get(origin):
+            return CachedFingerprints([(name, facet) for name, facet in found[0]], found[1])
     return None
 
 
-def keep(place: Storage, origin: str | None, found: Addresses) -> None:
+def save_cached_fingerprints(place: Storage, origin: str | None, found: CachedFingerprints) -> None:
     """Remember them; where that fails, the next command asks the model."""
     try:
-        known = place.noted(FILE, dict)
+        known = place.read_optional_json(CACHE_FILE, dict)
         if origin is not None and origin not in known:
-            last = dict([*known.items(), (origin, found)][-KEPT:])
-            place.write(place.path(FILE), json.dumps(last).encode())
+            last = dict([*known.items(), (origin, found)][-MAX_CACHE_ENTRIES:])
+            place.write(place.path(CACHE_FILE), json.dumps(last).encode())
     except Exception as error:
-        logger.debug("%s is not kept: %s", FILE, error)
+        logger.debug("%s is not kept: %s", CACHE_FILE, error)

@@ -22,11 +22,12 @@ from tqdm import tqdm
 from pipeline.counters import Counters
 from pipeline.errors import UsageError
 from pipeline.storage import Storage
-from pipeline.system.failures import grouped, reasons, redacted
+from pipeline.system.credentials import redact_secrets
+from pipeline.system.failures import format_failure_reasons, group_failure_reasons
 
 logger = logging.getLogger(__name__)
 
-SECONDS_PER_LINE = 10.0
+LINE_INTERVAL_S = 10.0
 AT_FIRST = 4.0
 """Seconds a line in the first minute, when one does not know yet whether it works."""
 SURE_S = 10.0
@@ -70,7 +71,7 @@ class Status:
     `cells`: of a sweep, as far as they have begun, and how many are `coming`."""
 
     images: int
-    known: bool = True
+    total_is_known: bool = True
     done: int = 0
     rows: int = 0
     rows_done: int = 0
@@ -81,9 +82,9 @@ class Status:
     actors: Sequence[ActorStatus] = ()
     slowest: tuple[str, float] | None = None
     cells: Sequence[CellStatus] = ()
-    coming: int = 0
+    pending_cells: int = 0
 
-    def after(self, before: "Status", name: str, *, coming: int) -> "Status":
+    def add_previous(self, before: "Status", name: str, *, pending_cells: int) -> "Status":
         """This and what was done before it; with a `name` it is a cell of a sweep, of which so many
         more are coming."""
         failed = sum(self.failures.values())
@@ -92,7 +93,7 @@ class Status:
         return replace(
             self,
             images=before.images + self.images,
-            known=self.known and not coming,
+            known=self.total_is_known and not pending_cells,
             done=before.done + self.done,
             rows=before.rows + self.rows,
             rows_done=before.rows_done + self.rows_done,
@@ -101,10 +102,10 @@ class Status:
             counters=Counters(*(one + other for one, other in spent)),
             actors=self.actors or before.actors,
             cells=[*before.cells, cell] if name else (),
-            coming=coming,
+            coming=pending_cells,
         )
 
-    def of(self, images: int) -> "Status":
+    def scale_to(self, images: int) -> "Status":
         """The same of more images, each of which takes as many forwards."""
         if not 0 < self.images < images:
             return self
@@ -113,7 +114,7 @@ class Status:
 
 
 @dataclass
-class Pace:
+class RateEstimator:
     """How fast a run is: by marks from the first forward on, less that before the first batches,
     which are slow.
 
@@ -124,23 +125,23 @@ class Pace:
 
     rate: float = 0.0
     percent: float = 0.0
-    to_go: tuple[float, float] | None = None
+    remaining_s: tuple[float, float] | None = None
     _marks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=RATES))
     _warm: bool = False
 
-    def add(self, now: float, status: Status) -> None:
+    def update(self, now: float, status: Status) -> None:
         """So far it is."""
         forwards, marks = status.counters.forwards, self._marks
-        whole = status.known and status.done >= status.images
+        whole = status.total_is_known and status.done >= status.images
         self.percent = 100.0 if whole else min(99.0, 100 * forwards / max(1, status.forwards))
-        if not marks or now - marks[-1][0] >= SECONDS_PER_LINE / 2:
+        if not marks or now - marks[-1][0] >= LINE_INTERVAL_S / 2:
             if not forwards:
                 marks.clear()
             marks.append((now, forwards))
             if len(marks) == 3 and not self._warm:
                 marks.popleft()
                 self._warm = True
-        (began, before), spread, self.to_go = marks[0], 0.5, None
+        (began, before), spread, self.remaining_s = marks[0], 0.5, None
         self.rate = max(0, forwards - before) / (now - began) if now > began else 0.0
         if self.rate and now - began >= SURE_S:
             rates = [(n1 - n0) / (t1 - t0) for (t0, n0), (t1, n1) in pairwise(marks)]
@@ -148,7 +149,7 @@ class Pace:
                 error = statistics.stdev(rates) / len(rates) ** 0.5
                 spread = min(0.5, max(0.05, 2 * error / self.rate))
             seconds = max(0, status.forwards - forwards) / self.rate
-            self.to_go = seconds / (1 + spread), seconds / (1 - spread)
+            self.remaining_s = seconds / (1 + spread), seconds / (1 - spread)
 
 
 @dataclass(eq=False)
@@ -163,50 +164,63 @@ class Progress(AbstractContextManager["Progress"]):
     started: float = field(default_factory=time.monotonic)
     clock: Callable[[], float] = time.monotonic
     stream: TextIO = field(default_factory=lambda: sys.stderr)
-    _told: float = -SECONDS_PER_LINE
-    _written: float = -SECONDS_PER_LINE
+    _told: float = -LINE_INTERVAL_S
+    _written: float = -LINE_INTERVAL_S
     _line: str = ""
     _stage: tuple[bool, ...] = ()
     _over: bool = False
-    _pace: Pace = field(default_factory=Pace)
+    _pace: RateEstimator = field(default_factory=RateEstimator)
     _status: Status = field(default_factory=partial(Status, images=0))
     _bar: Any = None
 
     def __call__(self, status: Status, state: str = "running") -> None:
         """Tell how far the run is, or in which `state` it has ended."""
         now, worked, ended = self.clock(), status.counters.forwards, state != "running"
-        over = status.known and status.done >= status.images > 0
+        over = status.total_is_known and status.done >= status.images > 0
         begun = status.in_flight > 0 or status.done > 0
-        stage = (status.known, begun, worked > 0, status.done > 0, bool(status.failures), over)
-        pause_s = AT_FIRST if now - self.started < 60 else SECONDS_PER_LINE
+        stage = (
+            status.total_is_known,
+            begun,
+            worked > 0,
+            status.done > 0,
+            bool(status.failures),
+            over,
+        )
+        pause_s = AT_FIRST if now - self.started < 60 else LINE_INTERVAL_S
         if ended:
             first, due = True, bool(self._stage) and not self._over
         else:
             first, self._stage, self._status = stage != self._stage, stage, status
             due = first or now - self._told >= pause_s
-            self._pace.add(now, status)
+            self._pace.update(now, status)
 
         if self.stream.isatty():
             self._draw(status, ended)
         elif due:
-            self._told, self._over = now, status.known and status.done >= status.images
+            self._told, self._over = now, status.total_is_known and status.done >= status.images
             images, *remarks = _remarks(status, self._pace)
             share = [f"{self._pace.percent:.0f} %"] if self._pace.rate else []
             line = ", ".join([images, *share, *remarks])
             if not worked:
-                line = line if status.known else f"indexing shards: {status.images} images found"
+                line = (
+                    line
+                    if status.total_is_known
+                    else f"indexing shards: {status.images} images found"
+                )
                 line += f", {now - self.started:.0f} s so far"
             if line != self._line:
                 self._line = line
                 print(line, file=self.stream, flush=True)
 
-        if self.out is not None and (first or now - self._written >= SECONDS_PER_LINE):
+        if self.out is not None and (first or now - self._written >= LINE_INTERVAL_S):
             self._written = now
-            said = report(status, self._pace, state) | {"seconds": round(now - self.started, 1)}
+            said = build_progress_record(status, self._pace, state) | {
+                "seconds": round(now - self.started, 1)
+            }
             try:
                 place = Storage(self.out)
                 place.write(
-                    place.path("progress.json"), json.dumps(redacted(said), indent=1).encode()
+                    place.path("progress.json"), json.dumps(redact_secrets(said), indent=1).encode()
                 )
             except Exception as error:  # which never fails a run
                 logger.debug("progress.json: %s", error)
@@ -233,17 +247,19 @@ class Progress(AbstractContextManager["Progress"]):
         self._bar.refresh()
 
 
-def report(status: Status, pace: Pace, state: str) -> dict[str, Any]:
+def build_progress_record(status: Status, pace: RateEstimator, state: str) -> dict[str, Any]:
     """What progress.json holds; docs/running.md explains the keys."""
-    span = pace.to_go if state == "running" else None
+    span = pace.remaining_s if state == "running" else None
     return {
         "state": state,
         "images": status.images,
-        "known": status.known,
+        "known": status.total_is_known,
         "done": status.done,
         "in_flight": status.in_flight,
         "failed_rows": sum(status.failures.values()),
-        "failures": {common: alike.total() for common, alike in reasons(status.failures)},
+        "failures": {
+            common: alike.total() for common, alike in group_failure_reasons(status.failures)
+        },
         "forwards": status.forwards,
         "share": round(pace.percent / 100, 4),
         "forwards_per_s": round(pace.rate, 2),
@@ -255,26 +271,28 @@ def report(status: Status, pace: Pace, state: str) -> dict[str, Any]:
     }
 
 
-def spoken(low_s: float, high_s: float) -> str:
+def format_duration_range(low_s: float, high_s: float) -> str:
     """A span of time as one would say it: "3 to 4 min"."""
     unit, name = next(((u, n) for u, n in ((3600, "h"), (60, "min")) if high_s >= 2 * u), (1, "s"))
     low, high = round(low_s / unit), max(1, round(high_s / unit))
     return f"{high} {name}" if low == high else f"{low} to {high} {name}"
 
 
-def _remarks(status: Status, pace: Pace) -> list[str]:
+def _remarks(status: Status, pace: RateEstimator) -> list[str]:
     """Images that are done, the time to go, and what is out of the ordinary."""
-    said = [f"{status.done}/{status.images}{'' if status.known else ' or more'} images"]
-    if status.known and status.done < status.images:
-        if span := pace.to_go:
-            said.append(f"{spoken(*span)} to go")
+    said = [f"{status.done}/{status.images}{'' if status.total_is_known else ' or more'} images"]
+    if status.total_is_known and status.done < status.images:
+        if span := pace.remaining_s:
+            said.append(f"{format_duration_range(*span)} to go")
         elif not pace.rate:
             said.append("starting")
     if status.cells:
         done = sum(cell.done >= cell.rows for cell in status.cells)
-        said.append(f"{done}/{len(status.cells) + status.coming} cells")
+        said.append(f"{done}/{len(status.cells) + status.pending_cells} cells")
     if status.failures:
-        said.append(f"{sum(status.failures.values())} rows failed: {grouped(status.failures)}")
+        said.append(
+            f"{sum(status.failures.values())} rows failed: {format_failure_reasons(status.failures)}"
+        )
     if silent := sum(actor.state == "silent" for actor in status.actors):
         said.append(f"{silent} of {len(status.actors)} workers silent")
     if status.slowest and pace.rate:

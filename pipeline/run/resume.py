@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pipeline import studies
-from pipeline.compat import settings as aliases
-from pipeline.data.index import ShardIndex
+from pipeline.compat import old_settings as aliases
+from pipeline.data.tar_index import ShardIndex
 from pipeline.errors import UsageError
 from pipeline.storage import RunDir, rewrite
 
@@ -24,7 +24,7 @@ NAMES = ("_target_", "name", "weights", "prototypes", "match")
 """Settings of a model that its addresses do not hold, but that may decide how it is read."""
 
 
-def drop_failed(run: RunDir, work: "Work") -> int:
+def drop_failed_rows(run: RunDir, work: "Work") -> int:
     """Drop the rows of this work that failed; returns how many."""
     mine = pa.array(sorted(work.fingerprints.values()))
 
@@ -32,10 +32,10 @@ def drop_failed(run: RunDir, work: "Work") -> int:
         bad = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
         return np.asarray(pc.and_(bad, pc.is_in(table["fingerprint"], value_set=mine)))
 
-    return rewrite.discard(run, failed)
+    return rewrite.discard_rows(run, failed)
 
 
-def drop_changed(
+def drop_changed_rows(
     run: RunDir,
     work: "Work",
     changed: Mapping[str, ShardIndex],
@@ -61,7 +61,7 @@ def drop_changed(
                 samples.add((shard, key))
         return found
 
-    dropped = rewrite.discard(run, stale)
+    dropped = rewrite.discard_rows(run, stale)
     for index in changed.values():
         n = sum(shard == index.shard for shard, _ in samples)
         if index.shard in alike:
@@ -76,16 +76,16 @@ def _contents(work: "Work", index: ShardIndex, pool: ThreadPoolExecutor) -> dict
     """Content of each sample by key, None where it cannot be read."""
 
     def content(place: int) -> tuple[str, str | None]:
-        ref = index.ref(place)
+        ref = index.get_ref(place)
         try:
-            return ref.key, work.sample(ref).content
+            return ref.key, work.read_sample(ref).content
         except ValueError:
             return ref.key, None
 
     return dict(pool.map(content, range(len(index))))
 
 
-def drop_replaced(
+def drop_outdated_rows(
     run: RunDir,
     settings: Mapping[str, Any],
     work: "Work",
@@ -100,7 +100,7 @@ def drop_replaced(
     """
     known = {} if known is None else known
     mine, prints = set(work.fingerprints.values()), {}
-    ways = {json.dumps(made, sort_keys=True): made for made in run.metadata()}
+    ways = {json.dumps(made, sort_keys=True): made for made in run.read_all_metadata()}
     for said, made in ways.items():
         then = made.get("fingerprints", {})
         if made.get("config") and not mine.issuperset(then.values()):
@@ -108,7 +108,7 @@ def drop_replaced(
                 known[said] = _addresses(run.kind.study, made, settings, work)
             now = known[said]
             prints |= {then[m]: now[m] for m in then if now.get(m) in mine - {then[m]}}
-    return rewrite.supersede(run, prints) if prints else 0
+    return rewrite.supersede_fingerprints(run, prints) if prints else 0
 
 
 def _addresses(
@@ -116,13 +116,15 @@ def _addresses(
 ) -> Mapping[str, str]:
     """What rows of a part's settings have for an address today, by method; none where they are of
     another model than this work's."""
-    then, now = (aliases.current(one.get("model") or {}) for one in (made["config"], settings))
+    then, now = (
+        aliases.upgrade_settings(one.get("model") or {}) for one in (made["config"], settings)
+    )
     if made.get("weights_hash") != work.model.weights_hash or any(
         then.get(name) != now.get(name) for name in NAMES
     ):
         return {}
     today = {"plugins": settings.get("plugins", []), "published": {}, "table": None}
     try:
-        return studies.build(study, made["config"] | today, model=work.model).fingerprints
+        return studies.build_work(study, made["config"] | today, model=work.model).fingerprints
     except (UsageError, KeyError):  # it cannot be asked for any more
         return {}

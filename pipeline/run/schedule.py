@@ -18,12 +18,12 @@ from typing import Any, NamedTuple
 
 from pipeline.counters import Counters
 from pipeline.data import SampleRef
-from pipeline.storage import Part
+from pipeline.storage import PartRef
 
 Image = tuple[int, int]
 """Number of a shard, and a place in its index."""
-AHEAD_S = 20.0
-PATIENCE_S = 2.0
+PREFETCH_S = 20.0
+REPORT_INTERVAL_S = 2.0
 REPORTS_PER_S = 500
 """What a driver can hear in all: of many actors, each reports less often."""
 SETTLED_S, MEMORY_S = 1.0, 60.0
@@ -37,7 +37,7 @@ class Span(NamedTuple):
     start: int
     stop: int
 
-    def images(self) -> list[Image]:
+    def list_images(self) -> list[Image]:
         """Each."""
         return [(self.shard, place) for place in range(self.start, self.stop)]
 
@@ -48,7 +48,7 @@ class Lease(NamedTuple):
     image: Image
     ref: SampleRef
     wanted: Sequence[tuple[str, Any]]
-    orders: Mapping[tuple[str, Any], Part] = {}
+    orders: Mapping[tuple[str, Any], PartRef] = {}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -68,12 +68,12 @@ class ActorReport:
     failures: Mapping[str, int]
     in_flight: int = 0
     oldest: tuple[Image, float] | None = None
-    longest: float = 0.0
-    old: Sequence[Image] = ()
+    longest_image_s: float = 0.0
+    slow_images: Sequence[Image] = ()
     counters: Counters
     seconds: float
     sealed: int = 0
-    refused: Exception | None = None
+    commit_error: Exception | None = None
 
 
 @dataclass
@@ -81,11 +81,11 @@ class ActorState:
     """What is known of one actor. Speed is in images a second."""
 
     window: int
-    heard: float
+    last_report_at: float
     held: dict[Image, None] = field(default_factory=dict)
     done: int = 0
     speed: float = 0.0
-    patience_s: float = PATIENCE_S
+    report_interval_s: float = REPORT_INTERVAL_S
     suspect: bool = False
     leaving: bool = False  # it gets nothing more
     since: float = 0.0
@@ -116,7 +116,7 @@ class CrashBisection:
         if deaths:
             self.deaths[images[0]] = deaths
 
-    def died(self, images: Sequence[Image], *, suspect: bool) -> Image | None:
+    def record_death(self, images: Sequence[Image], *, suspect: bool) -> Image | None:
         """Take back what a dead actor had in flight; `suspect` if it was given as a group.
 
         Returns the image to give up, if there is one.
@@ -146,8 +146,8 @@ class Schedule:
     states: dict[str, ActorState] = field(default_factory=dict)
     waiting: int = 0
     done: int = 0
-    more: bool = False  # whether images will be offered, nobody knows how many
-    coming: int = 0  # actors that will be up soon
+    expects_more_images: bool = False  # whether images will be offered, nobody knows how many
+    starting_actors: int = 0  # actors that will be up soon
     stopping: bool = False  # nobody gets anything more
     _todo: deque[Span] = field(default_factory=deque)
     _held: int = 0  # by all states
@@ -155,20 +155,20 @@ class Schedule:
     _measured: int = 0  # states whose speed is known
 
     @property
-    def finished(self) -> bool:
+    def is_finished(self) -> bool:
         """Nothing waits and nothing is under way, of all that was offered."""
         return not (self.waiting or self.suspects.groups or self._held)
 
-    def offer(self, span: Span) -> None:
+    def add_span(self, span: Span) -> None:
         """More to do."""
         self._todo.append(span)
         self.waiting += span.stop - span.start
 
-    def up(self, actor: str, window: int, now: float) -> None:
+    def add_actor(self, actor: str, window: int, now: float) -> None:
         """An actor is ready for work, of which `window` images can be under way."""
-        self.states[actor] = ActorState(window=window, heard=now, since=now)
+        self.states[actor] = ActorState(window=window, last_report_at=now, since=now)
 
-    def returned(self, actor: str, images: Collection[Image]) -> None:
+    def take_back_images(self, actor: str, images: Collection[Image]) -> None:
         """What an actor that leaves has not begun, by its own account, goes to others."""
         held = self.states[actor].held
         back = [image for image in images if image in held]
@@ -177,22 +177,22 @@ class Schedule:
         self._held -= len(back)
         self._return(back)
 
-    def give(self, actor: str, now: float) -> list[Span]:
+    def assign_images(self, actor: str, now: float) -> list[Span]:
         """What an actor is to have besides what it holds, perhaps nothing."""
         state = self.states[actor]
         if not state.held:
-            state.heard = now  # it had nothing to tell, however long
+            state.last_report_at = now  # it had nothing to tell, however long
         if self.stopping or state.leaving or (state.suspect and state.held):
             return []
         state.suspect = bool(self.suspects.groups) and not state.held
         if state.suspect:
             taken = _spans(self.suspects.groups.popleft())
         else:
-            unmeasured = len(self.states) - self._measured + self.coming
+            unmeasured = len(self.states) - self._measured + self.starting_actors
             mean = self._speed / self._measured if self._measured else 1.0
             share = (state.speed or mean) / (self._speed + mean * unmeasured)
-            level = state.window + math.ceil(state.speed * AHEAD_S)  # what it should hold now
-            if not self.more:
+            level = state.window + math.ceil(state.speed * PREFETCH_S)  # what it should hold now
+            if not self.expects_more_images:
                 level = max(1, min(level, math.ceil(self.waiting * share)))
             taken, count = list[Span](), min(self.waiting, level - len(state.held))
             while count > 0:
@@ -208,18 +208,20 @@ class Schedule:
         state.held.update(dict.fromkeys(images))
         return taken
 
-    def next_report(self, actor: str) -> tuple[int, float]:
+    def plan_next_report(self, actor: str) -> tuple[int, float]:
         """When an actor is to report: with so many images left, so that it never waits for more, or
         else after so many seconds."""
         state = self.states[actor]
-        state.patience_s = max(PATIENCE_S, (len(self.states) + self.coming) / REPORTS_PER_S)
-        low = min(len(state.held) - 1, state.window + int(state.speed * AHEAD_S / 2))
-        return low, state.patience_s
+        state.report_interval_s = max(
+            REPORT_INTERVAL_S, (len(self.states) + self.starting_actors) / REPORTS_PER_S
+        )
+        low = min(len(state.held) - 1, state.window + int(state.speed * PREFETCH_S / 2))
+        return low, state.report_interval_s
 
-    def heard(self, actor: str, done: Collection[Image], now: float) -> None:
+    def record_report(self, actor: str, done: Collection[Image], now: float) -> None:
         """An actor has made these images durable, and is alive."""
         state = self.states[actor]
-        state.heard = now
+        state.last_report_at = now
         before, held = state.speed, len(state.held)
         for image in done:
             state.held.pop(image, None)
@@ -236,13 +238,13 @@ class Schedule:
         self._speed += state.speed - before
         self._measured += bool(state.speed) - bool(before)
 
-    def down(
+    def remove_actor(
         self,
         actor: str,
         durable: Collection[Image],
         *,
-        guilty: bool,
-        among: Collection[Image] | None = None,
+        blame_images: bool,
+        likely_culprits: Collection[Image] | None = None,
     ) -> Image | None:
         """An actor is no more; `durable`: images of it that are, told of or not. `guilty`: an image
         may have killed it, one of `among` where it is known so well, rather than a store, a node or
@@ -255,28 +257,28 @@ class Schedule:
         self.done += len(state.held) - len(lost)
         if not lost:
             return None
-        if not guilty and not state.suspect:
+        if not blame_images and not state.suspect:
             begun, rest = [], lost
-        elif among and not state.suspect:
-            begun = [image for image in lost if image in among]
-            rest = [image for image in lost if image not in among]
+        elif likely_culprits and not state.suspect:
+            begun = [image for image in lost if image in likely_culprits]
+            rest = [image for image in lost if image not in likely_culprits]
         else:
             begun, rest = lost[: state.window], lost[state.window :]
         self._return(rest)
-        if not guilty:
+        if not blame_images:
             self.suspects.add(begun)
             return None
-        given_up = self.suspects.died(begun, suspect=state.suspect)
+        given_up = self.suspects.record_death(begun, suspect=state.suspect)
         self.done += given_up is not None
         return given_up
 
-    def late(self, longest: dict[str, float], now: float) -> list[str]:
+    def find_overdue_actors(self, longest: dict[str, float], now: float) -> list[str]:
         """Actors to end: silent, or with an image under way, longer than the deadline. `longest`:
         the most seconds that an image of each had taken when it was last heard of."""
         return [
             name
             for name, state in self.states.items()
-            if state.held and now - state.heard + longest.get(name, 0.0) > self.deadline_s
+            if state.held and now - state.last_report_at + longest.get(name, 0.0) > self.deadline_s
         ]
 
     def _return(self, images: Sequence[Image]) -> None:

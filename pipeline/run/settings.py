@@ -18,7 +18,7 @@ class ClusterSettings(TypedDict):
     time_limit_s: float | None
 
 
-ENVIRONMENT = {
+WORKER_ENVIRONMENT = {
     "GOMP_SPINCOUNT": "3000",
     "MALLOC_ARENA_MAX": "1",
     "MALLOC_MMAP_MAX_": "0",

@@ -12,11 +12,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.game import Ask, Game, Objective, Outputs
+from pipeline.game import Game, Objective, Outputs, Query
 
 
 @dataclass(frozen=True)
-class Scored:
+class SetValues:
     """F of C sets. `shown`, `left`: the model's outputs where the picked players, or all others,
     are visible, for those of the two that F looks at. `reached_C`: where the prediction is what the
     score wants it to be."""
@@ -29,8 +29,8 @@ class Scored:
     def __len__(self) -> int:
         return self.value_C.shape[0]
 
-    def __getitem__(self, rows: Any) -> "Scored":
-        return Scored(
+    def __getitem__(self, rows: Any) -> "SetValues":
+        return SetValues(
             self.value_C[rows],
             self.reached_C[rows],
             None if self.shown is None else self.shown[rows],
@@ -38,12 +38,12 @@ class Scored:
         )
 
     @property
-    def rows(self) -> list["Scored"]:
+    def rows(self) -> list["SetValues"]:
         """One for each set."""
         return [self[row : row + 1] for row in range(len(self))]
 
     @classmethod
-    def cat(cls, parts: Sequence["Scored"]) -> "Scored":
+    def cat(cls, parts: Sequence["SetValues"]) -> "SetValues":
         """Rows of all parts, at least one, in order."""
 
         def joined(name: str) -> Outputs | None:
@@ -72,51 +72,51 @@ class SetFunction(Protocol):
         """In units of F."""
         ...
 
-    def __call__(self, picked_CN: Tensor) -> Generator[Ask, Any, Scored]:
+    def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
         """Coroutine: F of sets, bool (C, N), True = picked."""
         ...
 
 
 @runtime_checkable
-class Chanced(Protocol):
+class HasProbability(Protocol):
     """A set function that knows a probability that it stands for."""
 
-    def chance(self, scored: Scored) -> float | None:
+    def chance(self, scored: SetValues) -> float | None:
         """Whose log-odds are F, at one set; None where F is no log-odds."""
         ...
 
 
-def chance(value: SetFunction, scored: Scored) -> float | None:
+def get_probability(value: SetFunction, scored: SetValues) -> float | None:
     """The probability whose log-odds are F, at one set; None where F is no log-odds."""
-    return value.chance(scored) if isinstance(value, Chanced) else None
+    return value.chance(scored) if isinstance(value, HasProbability) else None
 
 
-def slope(value: SetFunction, scored: Scored) -> float:
+def get_curve_slope(value: SetFunction, scored: SetValues) -> float:
     """What a unit of F is in probability, at one set; 1 where F is no log-odds."""
-    p = chance(value, scored)
+    p = get_probability(value, scored)
     return 1.0 if p is None else p * (1 - p)
 
 
-def height(value: SetFunction, scored: Scored) -> float:
+def get_curve_height(value: SetFunction, scored: SetValues) -> float:
     """Of the curve at one set: the probability where F is its log-odds, else F."""
-    p = chance(value, scored)
+    p = get_probability(value, scored)
     return float(scored.value_C[0]) if p is None else p
 
 
-def heights(value: SetFunction, path: Iterable[Scored]) -> np.ndarray:
+def get_curve_heights(value: SetFunction, path: Iterable[SetValues]) -> np.ndarray:
     """Of the curve after each player of an order (K,); `path`: F of one set each."""
-    return np.array([height(value, scored) for scored in path])
+    return np.array([get_curve_height(value, scored) for scored in path])
 
 
-def rise(value: SetFunction, scored: Scored, more: float) -> float:
+def predict_curve_rise(value: SetFunction, scored: SetValues, more: float) -> float:
     """What the curve rises by at one set if F is `more` larger there."""
-    p = chance(value, scored)
+    p = get_probability(value, scored)
     return more if p is None else float((scored.value_C[0] + more).sigmoid()) - p
 
 
-def drop(value: SetFunction, before: Scored, after: Scored) -> float:
+def compute_curve_drop(value: SetFunction, before: SetValues, after: SetValues) -> float:
     """What the curve falls by from one set to another."""
-    return height(value, before) - height(value, after)
+    return get_curve_height(value, before) - get_curve_height(value, after)
 
 
 class Score(Protocol):
@@ -131,6 +131,6 @@ class Score(Protocol):
         """Forwards spent once, and for each set."""
         ...
 
-    def open(self, game: Game) -> Generator[Ask, Any, SetFunction]:
+    def open(self, game: Game) -> Generator[Query, Any, SetFunction]:
         """Coroutine: ask for what all sets need (features of single regions, say)."""
         ...

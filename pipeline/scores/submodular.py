@@ -14,19 +14,19 @@ from torch import Tensor
 
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Coalitions, Game, Objective, Outputs
-from pipeline.scores import Scored
-from pipeline.scores.terms import Need, Seen, Term
+from pipeline.game import Coalitions, Game, Objective, Outputs, Query
+from pipeline.scores import SetValues
+from pipeline.scores.terms import Term, TermInputs, TermRequirement
 from pipeline.scores.terms.collaboration import Collaboration
 from pipeline.scores.terms.confidence import Confidence
 from pipeline.scores.terms.consistency import Consistency
-from pipeline.scores.terms.effectiveness import Effectiveness, distances
+from pipeline.scores.terms.effectiveness import Effectiveness, compute_angular_distances
 
 TIE = 2e-6
 """Of each term: just above fp32 noise in a probability."""
 
 
-def iclr() -> dict[str, Term]:
+def build_iclr_terms() -> dict[str, Term]:
     """The four terms of the paper, each of weight 1, as its code computes them."""
     return {
         "confidence": Confidence(),
@@ -42,7 +42,7 @@ class Submodular(Component):
 
     component_id: ClassVar[str] = "pipeline.scores.submodular.Submodular"
 
-    terms: Mapping[str, Term] = field(default_factory=iclr)
+    terms: Mapping[str, Term] = field(default_factory=build_iclr_terms)
 
     def __post_init__(self):
         if not self.used:
@@ -54,7 +54,7 @@ class Submodular(Component):
         return [term for term in self.terms.values() if term.weight]
 
     @property
-    def needs(self) -> set[Need]:
+    def needs(self) -> set[TermRequirement]:
         return {need for term in self.used for need in term.needs}
 
     @property
@@ -69,7 +69,7 @@ class Submodular(Component):
         once = n_players * ("singles" in self.needs) + ("whole" in self.needs)
         return once, max(1, len({"shown", "left"} & self.needs))
 
-    def open(self, game: Game) -> Generator[Ask, Any, "SubmodularValue"]:
+    def open(self, game: Game) -> Generator[Query, Any, "SubmodularValue"]:
         """Ask for features of single players and of the whole image."""
         needs, n_players = self.needs, game.n_players
         entropy, distances_NN, whole_1D = "entropy" in needs, None, None
@@ -77,12 +77,12 @@ class Submodular(Component):
             alone_NN = torch.eye(n_players, dtype=torch.bool)
             alone: Outputs = yield Coalitions(alone_NN, entropy, features=True)
             assert alone.features_CD is not None
-            distances_NN = distances(alone.features_CD)
+            distances_NN = compute_angular_distances(alone.features_CD)
         if "whole" in needs:
             everyone_CN = torch.ones(1, n_players, dtype=torch.bool)
             whole: Outputs = yield Coalitions(everyone_CN, entropy, features=True)
             whole_1D = whole.features_CD
-        known = Seen(
+        known = TermInputs(
             picked_CN=torch.zeros(1, n_players, dtype=torch.bool),
             shown=game.ends[:1],
             left=game.ends[1:],
@@ -95,13 +95,13 @@ class Submodular(Component):
 class SubmodularValue:
     """See `Submodular`; `empty`: what is known where no player is picked."""
 
-    def __init__(self, score: Submodular, empty: Seen):
+    def __init__(self, score: Submodular, empty: TermInputs):
         self._terms, self._needs, self._empty = score.used, score.needs, empty
         self.tie = TIE * sum(abs(term.weight) for term in self._terms)
         told = "features" not in self._needs  # the end points have none
         self.start = float(self._value(empty)[0]) if told else None
 
-    def __call__(self, picked_CN: Tensor) -> Generator[Ask, Any, Scored]:
+    def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
         """Coroutine: one coalition a set and side."""
         needs, sets = self._needs, len(picked_CN)
         shows, leaves = "shown" in needs or "left" not in needs, "left" in needs
@@ -112,9 +112,9 @@ class SubmodularValue:
         left = outputs[-sets:] if leaves else None
         seen = replace(self._empty, picked_CN=picked_CN, shown=shown, left=left)
         reached_C = shown.top1_C if shown is not None else ~outputs.top1_C
-        return Scored(self._value(seen), reached_C, _plain(shown), _plain(left))
+        return SetValues(self._value(seen), reached_C, _plain(shown), _plain(left))
 
-    def _value(self, seen: Seen) -> Tensor:
+    def _value(self, seen: TermInputs) -> Tensor:
         values = [term.weight * term(seen) for term in self._terms]
         return torch.stack(values).sum(0)
 

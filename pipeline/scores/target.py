@@ -12,10 +12,10 @@ import torch
 from torch import Tensor
 
 from pipeline.components.limits import Component, one_of, setting
-from pipeline.game import Ask, Coalitions, Game, Objective, Outputs
-from pipeline.scores import Scored
+from pipeline.game import Coalitions, Game, Objective, Outputs, Query
+from pipeline.scores import SetValues
 
-TIES = {"log_odds": 1e-5, "probability": 1e-7}
+TIE_TOLERANCES = {"log_odds": 1e-5, "probability": 1e-7}
 """Just above fp32 noise, so that batching cannot decide between players that make no difference (a
 patch equal to its fill, say)."""
 
@@ -37,7 +37,7 @@ class Target(Component, place="score"):
     def forwards(self, n_players: int) -> tuple[int, int]:
         return 0, 1
 
-    def open(self, game: Game) -> Generator[Ask, Any, "TargetValue"]:
+    def open(self, game: Game) -> Generator[Query, Any, "TargetValue"]:
         yield from ()
         start = game.ends[:1] if self.visible == "picked" else game.ends[1:]
         return TargetValue(self, start)
@@ -48,24 +48,24 @@ class TargetValue:
 
     def __init__(self, score: Target, empty: Outputs):
         self._score = score
-        self.tie = TIES[score.read]
+        self.tie = TIE_TOLERANCES[score.read]
         self.start = float(self._value(empty)[0])
         # raised by hiding players, a target that is predicted anyway has nowhere to get
         raises = score.visible == "others" and score.sign > 0
         self._never = raises and bool(empty.top1_C[0])
 
-    def __call__(self, picked_CN: Tensor) -> Generator[Ask, Any, Scored]:
+    def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
         picked = self._score.visible == "picked"
         outputs: Outputs = yield Coalitions(picked_CN if picked else ~picked_CN)
         reached_C = outputs.top1_C if self._score.sign > 0 else ~outputs.top1_C
-        return Scored(
+        return SetValues(
             self._value(outputs),
             torch.zeros_like(reached_C) if self._never else reached_C,
             outputs if picked else None,
             None if picked else outputs,
         )
 
-    def chance(self, scored: Scored) -> float | None:
+    def chance(self, scored: SetValues) -> float | None:
         """That of the target, or of the others where the score's sign is -1."""
         outputs = scored.left if scored.shown is None else scored.shown
         if self._score.read == "probability" or outputs is None or outputs.is_scalar:

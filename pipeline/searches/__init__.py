@@ -13,9 +13,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.game import Ask, Game
-from pipeline.players import prefixes
-from pipeline.scores import Scored, SetFunction, height
+from pipeline.game import Game, Query
+from pipeline.players import build_prefix_coalitions
+from pipeline.scores import SetFunction, SetValues, get_curve_height
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,20 +39,20 @@ class Stop:
         """Players at the most."""
         return n_players if self.budget is None else min(self.budget, n_players)
 
-    def slow(self, value: SetFunction, scored: Scored, picked: int) -> bool:
+    def slow(self, value: SetFunction, scored: SetValues, picked: int) -> bool:
         """Whether so many players have fallen behind the pace; `scored`: F of them, one row."""
-        return self.pace is not None and height(value, scored) < self.pace * (picked - 1)
+        return self.pace is not None and get_curve_height(value, scored) < self.pace * (picked - 1)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Found:
+class SearchResult:
     """An order, a prefix of one where the search stopped. `path`: F after each of its players, None
     where the order is empty or the search did not see it; `singles`: F of each player alone, where
     it did; `details`: what a row says of how it was found."""
 
     order: list[int]
-    path: Scored | None = None
-    singles: Scored | None = None
+    path: SetValues | None = None
+    singles: SetValues | None = None
     details: dict[str, Any] | None = None
 
 
@@ -63,7 +63,9 @@ class Search(Protocol):
         """At the most, of all sets asked for."""
         ...
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Coroutine: ask for F of sets, return an order."""
         ...
 
@@ -80,8 +82,8 @@ class Walk:
         self._now = -np.inf if value.start is None else value.start
         self.picked_N = np.zeros(game.n_players, dtype=bool)
         self.order: list[int] = []
-        self._path: list[Scored] = []
-        self.singles: Scored | None = None
+        self._path: list[SetValues] = []
+        self.singles: SetValues | None = None
         self.done = self._most == 0
 
     def fork(self) -> "Walk":
@@ -107,29 +109,29 @@ class Walk:
         return self._now
 
     @property
-    def path(self) -> Scored | None:
+    def path(self) -> SetValues | None:
         """F after each pick, None before the first."""
-        return Scored.cat(self._path) if self._path else None
+        return SetValues.cat(self._path) if self._path else None
 
-    def found(self, details: dict[str, Any] | None = None) -> Found:
+    def found(self, details: dict[str, Any] | None = None) -> SearchResult:
         """How far it has come."""
-        return Found(order=self.order, path=self.path, singles=self.singles, details=details)
+        return SearchResult(order=self.order, path=self.path, singles=self.singles, details=details)
 
-    def scored(self, players: np.ndarray) -> Generator[Ask, Any, Scored]:
+    def scored(self, players: np.ndarray) -> Generator[Query, Any, SetValues]:
         """Coroutine: F of what is picked and each of these players."""
-        scored = yield from self._value(joined(self.picked_N, players))
+        scored = yield from self._value(build_candidate_sets(self.picked_N, players))
         if self.singles is None and not self.order and len(players) == len(self.picked_N):
             self.singles = scored
         return scored
 
-    def pick(self, players: np.ndarray) -> Generator[Ask, Any, tuple[int, Scored]]:
+    def pick(self, players: np.ndarray) -> Generator[Query, Any, tuple[int, SetValues]]:
         """Coroutine: take the best of these players; its place among them, and F with each."""
         scored = yield from self.scored(players)
-        best = first_best(scored.value_C, self._value.tie)
+        best = argmax_with_ties(scored.value_C, self._value.tie)
         self.take(int(players[best]), scored[best : best + 1])
         return best, scored
 
-    def take(self, player: int, scored: Scored) -> None:
+    def take(self, player: int, scored: SetValues) -> None:
         """Pick a player unless that is to be stopped before; `scored`: F with it, one row."""
         value, stop = float(scored.value_C.numpy()[0]), self._stop
         area = self._area + self._share_N[player]
@@ -146,40 +148,40 @@ class Walk:
         slow = stop.slow(self._value, scored, len(self.order))
         self.done = flipped or reached or slow or len(self.order) >= self._most
         if stop.short is not None:
-            self._short += 1 - height(self._value, scored)
+            self._short += 1 - get_curve_height(self._value, scored)
             self.done = self.done or self._short >= stop.short
 
-    def follow(self, order: Iterable[int], rows: Iterable[Scored]) -> None:
+    def follow(self, order: Iterable[int], rows: Iterable[SetValues]) -> None:
         """Pick players whose order is known, until one of them is to stop; `rows`: F with each."""
         for player, scored in zip(order, rows, strict=True):
             self.take(player, scored)
 
 
-def ended(
+def append_players(
     walk: Walk, value: SetFunction, tail: Sequence[int], n_players: int
-) -> Generator[Ask, Any, None]:
+) -> Generator[Query, Any, None]:
     """Coroutine: walk on to players whose order is known."""
     tail = list(tail)[: walk.left]
     if not tail:
         return
-    sets_CN = prefixes([*walk.order, *tail], n_players)[-len(tail) :]
+    sets_CN = build_prefix_coalitions([*walk.order, *tail], n_players)[-len(tail) :]
     scored = yield from value(sets_CN)
     walk.follow(tail, scored.rows)
 
 
-def joined(picked_N: np.ndarray, candidates: np.ndarray) -> Tensor:
+def build_candidate_sets(picked_N: np.ndarray, candidates: np.ndarray) -> Tensor:
     """Sets (C, N): the picked players and one candidate each."""
     sets_CN = picked_N[None].repeat(len(candidates), 0)
     sets_CN[np.arange(len(candidates)), candidates] = True
     return torch.from_numpy(sets_CN)
 
 
-def first_best(value_C: Tensor, tie: float) -> int:
+def argmax_with_ties(value_C: Tensor, tie: float) -> int:
     """Index of the largest value; the lowest index among those within `tie` of it."""
     values = value_C.numpy()
     return int((values >= values[values.argmax()] - values.dtype.type(tie)).argmax())
 
 
-def falling(value_C: Tensor) -> np.ndarray:
+def argsort_descending(value_C: Tensor) -> np.ndarray:
     """Indices by falling value; the lowest index first among equals."""
     return np.argsort(-value_C.numpy(), kind="stable")

@@ -21,10 +21,10 @@ from torch import Tensor
 
 from pipeline.components.limits import Component, at_least, between, setting
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
-from pipeline.scores import Scored, SetFunction, drop
-from pipeline.searches import Found, Stop, Walk, falling, joined
-from pipeline.searches.probes.kv_frozen import KvFrozen, probed
+from pipeline.game import Game, Query
+from pipeline.scores import SetFunction, SetValues, compute_curve_drop
+from pipeline.searches import SearchResult, Stop, Walk, argsort_descending, build_candidate_sets
+from pipeline.searches.probes.kv_frozen import KvFrozen, run_with_probe
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,20 +61,22 @@ class Backward(Component, place="search"):
         asked = [max(remain - 1, 2 if self._probe(remain) else 1) for remain in rounds]
         return per_set * (1 + sum(asked) + sum(map(self._most, rounds)))
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Rounds until one player remains, then the walk from the front."""
         walk = Walk(value, game, stop)
         yield from self.finish(walk, value)
         return walk.found()
 
-    def finish(self, walk: Walk, value: SetFunction) -> Generator[Ask, Any, None]:
+    def finish(self, walk: Walk, value: SetFunction) -> Generator[Query, Any, None]:
         """Coroutine: order whom the walk has not picked, and walk on."""
         tail, path = yield from self.ordered(~walk.picked_N, walk.picked_N, value)
         walk.follow(tail, path)
 
     def ordered(
         self, among_N: np.ndarray, front_N: np.ndarray, value: SetFunction
-    ) -> Generator[Ask, Any, tuple[list[int], list[Scored]]]:
+    ) -> Generator[Query, Any, tuple[list[int], list[SetValues]]]:
         """Coroutine: the order of some players behind those of the front, and F after each."""
         gone_N = ~(among_N | front_N)
         left = _Removed(value, gone_N, [(yield from value(torch.from_numpy(~gone_N[None])))])
@@ -82,16 +84,18 @@ class Backward(Component, place="search"):
             yield from self._round(left, rest)
         return [*rest.tolist(), *left.gone[::-1]], left.path[::-1]
 
-    def _round(self, left: "_Removed", rest: np.ndarray) -> Generator[Ask, Any, None]:
+    def _round(self, left: "_Removed", rest: np.ndarray) -> Generator[Query, Any, None]:
         """Coroutine: one scoring of `rest`, and its best share let go one by one."""
         question, probe = left.value(left.without(rest)), self._probe(len(rest))
-        scored = yield from question if probe is None else probed(question, probe)
+        scored = yield from question if probe is None else run_with_probe(question, probe)
         # of equals the highest index goes first: the reverse has the lowest first
-        leaving = len(rest) - 1 - falling(scored.value_C.flip(0))[: self._most(len(rest))]
+        leaving = (
+            len(rest) - 1 - argsort_descending(scored.value_C.flip(0))[: self._most(len(rest))]
+        )
         missed = 0.0 if probe else min(left.gain(scored[leaving[-1:]]), 0.0)
         if not probe:
             left.let_go(int(rest[leaving[0]]), scored[leaving[:1]])
-        stay: dict[int, Scored] = {}
+        stay: dict[int, SetValues] = {}
         ranked = left.path[-1]
         for player in rest[leaving if probe else leaving[1:]].tolist():
             if probe and self._stale(left, ranked):
@@ -104,7 +108,7 @@ class Backward(Component, place="search"):
         if len(stay) == len(leaving):  # one has to
             left.let_go(*max(stay.items(), key=lambda one: float(one[1].value_C[0])))
 
-    def _stale(self, left: "_Removed", ranked: Scored) -> bool:
+    def _stale(self, left: "_Removed", ranked: SetValues) -> bool:
         """Whether too much has changed since a ranking."""
         return self.moved is not None and abs(left.costs(ranked)) > self.moved
 
@@ -122,22 +126,22 @@ class _Removed:
 
     value: SetFunction
     gone_N: np.ndarray
-    path: list[Scored]
+    path: list[SetValues]
     gone: list[int] = field(default_factory=list)
 
     def without(self, players: np.ndarray) -> Tensor:
         """Sets (C, N): what remains but one player each."""
-        return ~joined(self.gone_N, players)
+        return ~build_candidate_sets(self.gone_N, players)
 
-    def gain(self, after: Scored) -> float:
+    def gain(self, after: SetValues) -> float:
         """What F rises by."""
         return float(after.value_C[0] - self.path[-1].value_C[0])
 
-    def costs(self, after: Scored) -> float:
+    def costs(self, after: SetValues) -> float:
         """What F falls by, in probability where it is log-odds."""
-        return drop(self.value, self.path[-1], after)
+        return compute_curve_drop(self.value, self.path[-1], after)
 
-    def let_go(self, player: int, after: Scored) -> None:
+    def let_go(self, player: int, after: SetValues) -> None:
         self.gone_N[player] = True
         self.gone.append(player)
         self.path.append(after)

@@ -12,9 +12,9 @@ import numpy as np
 import torch
 
 from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Found, Stop, Walk, first_best, joined
+from pipeline.searches import SearchResult, Stop, Walk, argmax_with_ties, build_candidate_sets
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -33,12 +33,14 @@ class Beam(Component, place="search"):
             beams = min(self.width, beams * (n_players - picked))
         return per_set * sets
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Extend all, keep the best, until one of them is to stop."""
         # an order that has fallen short may be of the worse half of the beam
         beams, singles = [(0.0, Walk(value, game, replace(stop, short=None)))], None
         while not any(walk.done for _, walk in beams):
-            sets = [joined(walk.picked_N, walk.rest) for _, walk in beams]
+            sets = [build_candidate_sets(walk.picked_N, walk.rest) for _, walk in beams]
             scored = yield from value(torch.cat(sets))
             singles = scored if singles is None else singles
             value_C = scored.value_C.double()
@@ -63,13 +65,13 @@ class Beam(Component, place="search"):
                     break
             beams = kept
         walk = next(walk for _, walk in beams if walk.done)
-        return Found(order=walk.order, path=walk.path, singles=singles)
+        return SearchResult(order=walk.order, path=walk.path, singles=singles)
 
 
 def _falling(total_C: torch.Tensor, tie: float) -> Generator[int, None, None]:
     """Rows by falling sum; the first among those within a tie."""
     left_C = total_C.clone()
     for _ in range(len(left_C)):
-        row = first_best(left_C, tie)
+        row = argmax_with_ties(left_C, tie)
         left_C[row] = -torch.inf
         yield row

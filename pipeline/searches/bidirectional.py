@@ -13,9 +13,17 @@ from typing import Any, ClassVar
 import numpy as np
 
 from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Found, Stop, Walk, ended, falling, first_best, joined
+from pipeline.searches import (
+    SearchResult,
+    Stop,
+    Walk,
+    append_players,
+    argmax_with_ties,
+    argsort_descending,
+    build_candidate_sets,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,7 +46,9 @@ class Bidirectional(Component, place="search"):
             rest -= 1
         return per_set * (sets + worst)
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Rounds until nobody remains or S is enough."""
         walk = Walk(value, game, stop)
         worst_N = np.zeros(game.n_players, dtype=bool)
@@ -47,10 +57,10 @@ class Bidirectional(Component, place="search"):
             best, scored = yield from walk.pick(rest)
             if walk.done or len(rest) <= self.pending:
                 continue
-            rising = falling(-scored.value_C)
+            rising = argsort_descending(-scored.value_C)
             candidates = np.sort(rest[rising[rising != best][: self.pending]])
-            scored = yield from value(joined(worst_N, candidates))
-            worst.append(int(candidates[first_best(-scored.value_C, value.tie)]))
+            scored = yield from value(build_candidate_sets(worst_N, candidates))
+            worst.append(int(candidates[argmax_with_ties(-scored.value_C, value.tie)]))
             worst_N[worst[-1]] = True
-        yield from ended(walk, value, worst[::-1], game.n_players)
+        yield from append_players(walk, value, worst[::-1], game.n_players)
         return walk.found()

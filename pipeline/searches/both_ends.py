@@ -17,9 +17,9 @@ import torch
 
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
-from pipeline.scores import SetFunction, chance
-from pipeline.searches import Found, Search, Stop, Walk
+from pipeline.game import Game, Query
+from pipeline.scores import SetFunction, get_probability
+from pipeline.searches import Search, SearchResult, Stop, Walk
 from pipeline.searches.backward import Backward
 from pipeline.searches.screened import Screened
 
@@ -49,7 +49,9 @@ class BothEnds(Component, place="search"):
         front = self.front.forwards(n_players, per_set, self._front(stop, n_players, None))
         return front + self.behind.forwards(n_players, per_set, stop)
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """The front, then the others if the search is to go on."""
         pace = yield from self._pace(value, game.n_players)
         until = self._front(stop, game.n_players, pace)
@@ -62,11 +64,11 @@ class BothEnds(Component, place="search"):
             yield from self.behind.finish(walk, value)
         return walk.found(details)
 
-    def _pace(self, value: SetFunction, n_players: int) -> Generator[Ask, Any, float | None]:
+    def _pace(self, value: SetFunction, n_players: int) -> Generator[Query, Any, float | None]:
         """Coroutine: in probability a player; None where the front is kept however slow."""
         if self.pace is None:
             return None
-        p = chance(value, (yield from value(torch.ones((1, n_players), dtype=torch.bool))))
+        p = get_probability(value, (yield from value(torch.ones((1, n_players), dtype=torch.bool))))
         return None if p is None else self.pace * (1 - p)
 
     def _front(self, stop: Stop, n_players: int, pace: float | None) -> Stop:

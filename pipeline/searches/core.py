@@ -15,11 +15,11 @@ import numpy as np
 
 from pipeline.components.limits import Component, at_least, setting, up_to
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
-from pipeline.scores import Scored, SetFunction, heights
-from pipeline.searches import Found, Stop, Walk, first_best, joined
+from pipeline.game import Game, Query
+from pipeline.scores import SetFunction, SetValues, get_curve_heights
+from pipeline.searches import SearchResult, Stop, Walk, argmax_with_ties, build_candidate_sets
 from pipeline.searches.backward import Backward
-from pipeline.searches.revised import exchanged
+from pipeline.searches.revised import swap_neighbours
 
 ROUNDS = 3
 """Of exchange, each for as many sets as there are neighbours at the most."""
@@ -50,13 +50,18 @@ class Core(Component, place="search"):
         all_three = core * (core + 1) // 2 + beside
         return self.behind.forwards(n_players, per_set, stop) + per_set * all_three
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Order everybody, then the core anew, then neighbours; walk along what is found."""
         nobody_N, everybody_N = np.zeros(game.n_players, bool), np.ones(game.n_players, bool)
         order, path = yield from self.behind.ordered(everybody_N, nobody_N, value)
         core = self._size(game.n_players)
-        anew, along = yield from chosen(order[:core], game.n_players, value)
-        won = bool(heights(value, along).sum() > heights(value, path[:core]).sum() + value.tie)
+        anew, along = yield from order_greedily(order[:core], game.n_players, value)
+        won = bool(
+            get_curve_heights(value, along).sum()
+            > get_curve_heights(value, path[:core]).sum() + value.tie
+        )
         if won:
             order[:core], path[:core] = anew, along
         yield from self._exchange(order, path, game.n_players, value)
@@ -66,12 +71,12 @@ class Core(Component, place="search"):
         return walk.found(details)
 
     def _exchange(
-        self, order: list[int], path: list[Scored], n_players: int, value: SetFunction
-    ) -> Generator[Ask, Any, None]:
+        self, order: list[int], path: list[SetValues], n_players: int, value: SetFunction
+    ) -> Generator[Query, Any, None]:
         """Coroutine: let neighbours change places, in place, until nobody does."""
         for _ in range(0 if self.exchange is None else ROUNDS):
             before = list(order)
-            yield from exchanged(order, path, n_players, value, self.exchange or 0.0)
+            yield from swap_neighbours(order, path, n_players, value, self.exchange or 0.0)
             if order == before:
                 return
 
@@ -79,15 +84,15 @@ class Core(Component, place="search"):
         return max(1, round(self.share * n_players))
 
 
-def chosen(
+def order_greedily(
     among: list[int], n_players: int, value: SetFunction
-) -> Generator[Ask, Any, tuple[list[int], list[Scored]]]:
+) -> Generator[Query, Any, tuple[list[int], list[SetValues]]]:
     """Coroutine: greedy search's order of some players, and F after each."""
-    picked_N, order, path = np.zeros(n_players, bool), list[int](), list[Scored]()
+    picked_N, order, path = np.zeros(n_players, bool), list[int](), list[SetValues]()
     left = np.sort(among)
     while len(left):
-        scored = yield from value(joined(picked_N, left))
-        best = first_best(scored.value_C, value.tie)
+        scored = yield from value(build_candidate_sets(picked_N, left))
+        best = argmax_with_ties(scored.value_C, value.tie)
         order.append(int(left[best]))
         path.append(scored[best : best + 1])
         picked_N[order[-1]] = True

@@ -13,11 +13,11 @@ import torch
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.game import Ask, Coalitions, Game
-from pipeline.game.reduced_precision import InReducedPrecision
-from pipeline.game.session import asking
-from pipeline.scores import Scored, SetFunction, chance
-from pipeline.searches import Found, Stop, Walk
+from pipeline.engine import map_requests
+from pipeline.game import Coalitions, Game, Query
+from pipeline.game.reduced_precision import ReducedPrecisionQuery
+from pipeline.scores import SetFunction, SetValues, get_probability
+from pipeline.searches import SearchResult, Stop, Walk
 
 QUANTILE = 0.999
 
@@ -29,7 +29,7 @@ MOST = 0.5
 T = TypeVar("T")
 
 
-class Verified:
+class VerifiedSetFunction:
     """A set function scored in reduced precision, of which only the best of each question counts:
     that is fp32's, outputs and all; what was not asked for again is minus infinity.
 
@@ -56,11 +56,11 @@ class Verified:
         share = self.again / self.scored if self.scored else 1.0
         return {"delta": self.delta, "recomputed": round(share, 4)}
 
-    def __call__(self, picked_CN: Tensor) -> Generator[Ask, Any, Scored]:
+    def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
         """Coroutine: F of sets, exact wherever it may be the best."""
         if self._differences and self.scored and self.again > MOST * self.scored:
             return (yield from self._value(picked_CN))
-        near = yield from roughly(self._value(picked_CN))
+        near = yield from run_in_reduced_precision(self._value(picked_CN))
         if not self._differences:
             exact = yield from self._value(picked_CN)
             self._learn(exact, near)
@@ -77,22 +77,22 @@ class Verified:
             places[more_C] = sum(map(len, parts)) + np.arange(len(rows))
             parts.append(exact)
             known_C |= more_C
-        found = Scored.cat(parts)[places]
+        found = SetValues.cat(parts)[places]
         value_C = found.value_C.masked_fill(torch.from_numpy(~known_C), -torch.inf)
         return replace(found, value_C=value_C)
 
-    def chance(self, scored: Scored) -> float | None:
+    def chance(self, scored: SetValues) -> float | None:
         """The set function's."""
-        return chance(self._value, scored)
+        return get_probability(self._value, scored)
 
-    def _learn(self, exact: Scored, near: Scored) -> None:
+    def _learn(self, exact: SetValues, near: SetValues) -> None:
         self._differences += (exact.value_C - near.value_C).abs().tolist()
 
 
-def roughly(coroutine: Generator[Ask, Any, T]) -> Generator[Any, Any, T]:
+def run_in_reduced_precision(coroutine: Generator[Query, Any, T]) -> Generator[Any, Any, T]:
     """Coroutine: the same, but coalitions are answered in reduced precision."""
-    return asking(
-        coroutine, lambda ask: InReducedPrecision(ask) if isinstance(ask, Coalitions) else ask
+    return map_requests(
+        coroutine, lambda ask: ReducedPrecisionQuery(ask) if isinstance(ask, Coalitions) else ask
     )
 
 
@@ -108,9 +108,11 @@ class Greedy(Component):
         rest = n_players - stop.most(n_players)
         return per_set * (n_players * (n_players + 1) // 2 - rest * (rest + 1) // 2)
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Pick one player a step until the search stops."""
-        checked = Verified(value) if game.verified else None
+        checked = VerifiedSetFunction(value) if game.verified else None
         walk = Walk(checked or value, game, stop)
         while not walk.done:
             yield from walk.pick(walk.rest)

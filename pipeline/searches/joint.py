@@ -15,9 +15,16 @@ import torch
 
 from pipeline.components.limits import Component, at_least, between, setting
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Found, Stop, Walk, ended, falling, first_best
+from pipeline.searches import (
+    SearchResult,
+    Stop,
+    Walk,
+    append_players,
+    argmax_with_ties,
+    argsort_descending,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,7 +50,9 @@ class Joint(Component, place="search"):
             sets, picked = sets + rest + joint, picked + size
         return per_set * sets
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """A step picks r players, fewer at the end."""
         walk = Walk(value, game, stop)
         while not walk.done:
@@ -53,10 +62,10 @@ class Joint(Component, place="search"):
                 yield from walk.pick(rest)
                 continue
             scored = yield from walk.scored(rest)
-            top = falling(scored.value_C)[: self.top]
+            top = argsort_descending(scored.value_C)[: self.top]
             chosen = top[(yield from self._best(value, walk.picked_N, rest[top], size))]
             walk.take(int(rest[chosen[0]]), scored[chosen[:1]])
-            yield from ended(walk, value, rest[chosen[1:]].tolist(), game.n_players)
+            yield from append_players(walk, value, rest[chosen[1:]].tolist(), game.n_players)
         return walk.found()
 
     def _size(self, picked: int, n_players: int, most: int) -> int:
@@ -65,10 +74,10 @@ class Joint(Component, place="search"):
 
     def _best(
         self, value: SetFunction, picked_N: np.ndarray, top: np.ndarray, size: int
-    ) -> Generator[Ask, Any, np.ndarray]:
+    ) -> Generator[Query, Any, np.ndarray]:
         """Places in `top` of the best of its combinations."""
         several = np.array(list(combinations(range(len(top)), size)))
         sets_CN = np.repeat(picked_N[None], len(several), 0)
         sets_CN[np.arange(len(several))[:, None], top[several]] = True
         scored = yield from value(torch.from_numpy(sets_CN))
-        return several[first_best(scored.value_C, value.tie)]
+        return several[argmax_with_ties(scored.value_C, value.tie)]

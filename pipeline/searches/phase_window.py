@@ -21,9 +21,16 @@ import numpy as np
 
 from pipeline.components.limits import Component, between, setting, up_to
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
-from pipeline.scores import Scored, SetFunction
-from pipeline.searches import Found, Stop, Walk, ended, falling, first_best
+from pipeline.game import Game, Query
+from pipeline.scores import SetFunction, SetValues
+from pipeline.searches import (
+    SearchResult,
+    Stop,
+    Walk,
+    append_players,
+    argmax_with_ties,
+    argsort_descending,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,7 +58,9 @@ class PhaseWindow(Component, place="search"):
         sets = n_players * (n_players + 1) - rest * (rest + 1)
         return per_set * (sets + n_players * self._width(n_players) + 2 * n_players)
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Phases until nobody gains, then the rest."""
         walk, aside = Walk(value, game, stop), set[int]()
         width = self._width(game.n_players)
@@ -60,7 +69,7 @@ class PhaseWindow(Component, place="search"):
             if not len(rest):
                 break
             scored = yield from walk.scored(rest)
-            best = first_best(scored.value_C, value.tie)
+            best = argmax_with_ties(scored.value_C, value.tie)
             base = self._base(walk)
             if walk.order and float(scored.value_C[best]) <= base + value.tie:
                 break
@@ -74,7 +83,7 @@ class PhaseWindow(Component, place="search"):
             if most <= value.tie:
                 break
             aside |= set(rest[gain_C < self.prune * most].tolist())
-            order = falling(scored.value_C)
+            order = argsort_descending(scored.value_C)
             strong = rest[order[gain_C[order] >= self.accept * most]]
             before = [first] if self.compares == "values" else []
             yield from self._window(value, walk, strong, self.accept * most, width, before)
@@ -89,7 +98,7 @@ class PhaseWindow(Component, place="search"):
         least: float,
         width: int,
         gains: list[float],
-    ) -> Generator[Ask, Any, None]:
+    ) -> Generator[Query, Any, None]:
         """Pick from a window until no player in it gains `least` or gains fall faster; `gains`: of
         the phase's players before."""
         ranks = self.compares == "gains"
@@ -101,7 +110,11 @@ class PhaseWindow(Component, place="search"):
             if not good.any():
                 return
             picked, ends = list[int](), False
-            rows = falling(scored.value_C)[: int(good.sum())] if ranks else good.nonzero()[0]
+            rows = (
+                argsort_descending(scored.value_C)[: int(good.sum())]
+                if ranks
+                else good.nonzero()[0]
+            )
             for row in rows:
                 g, ends = float(gain_C[row]), self._bends(gains, float(gain_C[row]))
                 if not ends or g >= self.keep * gains[-1]:
@@ -111,7 +124,9 @@ class PhaseWindow(Component, place="search"):
                     break
             if picked:
                 walk.take(int(window[picked[0]]), scored[picked[:1]])
-                yield from ended(walk, value, window[picked[1:]].tolist(), len(walk.picked_N))
+                yield from append_players(
+                    walk, value, window[picked[1:]].tolist(), len(walk.picked_N)
+                )
             if ends:
                 return
             strong = strong[~walk.picked_N[strong]]
@@ -120,7 +135,7 @@ class PhaseWindow(Component, place="search"):
         """What F is compared with."""
         return walk.value if self.compares == "gains" else 0.0
 
-    def _gains(self, scored: Scored, walk: Walk) -> np.ndarray:
+    def _gains(self, scored: SetValues, walk: Walk) -> np.ndarray:
         return scored.value_C.double().numpy() - self._base(walk)
 
     def _bends(self, gains: list[float], g: float) -> bool:
@@ -131,15 +146,15 @@ class PhaseWindow(Component, place="search"):
 
     def _rest(
         self, value: SetFunction, walk: Walk, aside: set[int], n_players: int
-    ) -> Generator[Ask, Any, None]:
+    ) -> Generator[Query, Any, None]:
         """Those that gain nothing, then those set aside, each by one last scoring."""
         if walk.done:
             return
         rest = walk.rest
         scored = yield from walk.scored(rest)
-        ranked = rest[falling(scored.value_C)].tolist()
+        ranked = rest[argsort_descending(scored.value_C)].tolist()
         ranked.sort(key=lambda player: player in aside)
-        yield from ended(walk, value, ranked, n_players)
+        yield from append_players(walk, value, ranked, n_players)
 
     def _width(self, n_players: int) -> int:
         return max(1, int(self.window * n_players))

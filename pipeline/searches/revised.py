@@ -14,10 +14,10 @@ import numpy as np
 
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
-from pipeline.players import prefixes
-from pipeline.scores import Scored, SetFunction, heights, rise
-from pipeline.searches import Found, Search, Stop, Walk
+from pipeline.game import Game, Query
+from pipeline.players import build_prefix_coalitions
+from pipeline.scores import SetFunction, SetValues, get_curve_heights, predict_curve_rise
+from pipeline.searches import Search, SearchResult, Stop, Walk
 from pipeline.searches.backward import Backward
 from pipeline.searches.greedy import Greedy
 
@@ -51,7 +51,9 @@ class Revised(Component, place="search"):
         beside = 0 if self.exchange is None else per_set * max(most - 1, 0)
         return self.search.forwards(n_players, per_set, stop) + again + beside
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """The search, then both looks at what it found."""
         found = yield from self.search(value, game, replace(stop, short=None))
         if not (order := list(found.order)):
@@ -60,30 +62,30 @@ class Revised(Component, place="search"):
         path = found.path.rows
         yield from self._anew(order, path, game.n_players, value)
         if self.exchange is not None:
-            yield from exchanged(order, path, game.n_players, value, self.exchange)
+            yield from swap_neighbours(order, path, game.n_players, value, self.exchange)
         # a player that adds nothing ended the search; in the new order one may stand anywhere
         walk = Walk(value, game, replace(stop, gain=False))
         walk.follow(order, path)
         return replace(found, order=walk.order, path=walk.path)
 
     def _anew(
-        self, order: list[int], path: list[Scored], n_players: int, value: SetFunction
-    ) -> Generator[Ask, Any, None]:
+        self, order: list[int], path: list[SetValues], n_players: int, value: SetFunction
+    ) -> Generator[Query, Any, None]:
         """Coroutine: order the first players from behind, in place, where that is better."""
-        now = heights(value, path[: self.first])
+        now = get_curve_heights(value, path[: self.first])
         below = np.maximum(now[-1:] - now, 0).sum()
         if below <= self.rise * n_players:
             return
         nobody_N, among_N = np.zeros((2, n_players), dtype=bool)
         among_N[order[: self.first]] = True
         anew, along = yield from self.again.ordered(among_N, nobody_N, value)
-        if heights(value, along).sum() > now.sum() + value.tie:
+        if get_curve_heights(value, along).sum() > now.sum() + value.tie:
             order[: self.first], path[: self.first] = anew, along
 
 
-def exchanged(
-    order: list[int], path: list[Scored], n_players: int, value: SetFunction, promised: float
-) -> Generator[Ask, Any, None]:
+def swap_neighbours(
+    order: list[int], path: list[SetValues], n_players: int, value: SetFunction, promised: float
+) -> Generator[Query, Any, None]:
     """Coroutine: swap neighbours where the set between them is worth more that way.
 
     Of an order ... a, b ... only the set that ends with a is another once b stands before a, so one
@@ -99,7 +101,9 @@ def exchanged(
         if promise_K[place] <= promised:
             return
         promise_K[place] = 0
-        other = yield from value(prefixes([*order[:place], order[place + 1]], n_players)[-1:])
+        other = yield from value(
+            build_prefix_coalitions([*order[:place], order[place + 1]], n_players)[-1:]
+        )
         if other.value_C[0] > path[place].value_C[0] + value.tie:
             order[place : place + 2] = order[place + 1], order[place]
             path[place] = other
@@ -108,11 +112,11 @@ def exchanged(
                     promise_K[beside] = _promise(path, beside, value)
 
 
-def _promise(path: list[Scored], place: int, value: SetFunction) -> float:
+def _promise(path: list[SetValues], place: int, value: SetFunction) -> float:
     """What the curve rises by at a place if its player and the next one add to F what they add now;
     of the first two nothing is known where F has no value before them."""
     before = float(path[place - 1].value_C[0]) if place else value.start
     if before is None:
         return 0.0
     now, after = float(path[place].value_C[0]), float(path[place + 1].value_C[0])
-    return rise(value, path[place], (after - now) - (now - before))
+    return predict_curve_rise(value, path[place], (after - now) - (now - before))

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
 from pipeline.components.limits import Component
-from pipeline.game import Ask, Game
-from pipeline.scores import SetFunction, chance, heights
-from pipeline.searches import Found, Search, Stop, Walk
+from pipeline.game import Game, Query
+from pipeline.scores import SetFunction, get_curve_heights, get_probability
+from pipeline.searches import Search, SearchResult, Stop, Walk
 from pipeline.searches.backward import Backward
 from pipeline.searches.greedy import Greedy
 
@@ -33,17 +33,19 @@ class Rivals(Component):
         both = (self.search, self.rival)
         return sum(one.forwards(n_players, per_set, Stop()) for one in both)
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Both, then the walk along the better order."""
         best = yield from self.search(value, game, Stop())
         assert best.path is not None
         path = best.path.rows
-        now = heights(value, path).sum()
-        short = None if chance(value, path[0]) is None else game.n_players - now
+        now = get_curve_heights(value, path).sum()
+        short = None if get_probability(value, path[0]) is None else game.n_players - now
         other = yield from self.rival(value, game, Stop(short=short))
         assert other.path is not None
         along, whole = other.path.rows, len(other.order) == game.n_players
-        won = whole and bool(heights(value, along).sum() > now + value.tie)
+        won = whole and bool(get_curve_heights(value, along).sum() > now + value.tie)
         if won:
             best, path = other, along
         walk = Walk(value, game, stop)

@@ -14,14 +14,14 @@ import numpy as np
 import torch
 
 from pipeline.components.limits import Component, at_least, inside, setting
-from pipeline.game import Ask, Game
-from pipeline.players import prefixes
-from pipeline.scores import Scored, SetFunction, slope
-from pipeline.searches import Found, Stop, Walk, first_best, joined
+from pipeline.game import Game, Query
+from pipeline.players import build_prefix_coalitions
+from pipeline.scores import SetFunction, SetValues, get_curve_slope
+from pipeline.searches import SearchResult, Stop, Walk, argmax_with_ties, build_candidate_sets
 from pipeline.searches.probes import Probe
 from pipeline.searches.probes.stale import Stale
 
-TOGETHER = 0.3
+SHARED_VARIANCE_FRACTION = 0.3
 """Share of a movement's variance that all players have in common."""
 
 
@@ -29,7 +29,7 @@ PACE = 16
 """Candidates verified in a step from which on the variance follows them at its full pace."""
 
 
-class ProbeError:
+class ProbeErrorFilter:
     """How wrong a probe is about each player of an image: a random walk, observed at exact
     evaluations (a Kalman filter). From step to step errors move by a variance that is learned from
     how far verified candidates were off; a share of it is common to all, so that those verified say
@@ -40,16 +40,16 @@ class ProbeError:
     def __init__(self, n_players: int):
         self.mean_N = np.zeros(n_players)
         self._cov_NN = np.zeros((n_players, n_players))
-        self._shape_NN = np.full((n_players, n_players), TOGETHER)
+        self._shape_NN = np.full((n_players, n_players), SHARED_VARIANCE_FRACTION)
         np.fill_diagonal(self._shape_NN, 1)
         self._rate: float | None = None
         self._off: list[float] = []
 
-    def spread(self, players: np.ndarray) -> np.ndarray:
+    def get_std(self, players: np.ndarray) -> np.ndarray:
         """Standard deviations."""
         return np.sqrt(np.maximum(self._cov_NN[players, players], 0))
 
-    def move(self, expected_C: np.ndarray) -> None:
+    def advance(self, expected_C: np.ndarray) -> None:
         """On to the next step. `expected_C`: of its candidates; at first they are thought to move
         by as much as they differ."""
         if self._rate is None:
@@ -60,11 +60,11 @@ class ProbeError:
         self._off.clear()
         self._cov_NN += self._rate * self._shape_NN
 
-    def follow(self, other: "ProbeError") -> None:
+    def copy_estimate_from(self, other: "ProbeErrorFilter") -> None:
         """Think what another thinks; what movements are like stays its own."""
         self.mean_N, self._cov_NN = other.mean_N.copy(), other._cov_NN.copy()
 
-    def see(self, players: np.ndarray, wrong_C: np.ndarray) -> None:
+    def observe(self, players: np.ndarray, wrong_C: np.ndarray) -> None:
         """What the probe is wrong by, of some."""
         for player, wrong in zip(players, wrong_C, strict=True):
             surprise, variance = wrong - self.mean_N[player], self._cov_NN[player, player]
@@ -111,11 +111,13 @@ class Screened(Component, place="search"):
             most = min(most, max(self.sets, len(rests) + looks))
         return per_set * most
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Pick one player a step, or several where nothing is left to win."""
         walk, look = Walk(value, game, stop), self.probe.open(value, game)
-        purse = Purse(self.sets, walk.left + self.probe.forwards(walk.left))
-        doubt, of_passes = ProbeError(game.n_players), ProbeError(game.n_players)
+        purse = SetBudget(self.sets, walk.left + self.probe.forwards(walk.left))
+        doubt, of_passes = ProbeErrorFilter(game.n_players), ProbeErrorFilter(game.n_players)
         calm, tail = 0, None
         while not walk.done:
             strides = calm >= self.patience and purse.spare >= 1
@@ -123,9 +125,9 @@ class Screened(Component, place="search"):
             doubts = [doubt, of_passes] if look.renewed else [doubt]
             if walk.order:
                 for one in doubts:
-                    one.move(base_C + one.mean_N[walk.rest])
+                    one.advance(base_C + one.mean_N[walk.rest])
             if look.renewed:
-                doubt.follow(of_passes)
+                doubt.copy_estimate_from(of_passes)
             if strides:
                 tail = len(walk.order) if tail is None else tail
                 ranked = np.argsort(-(base_C + doubt.mean_N[walk.rest]), kind="stable")
@@ -142,9 +144,9 @@ class Screened(Component, place="search"):
         walk: Walk,
         value: SetFunction,
         base_C: np.ndarray,
-        doubts: list[ProbeError],
-        purse: "Purse",
-    ) -> Generator[Ask, Any, Scored]:
+        doubts: list[ProbeErrorFilter],
+        purse: "SetBudget",
+    ) -> Generator[Query, Any, SetValues]:
         """Verify until the others are not worth it; pick; F with the picked. The first of `doubts`
         is believed, all of them see what is verified."""
         rest, doubt = walk.rest, doubts[0]
@@ -157,31 +159,35 @@ class Screened(Component, place="search"):
             if parts:
                 best = max(parts, key=lambda part: float(part.value_C.max()))
                 best = best[(at := int(best.value_C.argmax())) : at + 1]
-                hope_C = improvement(hope_C, doubt.spread(rest), float(best.value_C[0]))
-                if slope(value, best) * hope_C[open_C].sum() <= self.risk:
+                hope_C = compute_expected_improvement(
+                    hope_C, doubt.get_std(rest), float(best.value_C[0])
+                )
+                if get_curve_slope(value, best) * hope_C[open_C].sum() <= self.risk:
                     break
             ranked = np.argsort(-np.where(open_C, hope_C, -np.inf), kind="stable")
             chunk = np.sort(ranked[: left if whole else min(self.verify, left)])
-            part = yield from value(joined(walk.picked_N, rest[chunk]))
+            part = yield from value(build_candidate_sets(walk.picked_N, rest[chunk]))
             for one in doubts:
-                one.see(rest[chunk], part.value_C.numpy() - base_C[chunk])
+                one.observe(rest[chunk], part.value_C.numpy() - base_C[chunk])
             open_C[chunk] = False
             parts.append(part)
             order.append(chunk)
         places = np.concatenate(order)
         purse.pay(len(places), picked=1)
         by_place = np.argsort(places, kind="stable")
-        scored, players = Scored.cat(parts)[by_place], rest[places[by_place]]
-        first = first_best(scored.value_C, value.tie)
+        scored, players = SetValues.cat(parts)[by_place], rest[places[by_place]]
+        first = argmax_with_ties(scored.value_C, value.tie)
         walk.take(int(players[first]), scored[first : first + 1])
         return scored[first : first + 1]
 
     def _stride(
-        self, walk: Walk, value: SetFunction, ranked_C: np.ndarray, purse: "Purse"
-    ) -> Generator[Ask, Any, bool]:
+        self, walk: Walk, value: SetFunction, ranked_C: np.ndarray, purse: "SetBudget"
+    ) -> Generator[Query, Any, bool]:
         """Take the next of these players while the prediction stays saturated; whether it did."""
         next_ones = ranked_C[: int(min(self.patience, walk.left, purse.spare))].tolist()
-        sets_CN = prefixes([*walk.order, *next_ones], len(walk.picked_N))[-len(next_ones) :]
+        sets_CN = build_prefix_coalitions([*walk.order, *next_ones], len(walk.picked_N))[
+            -len(next_ones) :
+        ]
         scored = yield from value(sets_CN)
         stays = [self._is_saturated(one) for one in scored.rows]
         taken = stays.index(False) if False in stays else len(stays)
@@ -189,7 +195,7 @@ class Screened(Component, place="search"):
         walk.follow(next_ones[:taken], scored.rows[:taken])
         return walk.done or taken == len(stays)
 
-    def _is_saturated(self, scored: Scored) -> bool:
+    def _is_saturated(self, scored: SetValues) -> bool:
         if self.saturated is None:
             return False
         shown, left = scored.shown, scored.left
@@ -197,7 +203,7 @@ class Screened(Component, place="search"):
         return enough and (left is None or float(left.probability_C[0]) <= 1 - self.saturated)
 
 
-class Purse:
+class SetBudget:
     """Sets to `spare` beside those that must be: one for each player to come, the probe's looks."""
 
     def __init__(self, sets: int | None, must: int):
@@ -208,7 +214,9 @@ class Purse:
         self.spare -= sets - picked
 
 
-def improvement(mean_C: np.ndarray, spread_C: np.ndarray, best: float) -> np.ndarray:
+def compute_expected_improvement(
+    mean_C: np.ndarray, spread_C: np.ndarray, best: float
+) -> np.ndarray:
     """E max(x - best, 0) of normal x (C,): what is hoped for of each."""
     safe_C = np.maximum(spread_C, 1e-12)
     z_C = (mean_C - best) / safe_C

@@ -11,9 +11,17 @@ from typing import Any, ClassVar
 import numpy as np
 
 from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Found, Stop, Walk, ended, falling, first_best, joined
+from pipeline.searches import (
+    SearchResult,
+    Stop,
+    Walk,
+    append_players,
+    argmax_with_ties,
+    argsort_descending,
+    build_candidate_sets,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,7 +45,9 @@ class StaleScope(Component, place="search"):
             rest -= 1
         return per_set * sets
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Rounds until nobody remains or the picked are enough."""
         walk = Walk(value, game, stop)
         worst_N = np.zeros(game.n_players, dtype=bool)
@@ -47,17 +57,17 @@ class StaleScope(Component, place="search"):
             heads = np.sort(stale if full else stale[: self.scope])
             best, scored = yield from walk.pick(heads)
             many = len(stale) > self.pending
-            stale = heads[falling(scored.value_C)] if full else stale
+            stale = heads[argsort_descending(scored.value_C)] if full else stale
             stale = stale[stale != heads[best]]
             if many and not walk.done:
                 last = int(stale[-1])
                 if done:
                     tail = np.sort(stale[-self.pending :])
-                    scored = yield from value(~joined(worst_N, tail))
-                    last = int(tail[first_best(scored.value_C, value.tie)])
+                    scored = yield from value(~build_candidate_sets(worst_N, tail))
+                    last = int(tail[argmax_with_ties(scored.value_C, value.tie)])
                 worst_N[last] = True
                 worst.append(last)
                 stale = stale[stale != last]
             done += 1
-        yield from ended(walk, value, worst[::-1], game.n_players)
+        yield from append_players(walk, value, worst[::-1], game.n_players)
         return walk.found()

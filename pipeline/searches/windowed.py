@@ -11,9 +11,9 @@ from typing import Any, ClassVar
 import numpy as np
 
 from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Found, Stop, Walk, falling
+from pipeline.searches import SearchResult, Stop, Walk, argsort_descending
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,11 +32,13 @@ class Windowed(Component, place="search"):
             return per_set * (n_players + sets)
         return self.prior.most_forwards(n_players) + per_set * sets
 
-    def __call__(self, value: SetFunction, game: Game, stop: Stop) -> Generator[Ask, Any, Found]:
+    def __call__(
+        self, value: SetFunction, game: Game, stop: Stop
+    ) -> Generator[Query, Any, SearchResult]:
         """Ask for the prior, then pick one player a step."""
         walk = Walk(value, game, stop)
         if self.prior is None:
-            trusted = falling((yield from walk.scored(walk.rest)).value_C)
+            trusted = argsort_descending((yield from walk.scored(walk.rest)).value_C)
         else:
             explanation = yield from self.prior.explain(game)
             order = next(iter(explanation.values())).order

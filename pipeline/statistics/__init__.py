@@ -16,17 +16,17 @@ import pyarrow.parquet as pq
 
 from pipeline.errors import UsageError
 from pipeline.statistics.bootstrap import Band as Band
-from pipeline.statistics.bootstrap import bootstrap_weights as bootstrap_weights
-from pipeline.statistics.bootstrap import intervals as intervals
+from pipeline.statistics.bootstrap import compute_bootstrap_intervals as compute_bootstrap_intervals
+from pipeline.statistics.bootstrap import draw_weight_blocks as draw_weight_blocks
 from pipeline.storage import RunDir, Storage, parts
-from pipeline.system.failures import told
+from pipeline.system.failures import format_failure_summary
 
-LABELS = (
+LABEL_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge", "method"),
     *("order_model", "order_weights"),
 )
 """Columns that say in words what a fingerprint stands for."""
-IMAGE = ("dataset", "shard", "key")
+IMAGE_COLUMNS = ("dataset", "shard", "key")
 SUBSETS = ("all", "correct", "wrong")
 """Of images, besides those of an attribute (`attributes.chosen`)."""
 DEFAULTS = {
@@ -40,7 +40,7 @@ DEFAULTS = {
     "plugins": (),
 }
 """Settings of jobs.aggregate that change nothing unless they are given."""
-TEXT = {*LABELS, "measure", "published_source", "against", "other"}
+TEXT = {*LABEL_COLUMNS, "measure", "published_source", "against", "other"}
 """Columns of words that may be empty in a whole run."""
 COUNTS = ("n_", "missed_", "more_images")
 """How those of whole numbers begin."""
@@ -55,47 +55,47 @@ def check(settings: Mapping[str, Any]) -> None:
         raise UsageError("cheap and exact are the two methods of one estimate: give both or none")
 
 
-def grouped(rows: pa.Table, *facets: str) -> tuple[list[dict[str, Any]], np.ndarray]:
+def group_rows(rows: pa.Table, *facets: str) -> tuple[list[dict[str, Any]], np.ndarray]:
     """Groups by facets and fingerprint, in order of appearance, and the group of each row (N,).
 
     One address is one group, even where its LABELS, those of the first row, have changed since.
     """
     by, code_N = [*facets, "fingerprint"], np.zeros(len(rows), np.int64)
     for column in by:
-        values, place_N = parts.coded(rows[column])
+        values, place_N = parts.dictionary_encode(rows[column])
         code_N = code_N * (len(values) + 1) + place_N
     _, first, group_N = np.unique(code_N, return_index=True, return_inverse=True)
     order = first.argsort()
-    labels = [column for column in LABELS if column in rows.column_names]
+    labels = [column for column in LABEL_COLUMNS if column in rows.column_names]
     groups = rows.select([*labels, *by]).take(pa.array(first[order])).to_pylist()
     return groups, order.argsort()[group_N]
 
 
-def n_images(rows: pa.Table) -> int:
+def count_images(rows: pa.Table) -> int:
     """Images that rows are about."""
-    return len(rows.select(IMAGE).group_by(IMAGE).aggregate([]))
+    return len(rows.select(IMAGE_COLUMNS).group_by(IMAGE_COLUMNS).aggregate([]))
 
 
-def failed(run: RunDir) -> str:
+def summarize_failures(run: RunDir) -> str:
     """How many of a run's rows failed, and why, in one line; empty where none did."""
     rows = run.read(["status", "error"])
     errors = rows.filter(pc.not_equal(rows["status"], "ok"))["error"].to_pylist()
-    return told(Counter(str(error) for error in errors), len(rows))
+    return format_failure_summary(Counter(str(error) for error in errors), len(rows))
 
 
-def save(
-    run: Storage, name: str, rows: Sequence[Mapping[str, Any]], others: Sequence[str] = ()
+def save_summary(
+    run: Storage, name: str, rows: Sequence[Mapping[str, Any]], optional_columns: Sequence[str] = ()
 ) -> None:
     """Write <out>/<name>.parquet and .csv; `others`: columns that these rows may lack and those of
     another run have, so that the Parquet files of both can be read together."""
-    table, buffer, text = typed(rows, others), io.BytesIO(), io.BytesIO()
+    table, buffer, text = build_typed_table(rows, optional_columns), io.BytesIO(), io.BytesIO()
     pq.write_table(table, buffer)
     pyarrow.csv.write_csv(table.select(_names(rows)), text)
     run.write(run.path(f"{name}.parquet"), buffer.getvalue())
     run.write(run.path(f"{name}.csv"), text.getvalue())
 
 
-def keep(run: Storage, name: str, table: pa.Table | None) -> None:
+def replace_table(run: Storage, name: str, table: pa.Table | None) -> None:
     """Write <out>/<name>.parquet, or remove that of another time where there is nothing to keep."""
     path, buffer = run.path(f"{name}.parquet"), io.BytesIO()
     if table is None or not len(table):
@@ -105,7 +105,7 @@ def keep(run: Storage, name: str, table: pa.Table | None) -> None:
     run.write(path, buffer.getvalue())
 
 
-def typed(rows: Sequence[Mapping[str, Any]], others: Sequence[str] = ()) -> pa.Table:
+def build_typed_table(rows: Sequence[Mapping[str, Any]], others: Sequence[str] = ()) -> pa.Table:
     """Rows as a table, in which a column has the type that it has in other runs, too, be it empty
     here."""
     columns = {}
@@ -119,7 +119,7 @@ def typed(rows: Sequence[Mapping[str, Any]], others: Sequence[str] = ()) -> pa.T
     return pa.table(columns)
 
 
-def completed(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def fill_missing_columns(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Rows with every name that one of them has; what a row lacks is None."""
     return [{name: row.get(name) for name in _names(rows)} for row in rows]
 

@@ -26,13 +26,13 @@ class Band:
     high_G: np.ndarray
 
     @classmethod
-    def nothing(cls, points: int) -> "Band":
+    def build_empty(cls, points: int) -> "Band":
         """Of no images."""
         return cls(**dict.fromkeys(("mean_G", "low_G", "high_G"), np.full(points, np.nan)))
 
 
 @dataclass(kw_only=True)
-class Sums:
+class BootstrapSums:
     """Weighted sums of K columns over images, so far: `over_RK` and `under_R` by resample, `sum_K`
     and `n` as they are."""
 
@@ -42,7 +42,7 @@ class Sums:
     n: int = 0
 
     @classmethod
-    def nothing(cls, resamples: int, columns: int) -> "Sums":
+    def build_empty(cls, resamples: int, columns: int) -> "BootstrapSums":
         """Of no images."""
         over_RK, under_R = np.zeros((resamples, columns)), np.zeros(resamples)
         return cls(over_RK=over_RK, under_R=under_R, sum_K=np.zeros(columns))
@@ -54,43 +54,45 @@ class Sums:
         self.sum_K += values_nK.sum(0, dtype=np.float64)
         self.n += len(values_nK)
 
-    def __add__(self, other: "Sums") -> "Sums":
-        return Sums(
+    def __add__(self, other: "BootstrapSums") -> "BootstrapSums":
+        return BootstrapSums(
             over_RK=self.over_RK + other.over_RK,
             under_R=self.under_R + other.under_R,
             sum_K=self.sum_K + other.sum_K,
             n=self.n + other.n,
         )
 
-    def mean(self) -> np.ndarray:
+    def compute_mean(self) -> np.ndarray:
         """(K,), NaN of no images."""
         return self.sum_K / self.n if self.n else np.full_like(self.sum_K, np.nan)
 
-    def drawn(self) -> np.ndarray:
+    def compute_resampled_means(self) -> np.ndarray:
         """Means in each resample, (R, K)."""
         return self.over_RK / self.under_R[:, None]
 
-    def band(self, n_units: int, confidence: float) -> Band:
+    def compute_band(self, n_units: int, confidence: float) -> Band:
         """Means with their intervals, of so many units."""
         if not self.n:
-            return Band.nothing(len(self.sum_K))
-        mean_K = self.mean()
-        low_K, high_K = bounds(self.drawn(), mean_K, n_units, confidence)
+            return Band.build_empty(len(self.sum_K))
+        mean_K = self.compute_mean()
+        low_K, high_K = compute_interval_from_draws(
+            self.compute_resampled_means(), mean_K, n_units, confidence
+        )
         return Band(mean_G=mean_K, low_G=low_K, high_G=high_K)
 
 
-def unit(*names: object) -> int:
+def hash_unit(*names: object) -> int:
     """A unit's number, by its name, 64 bits."""
     name = "\0".join(map(str, names)).encode()
     return int.from_bytes(hashlib.blake2b(name, digest_size=8).digest(), "big")
 
 
-def units(names: Iterable[tuple[object, ...]]) -> np.ndarray:
+def hash_units(names: Iterable[tuple[object, ...]]) -> np.ndarray:
     """Numbers of many, uint64."""
-    return np.fromiter((unit(*name) for name in names), np.uint64)
+    return np.fromiter((hash_unit(*name) for name in names), np.uint64)
 
 
-def weights(unit_n: np.ndarray, resamples: int, seed: int) -> np.ndarray:
+def draw_unit_weights(unit_n: np.ndarray, resamples: int, seed: int) -> np.ndarray:
     """Weights of units in each resample, float64 (R, n), not normalised; equal units weigh the
     same."""
     unit_u, place_n = np.unique(unit_n, return_inverse=True)
@@ -104,7 +106,7 @@ def weights(unit_n: np.ndarray, resamples: int, seed: int) -> np.ndarray:
     return drawn_uR[place_n].T
 
 
-def bootstrap_weights(n: int, resamples: int, seed: int) -> Iterator[np.ndarray]:
+def draw_weight_blocks(n: int, resamples: int, seed: int) -> Iterator[np.ndarray]:
     """Weights of n images by their place, each row's sum 1: float64 (R, n), in blocks of 64
     resamples, which fit into memory whatever n is."""
     for done in range(0, resamples, 64):
@@ -113,30 +115,30 @@ def bootstrap_weights(n: int, resamples: int, seed: int) -> Iterator[np.ndarray]
         yield drawn_Rn / drawn_Rn.sum(1, keepdims=True)
 
 
-def intervals(
+def compute_bootstrap_intervals(
     values_nG: np.ndarray, *, resamples: int, seed: int, confidence: float
 ) -> tuple[np.ndarray, np.ndarray]:
     """Interval of the mean over images of each column, (G,) each."""
-    weights = bootstrap_weights(len(values_nG), resamples, seed)
+    weights = draw_weight_blocks(len(values_nG), resamples, seed)
     means_RG = np.concatenate([weights_Rn @ values_nG for weights_Rn in weights])
-    return bounds(means_RG, values_nG.mean(0), len(values_nG), confidence)
+    return compute_interval_from_draws(means_RG, values_nG.mean(0), len(values_nG), confidence)
 
 
-def bounds(
+def compute_interval_from_draws(
     drawn_RK: np.ndarray, mean_K: np.ndarray, n_units: int, confidence: float
 ) -> tuple[np.ndarray, np.ndarray]:
     """Interval of each mean by its draws, as wide as Student's t of so many units has it: plain
     quantiles are too narrow where these are few. Of one unit the interval is a point."""
     tail = (1 - confidence) / 2
     low_K, high_K = np.quantile(drawn_RK, [tail, 1 - tail], axis=0)
-    wider = widening(n_units, confidence)
+    wider = compute_widening_factor(n_units, confidence)
     return (
         np.minimum(mean_K, mean_K + wider * (low_K - mean_K)),
         np.maximum(mean_K, mean_K + wider * (high_K - mean_K)),
     )
 
 
-def widening(n_units: int, confidence: float) -> float:
+def compute_widening_factor(n_units: int, confidence: float) -> float:
     """Student's over the normal quantile, and what the variance s^2 (n - 1) / n / (n + 1) of the
     draws lacks to s^2 / n."""
     if n_units < 2:

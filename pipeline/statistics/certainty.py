@@ -40,7 +40,7 @@ import numpy as np
 from scipy import special
 
 Range = tuple[float, float]
-EVERYWHERE: Range = (-math.inf, math.inf)
+UNBOUNDED: Range = (-math.inf, math.inf)
 """Between what values can lie of which nothing is known."""
 UNSEEN = 1.5
 """Times the skewness of few images is that of all: a long tail is rarely among them."""
@@ -48,7 +48,7 @@ MOST = 150.0
 """With it, eight images that all differ by two or three standard deviations are enough, and equal
 methods with log-normal differences are told apart in at most 8 % of data sets."""
 Side = Literal["above", "below", "within", "open"]
-Word = Literal["above", "below", "open", "few"]
+DifferenceOutcome = Literal["above", "below", "open", "few"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,11 +66,11 @@ class Estimate:
     n: int
     clusters: int
     design_effect: float
-    counted: float = math.nan
+    effective_clusters: float = math.nan
     skewness: float = 0.0
-    within: Range = EVERYWHERE
+    within: Range = UNBOUNDED
 
-    def p(self, claim: float = 0.0) -> float:
+    def compute_p_value(self, claim: float = 0.0) -> float:
         """Of the claim that the true mean is `claim`, two-sided: below 1 - c where the interval of
         confidence c leaves it out. 1 where nothing can be known."""
         if self.mean == claim or not self.error >= 0:
@@ -78,17 +78,23 @@ class Estimate:
         if self.error == 0:
             return 0.0
         t = (self.mean - claim) / self.error
-        df, a = max(self.counted, 1 + 1e-9) - 1, self.skewness / (3 * math.sqrt(self.clusters))
+        df, a = (
+            max(self.effective_clusters, 1 + 1e-9) - 1,
+            self.skewness / (3 * math.sqrt(self.clusters)),
+        )
         bent = t + a * t**2 + a**2 * t**3 / 3 + a / 2
         least = min(abs(t), max(0.0, math.copysign(bent, t * bent)))
         plain, corrected = (2 * special.stdtr(df, -at) for at in (abs(t), least))
         return float(min(corrected, MOST * plain))
 
-    def bounds(self, confidence: float) -> Range:
+    def compute_interval(self, confidence: float) -> Range:
         """The interval of any confidence."""
         if not self.error >= 0:
             return math.nan, math.nan
-        df, a = max(self.counted, 1 + 1e-9) - 1, self.skewness / (3 * math.sqrt(self.clusters))
+        df, a = (
+            max(self.effective_clusters, 1 + 1e-9) - 1,
+            self.skewness / (3 * math.sqrt(self.clusters)),
+        )
         reach = float(special.stdtrit(df, (1 + confidence) / 2))
         most = float(special.stdtrit(df, 1 - (1 - confidence) / 2 / MOST))
         above, below = reach, -reach
@@ -101,12 +107,12 @@ class Estimate:
         return max(low, self.within[0]), min(high, self.within[1])
 
 
-def estimate(
+def estimate_mean(
     values_n: np.ndarray,
     cluster_n: np.ndarray | None = None,
     *,
     confidence: float = 0.95,
-    within: Range = EVERYWHERE,
+    within: Range = UNBOUNDED,
 ) -> Estimate:
     """Mean of finite values with its interval; `cluster_n`: the cluster of each, by any code;
     `within`: between what values can lie. Of fewer than two clusters the bounds are NaN."""
@@ -128,11 +134,11 @@ def estimate(
     known |= {"error": error, "design_effect": (error / alone) ** 2 if alone else 1.0}
     known |= {"counted": n**2 / float((size_c**2).sum()), "skewness": _skewness(sums_c)}
     without_bounds = Estimate(**known, low=math.nan, high=math.nan)
-    low, high = without_bounds.bounds(confidence)
+    low, high = without_bounds.compute_interval(confidence)
     return replace(without_bounds, low=low, high=high)
 
 
-def share(count: int, n: int, confidence: float = 0.95) -> tuple[float, float, float]:
+def estimate_proportion(count: int, n: int, confidence: float = 0.95) -> tuple[float, float, float]:
     """`count` of `n` images, with Wilson's interval, which is one of none or all of them, too."""
     z = float(special.ndtri((1 + confidence) / 2))
     middle, reach = count + z**2 / 2, z * math.sqrt(count * (n - count) / n + z**2 / 4)
@@ -151,7 +157,9 @@ def _skewness(sums_c: np.ndarray) -> float:
     return UNSEEN * third * math.sqrt(count * (count - 1)) / (count - 2)
 
 
-def side(low: float, high: float, margin: float = 0.0, floor: float | None = None) -> Side:
+def locate_interval(
+    low: float, high: float, margin: float = 0.0, floor: float | None = None
+) -> Side:
     """Where an interval lies: `above` a margin, `below` the floor, which is -margin unless it is
     given, `within` both, or `open`, as what is not known (NaN)."""
     floor = -margin if floor is None else floor
@@ -168,57 +176,65 @@ class Conclusion:
     images are too `few`; `low` and `high` agree with it, NaN of too few; `p`, corrected, is below
     1 - confidence where it is told apart; `times`: what the p value was corrected by."""
 
-    word: Word
+    outcome: DifferenceOutcome
     low: float
     high: float
     p: float
-    times: float = 1.0
+    correction_factor: float = 1.0
 
     @property
-    def apart(self) -> bool:
+    def is_significant(self) -> bool:
         """Whether there is a difference, in further images too."""
-        return self.word in ("above", "below")
+        return self.outcome in ("above", "below")
 
-    def turned(self) -> "Conclusion":
+    def reverse(self) -> "Conclusion":
         """Of the difference the other way round."""
-        words: dict[Word, Word] = {"above": "below", "below": "above"}
-        word = words.get(self.word, self.word)
+        words: dict[DifferenceOutcome, DifferenceOutcome] = {"above": "below", "below": "above"}
+        word = words.get(self.outcome, self.outcome)
         return replace(self, word=word, low=-self.high, high=-self.low)
 
 
-def least(confidence: float) -> int:
+def get_min_sample_size(confidence: float) -> int:
     """Images (or clusters) from which something is said: that all lie on one side has a chance of
     2^(1 - n) where there is no difference."""
     return math.ceil(1 - math.log2(1 - confidence) - 1e-9)
 
 
-def few(difference: Estimate, confidence: float) -> bool:
+def has_too_few_samples(difference: Estimate, confidence: float) -> bool:
     """Whether a difference stands on too few images, or on too few clusters of them."""
-    return not difference.counted >= least(confidence) - 1e-9
+    return not difference.effective_clusters >= get_min_sample_size(confidence) - 1e-9
 
 
-def interval(difference_n: np.ndarray, *, confidence: float, within: Range = EVERYWHERE) -> Range:
+def compute_difference_interval(
+    difference_n: np.ndarray, *, confidence: float, within: Range = UNBOUNDED
+) -> Range:
     """Interval of a mean difference; where all are equal the value itself, and NaN of so few that
     these may be so by chance."""
     if len(difference_n) and np.ptp(difference_n) == 0:
-        known = not difference_n[0] or len(difference_n) >= least(confidence)
+        known = not difference_n[0] or len(difference_n) >= get_min_sample_size(confidence)
         value = float(difference_n[0]) if known else math.nan
         return value, value
-    mean = estimate(difference_n, confidence=confidence, within=within)
+    mean = estimate_mean(difference_n, confidence=confidence, within=within)
     return mean.low, mean.high
 
 
-def chance(difference: Estimate, claim: float = 0.0, correction: float = 1.0) -> float:
+def compute_probability_above(
+    difference: Estimate, claim: float = 0.0, correction: float = 1.0
+) -> float:
     """How sure it is, 0 to 1, that a difference is above `claim`; c or more only where an interval
     of confidence c is, and a half where nothing speaks for either side."""
     if difference.mean == claim or math.isnan(difference.mean):
         return 0.5
-    counted = math.floor(difference.counted + 1e-9) if difference.counted >= 1 else 1
-    sure = max(0.5, 1 - max(difference.p(claim) * correction, 2.0 ** (1 - counted)))
+    counted = (
+        math.floor(difference.effective_clusters + 1e-9)
+        if difference.effective_clusters >= 1
+        else 1
+    )
+    sure = max(0.5, 1 - max(difference.compute_p_value(claim) * correction, 2.0 ** (1 - counted)))
     return sure if difference.mean > claim else 1 - sure
 
 
-def conclusions(
+def draw_conclusions(
     differences: Sequence[Estimate],
     *,
     confidence: float,
@@ -227,10 +243,15 @@ def conclusions(
 ) -> list[Conclusion]:
     """What is said of each of several differences; `best`: which of them are those of the best
     method from each of the others; `controls`: which are those of a method from a control."""
-    p_m = np.array([1.0 if few(mean, confidence) else mean.p() for mean in differences])
+    p_m = np.array(
+        [
+            1.0 if has_too_few_samples(mean, confidence) else mean.compute_p_value()
+            for mean in differences
+        ]
+    )
     first_m = np.isin(np.arange(len(p_m)), list(controls))
     stepped_m = np.where(first_m, p_m * first_m.sum(), p_m)
-    stepped_m[~first_m] = steps(p_m[~first_m])
+    stepped_m[~first_m] = apply_holm_steps(p_m[~first_m])
     if first_m.any():
         clear = (stepped_m[first_m] <= 1 - confidence).sum()
         gate = 0 if clear else stepped_m[first_m].min()
@@ -242,19 +263,21 @@ def conclusions(
     found = []
     for difference, p, stepped in zip(differences, p_m.tolist(), stepped_m.tolist(), strict=True):
         corrected, times = min(1.0, stepped), stepped / p if p else 1.0
-        word: Word = "few"
+        word: DifferenceOutcome = "few"
         low = high = math.nan
-        if not few(difference, confidence):
+        if not has_too_few_samples(difference, confidence):
             apart = corrected <= 1 - confidence
             word = "open" if not apart else "above" if difference.mean > 0 else "below"
             # clear of 0 by itself, and not as one of several: the interval is that of several
             level = 1 - (1 - confidence) / (times if p <= 1 - confidence and not apart else 1)
-            low, high = difference.bounds(level)
-        found.append(Conclusion(word=word, low=low, high=high, p=corrected, times=times))
+            low, high = difference.compute_interval(level)
+        found.append(
+            Conclusion(outcome=word, low=low, high=high, p=corrected, correction_factor=times)
+        )
     return found
 
 
-def steps(p_m: np.ndarray) -> np.ndarray:
+def apply_holm_steps(p_m: np.ndarray) -> np.ndarray:
     """P values after Holm's step-down, not cut off at 1."""
     order_m = p_m.argsort()
     factors_m = len(p_m) - np.arange(len(p_m))

@@ -29,35 +29,42 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline.components import suggestion
-from pipeline.components.limits import AUCS
+from pipeline.components import suggest_names
+from pipeline.components.limits import AUC_COLUMNS
 from pipeline.errors import UsageError
-from pipeline.metrics.direction import Declared, sign
-from pipeline.statistics import IMAGE
-from pipeline.statistics.bootstrap import unit
-from pipeline.statistics.certainty import estimate, few, least, side
+from pipeline.metrics.direction import Directions, get_direction_sign
+from pipeline.statistics import IMAGE_COLUMNS
+from pipeline.statistics.bootstrap import hash_unit
+from pipeline.statistics.certainty import (
+    estimate_mean,
+    get_min_sample_size,
+    has_too_few_samples,
+    locate_interval,
+)
 
 FRACTIONS = np.geomspace(0.02, 0.98, 6)
 """Of the stake that could at most be lost: few, since each takes its share of the wealth."""
 HALVINGS = 30
 CERTAIN = 1e-9
 """Of a mean, more than what sums of floats are wrong by."""
-BLOCK = 65536
+BLOCK_SIZE = 65536
 """Values whose wealth is in memory at once."""
 VERDICTS = {"above": "better", "below": "worse", "within": "equivalent"}
 """By the side of the margin on which the interval lies."""
 _ALWAYS = "at all times together"
 COLUMNS = ("method", "objective", "curve_masking", "judge", "fingerprint", "status", "measure")
-DECIDABLE = AUCS
+DECIDABLE = AUC_COLUMNS
 Image = tuple[str, ...]
 
 
-def refuted(values_n: np.ndarray, total: float, mean: float, alpha: float) -> int | None:
+def find_refutation_time(
+    values_n: np.ndarray, total: float, mean: float, alpha: float
+) -> int | None:
     """After how many values the claim is refuted that the mean of all `total` (inf: without end) is
     `mean` or less; None where it never is. Values lie in [0, 1], in random order."""
     wealth_F, past, enough = np.zeros(len(FRACTIONS)), 0.0, np.log(2 / alpha)
-    for start in range(0, len(values_n), BLOCK):
-        x_n = values_n[start : start + BLOCK]
+    for start in range(0, len(values_n), BLOCK_SIZE):
+        x_n = values_n[start : start + BLOCK_SIZE]
         before_n = past + np.concatenate([[0.0], np.cumsum(x_n[:-1])])
         if np.isinf(total):
             claimed_n, sure_n = np.full(len(x_n), mean), np.zeros(len(x_n), dtype=bool)
@@ -75,7 +82,9 @@ def refuted(values_n: np.ndarray, total: float, mean: float, alpha: float) -> in
     return None
 
 
-def interval(values_n: np.ndarray, total: float, alpha: float = 0.05) -> tuple[float, float]:
+def compute_confidence_sequence(
+    values_n: np.ndarray, total: float, alpha: float = 0.05
+) -> tuple[float, float]:
     """Bounds of the mean of all `total` values in [-1, 1], of which these came first."""
     x_n = (1 + np.asarray(values_n, dtype=float)) / 2
     low = _boundary(x_n, total, alpha)
@@ -90,7 +99,7 @@ def _boundary(x_n: np.ndarray, total: float, alpha: float) -> float:
         return low
     for _ in range(HALVINGS):
         middle = (low + high) / 2
-        if refuted(x_n, total, middle, alpha) is None:
+        if find_refutation_time(x_n, total, middle, alpha) is None:
             high = middle
         else:
             low = middle
@@ -113,12 +122,12 @@ class Decision:
     alpha: float
     once: bool = False
 
-    def text(self) -> str:
+    def format_text(self) -> str:
         """In a line."""
         seen = f"{self.n} of {self.total} images"
         where = f"difference {self.difference:+.4f}"
         if math.isnan(self.low):
-            fewest = f"{least(1 - self.alpha)} is the least"
+            fewest = f"{get_min_sample_size(1 - self.alpha)} is the least"
             return f"not decided after {seen}: {where} on these, too few for others, {fewest}"
         where += f" [{self.low:+.4f}, {self.high:+.4f}]"
         sure = f"{100 * (1 - self.alpha):g} % {'in one look' if self.once else _ALWAYS}"
@@ -130,12 +139,12 @@ class Decision:
         return f"decided on {seen}: {verdict}; {where}, {sure}"
 
 
-def shuffled(images: Iterable[tuple[str, ...]], seed: int) -> list[tuple[str, ...]]:
+def shuffle_images(images: Iterable[tuple[str, ...]], seed: int) -> list[tuple[str, ...]]:
     """Images in the random order of a seed, each where its name puts it."""
-    return sorted(images, key=lambda image: (unit(seed, *image), image))
+    return sorted(images, key=lambda image: (hash_unit(seed, *image), image))
 
 
-def decide(gain_n: np.ndarray, total: int, *, margin: float, alpha: float) -> Decision:
+def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: float) -> Decision:
     """What the first n of all `total` images, in random order, say; `gain_n`: what the method is
     better by on each, -1 to 1, NaN where one of the two failed. Raises UsageError for larger ones.
     """
@@ -158,14 +167,14 @@ def _at_all_times(gain_n: np.ndarray, total: int, margin: float, alpha: float) -
     never = len(gain_n) + 1
 
     def first(side_n: np.ndarray, mean: float) -> int:
-        return refuted(side_n, math.inf, mean, alpha) or never
+        return find_refutation_time(side_n, math.inf, mean, alpha) or never
 
     after = {"better": first(x_n, above), "worse": first(1 - x_n, above), "equivalent": never}
     if margin:
         after["equivalent"] = max(first(side_n, below) for side_n in (x_n, 1 - x_n))
     verdict = min(after, key=lambda name: after[name])
     n = min(after[verdict], len(gain_n))
-    low, high = interval(gain_n[:n], math.inf, alpha)
+    low, high = compute_confidence_sequence(gain_n[:n], math.inf, alpha)
     return Decision(
         verdict=verdict if after[verdict] < never else None,
         n=n,
@@ -179,9 +188,9 @@ def _at_all_times(gain_n: np.ndarray, total: int, margin: float, alpha: float) -
 
 
 def _in_one_look(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    gain = estimate(gain_n, confidence=1 - alpha, within=(-1, 1))
-    low, high = (math.nan,) * 2 if few(gain, 1 - alpha) else (gain.low, gain.high)
-    verdict = VERDICTS.get(side(low, high, margin))
+    gain = estimate_mean(gain_n, confidence=1 - alpha, within=(-1, 1))
+    low, high = (math.nan,) * 2 if has_too_few_samples(gain, 1 - alpha) else (gain.low, gain.high)
+    verdict = VERDICTS.get(locate_interval(low, high, margin))
     return Decision(
         verdict=verdict if margin or verdict != "equivalent" else None,
         n=total,
@@ -196,7 +205,7 @@ def _in_one_look(gain_n: np.ndarray, total: int, margin: float, alpha: float) ->
 
 
 @dataclass(frozen=True, kw_only=True)
-class Question:
+class DecisionQuestion:
     """`method` against `against`, by an area of the curves of one objective; `curve_masking` and
     `judge` where rows of several are there. `margin` and `alpha` as of `Decision`."""
 
@@ -212,26 +221,26 @@ class Question:
     @property
     def columns(self) -> list[str]:
         """What rows have to say."""
-        return [*IMAGE, *COLUMNS, self.quantity]
+        return [*IMAGE_COLUMNS, *COLUMNS, self.quantity]
 
-    def asked(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """As it is written down."""
         return {name: value for name, value in vars(self).items() if value is not None}
 
 
 @dataclass(kw_only=True)
-class Answers:
+class PairedResults:
     """What rows say, as they come: by image, what the method is better by; `declared`: as of
     `attributes.judges`."""
 
-    question: Question
+    question: DecisionQuestion
     values: tuple[dict[Image, float], dict[Image, float]] = field(default_factory=lambda: ({}, {}))
     prints: tuple[set[str], set[str]] = field(default_factory=lambda: (set(), set()))
     known: set[str] = field(default_factory=set)
-    declared: Mapping[str, Declared] = field(default_factory=dict)
+    directions: Mapping[str, Directions] = field(default_factory=dict)
     sign: int = 1
 
-    def hear(self, rows: pa.Table) -> None:
+    def add_rows(self, rows: pa.Table) -> None:
         """Take note of rows with the question's columns. Raises UsageError where a method is there
         with several settings."""
         asked = self.question
@@ -253,41 +262,45 @@ class Answers:
             good, value = row["status"] == "ok", row[asked.quantity]
             if good and value is None:
                 raise UsageError(f"{row['method']} has no {asked.quantity}; its judge gives none")
-            self.values[place][tuple(row[name] for name in IMAGE)] = value if good else np.nan
-            measure, declared = row["measure"] or "", self.declared.get(row["fingerprint"])
-            self.sign = sign(measure, asked.objective, declared, asked.quantity)
+            self.values[place][tuple(row[name] for name in IMAGE_COLUMNS)] = (
+                value if good else np.nan
+            )
+            measure, declared = row["measure"] or "", self.directions.get(row["fingerprint"])
+            self.sign = get_direction_sign(measure, asked.objective, declared, asked.quantity)
 
-    def images(self) -> list[Image]:
+    def list_common_images(self) -> list[Image]:
         """Of which both methods have rows. Raises UsageError where a method has none."""
         for name, values in zip(("method", "against"), self.values, strict=True):
             if not values:
                 method = getattr(self.question, name)
                 why = "none fit"
                 if method not in self.known:
-                    why = suggestion(method, sorted(self.known))
+                    why = suggest_names(method, sorted(self.known))
                 raise UsageError(f"{name}={method}: no rows of it; {why}")
         return [image for image in self.values[0] if image in self.values[1]]
 
-    def gains(self, order: Sequence[Image]) -> np.ndarray:
+    def compute_gains(self, order: Sequence[Image]) -> np.ndarray:
         """What the method is better by on the first images of an order, up to one that lacks rows;
         NaN where one of the two failed."""
         ours, theirs = self.values
         both = takewhile(lambda image: image in ours and image in theirs, order)
         return self.sign * np.array([ours[image] - theirs[image] for image in both], dtype=float)
 
-    def failed(self, images: Iterable[Image]) -> int:
+    def count_failed(self, images: Iterable[Image]) -> int:
         """Of how many images one of the two failed."""
         ours, theirs = self.values
         return sum(math.isnan(ours.get(i, 0.0) - theirs.get(i, 0.0)) for i in images)
 
-    def decision(self, order: Sequence[Image]) -> Decision:
+    def decide(self, order: Sequence[Image]) -> Decision:
         """What they say, of all images in random order."""
         asked = self.question
-        gain_n = self.gains(order)
-        return decide(gain_n, len(order), margin=asked.margin, alpha=asked.alpha)
+        gain_n = self.compute_gains(order)
+        return decide_from_gains(gain_n, len(order), margin=asked.margin, alpha=asked.alpha)
 
 
-def written(question: Question, seed: int, failed: int, decision: Decision) -> Mapping[str, Any]:
+def build_decision_record(
+    question: DecisionQuestion, seed: int, failed: int, decision: Decision
+) -> Mapping[str, Any]:
     """The content of <out>/decision.json."""
-    asked = question.asked() | {"seed": seed, "failed": failed}
-    return asked | vars(decision) | {"said": decision.text()}
+    asked = question.to_dict() | {"seed": seed, "failed": failed}
+    return asked | vars(decision) | {"said": decision.format_text()}

@@ -19,13 +19,21 @@ from dataclasses import dataclass
 import numpy as np
 from scipy import special, stats
 
-from pipeline.statistics.certainty import EVERYWHERE, Estimate, Range, estimate, least, side, steps
+from pipeline.statistics.certainty import (
+    UNBOUNDED,
+    Estimate,
+    Range,
+    apply_holm_steps,
+    estimate_mean,
+    get_min_sample_size,
+    locate_interval,
+)
 
 POWER = 0.8
 
 
 @dataclass(frozen=True, kw_only=True)
-class Paired:
+class PairedComparison:
     """Of a method and a reference on n images.
 
     `mean`: the difference; `above`, `below`, `equal`: images by its sign; `improvement`: the share
@@ -45,45 +53,48 @@ class Paired:
     rank_biserial: float
     cohens_dz: float
     detectable: float
-    more: int | None
+    more_images: int | None
 
 
-def paired(
+def compare_paired(
     difference_n: np.ndarray, cluster_n: np.ndarray | None = None, *, confidence: float = 0.95
-) -> Paired:
+) -> PairedComparison:
     """What n finite differences say; `cluster_n` as of `estimate`."""
-    mean = estimate(difference_n, cluster_n, confidence=confidence)
+    mean = estimate_mean(difference_n, cluster_n, confidence=confidence)
     sign_n = np.sign(difference_n)
     spread = float(difference_n.std(ddof=1)) if mean.n > 1 else float("nan")
-    return Paired(
+    return PairedComparison(
         mean=mean,
         above=int((sign_n > 0).sum()),
         below=int((sign_n < 0).sum()),
         equal=int((sign_n == 0).sum()),
-        improvement=estimate((1 + sign_n) / 2, cluster_n, confidence=confidence),
-        p=mean.p(),
+        improvement=estimate_mean((1 + sign_n) / 2, cluster_n, confidence=confidence),
+        p=mean.compute_p_value(),
         rank_biserial=_rank_biserial(difference_n),
         cohens_dz=mean.mean / spread if spread else float("nan"),
         detectable=_effort(confidence) * mean.error,
-        more=more(mean, confidence),
+        more_images=estimate_more_images(mean, confidence),
     )
 
 
-def holm(p_m: Sequence[float], of: int | None = None) -> np.ndarray:
+def apply_holm_correction(p_m: Sequence[float], n_comparisons: int | None = None) -> np.ndarray:
     """P values corrected for `of` comparisons, all given unless said: the others count as if they
     came after these."""
-    rest = np.ones((of or len(p_m)) - len(p_m))
-    return np.minimum(steps(np.concatenate([p_m, rest]))[: len(p_m)], 1)
+    rest = np.ones((n_comparisons or len(p_m)) - len(p_m))
+    return np.minimum(apply_holm_steps(np.concatenate([p_m, rest]))[: len(p_m)], 1)
 
 
-def more(difference: Estimate, confidence: float) -> int | None:
+def estimate_more_images(difference: Estimate, confidence: float) -> int | None:
     """Further images that find the difference which was seen with 80 % power, if clusters keep
     their size: the variance of a mean falls as 1 / n. None where nothing says how many."""
     n, mean, error = difference.n, difference.mean, difference.error
     if not math.isfinite(error):
         return None
-    lacking = math.ceil((least(confidence) / difference.counted - 1) * n)
-    if lacking <= 0 and side(*difference.bounds(confidence)) in ("above", "below"):
+    lacking = math.ceil((get_min_sample_size(confidence) / difference.effective_clusters - 1) * n)
+    if lacking <= 0 and locate_interval(*difference.compute_interval(confidence)) in (
+        "above",
+        "below",
+    ):
         return 0
     if not mean:
         return None
@@ -106,7 +117,7 @@ def _rank_biserial(difference_n: np.ndarray) -> float:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Predicted:
+class TwoPhaseEstimate:
     """The mean over all images with its interval, from `n` images with both values and `others`
     with the cheap one alone; `alone_low`, `alone_high`: what the n images say without it."""
 
@@ -121,14 +132,14 @@ class Predicted:
     alone_high: float
 
 
-def predicted(
+def estimate_two_phase_mean(
     exact_n: np.ndarray,
     cheap_n: np.ndarray,
     cheap_m: np.ndarray,
     *,
     confidence: float = 0.95,
-    within: Range = EVERYWHERE,
-) -> Predicted:
+    within: Range = UNBOUNDED,
+) -> TwoPhaseEstimate:
     """The mean of what is exact. `cheap_n`: of the same n images (at least 3), a random choice of
     all; `cheap_m`: of all the others; `within`: between what values can lie."""
     n, m = len(exact_n), len(cheap_m)
@@ -144,7 +155,7 @@ def predicted(
     variance = rest_n.var(ddof=lost) / n + (tuned**2 * cheap_m.var(ddof=1) / m if tuned else 0.0)
     reach_alone = float(stats.t.ppf(side, n - 1))
     alone, error = float(exact_n.mean()), float(exact_n.std(ddof=1) / np.sqrt(n))
-    return Predicted(
+    return TwoPhaseEstimate(
         mean=mean,
         low=max(mean - reach * float(np.sqrt(variance)), within[0]),
         high=min(mean + reach * float(np.sqrt(variance)), within[1]),

@@ -18,8 +18,8 @@ from typing import Any
 import numpy as np
 from scipy import stats
 
-from pipeline.statistics.bootstrap import Sums, weights, widening
-from pipeline.statistics.certainty import chance, estimate
+from pipeline.statistics.bootstrap import BootstrapSums, compute_widening_factor, draw_unit_weights
+from pipeline.statistics.certainty import compute_probability_above, estimate_mean
 
 BLOCK = 4096
 """Images whose weights are in memory at once."""
@@ -49,15 +49,19 @@ class Standings:
         return np.stack([(rank_RM == place).mean(0) for place in places], 1)
 
 
-def standings(values_nM: np.ndarray, unit_n: np.ndarray, *, resamples: int, seed: int) -> Standings:
+def compute_standings(
+    values_nM: np.ndarray, unit_n: np.ndarray, *, resamples: int, seed: int
+) -> Standings:
     """Of finite values; `unit_n`: the unit (image or cluster, see `bootstrap`) that a row is of."""
-    sums = Sums.nothing(resamples, values_nM.shape[1])
+    sums = BootstrapSums.build_empty(resamples, values_nM.shape[1])
     order_n = unit_n.argsort(kind="stable")  # a cluster's rows share their weights
     for start in range(0, len(values_nM), BLOCK):
         some = order_n[start : start + BLOCK]
-        sums.add(values_nM[some], weights(unit_n[some], resamples, seed))
-    mean_M, units = sums.mean(), len(np.unique(unit_n))
-    drawn_RM = mean_M + widening(units, LEVEL) * (sums.drawn() - mean_M)
+        sums.add(values_nM[some], draw_unit_weights(unit_n[some], resamples, seed))
+    mean_M, units = sums.compute_mean(), len(np.unique(unit_n))
+    drawn_RM = mean_M + compute_widening_factor(units, LEVEL) * (
+        sums.compute_resampled_means() - mean_M
+    )
     if len(mean_M) > 1 and sums.n:
         drawn_RM = _cautious(drawn_RM, mean_M, values_nM, unit_n)
     return Standings(mean_M=mean_M, drawn_RM=drawn_RM)
@@ -69,7 +73,10 @@ def _cautious(
     """Draws in which the leader is the best no more often than it may be said to be."""
     leader = int(mean_M.argmax())
     others = [i for i in range(len(mean_M)) if i != leader]
-    sure = {i: chance(estimate(values_nM[:, leader] - values_nM[:, i], unit_n)) for i in others}
+    sure = {
+        i: compute_probability_above(estimate_mean(values_nM[:, leader] - values_nM[:, i], unit_n))
+        for i in others
+    }
     rival = min(others, key=lambda i: sure[i])
     level_RM = drawn_RM.copy()
     level_RM[:, leader] -= mean_M[leader] - mean_M[rival]
@@ -86,14 +93,14 @@ def _leads(drawn_RM: np.ndarray) -> np.ndarray:
     return leads_RM / leads_RM.sum(1, keepdims=True)
 
 
-def profile(values_n: np.ndarray, at_T: np.ndarray) -> np.ndarray:
+def compute_performance_profile(values_n: np.ndarray, at_T: np.ndarray) -> np.ndarray:
     """Share of images whose value is above each threshold, (T,): a performance profile (Agarwal et
     al., NeurIPS 2021)."""
     ordered_n = np.sort(values_n)
     return 1 - np.searchsorted(ordered_n, at_T, side="right") / max(1, len(values_n))
 
 
-def kendall(rating_m: np.ndarray, other_m: np.ndarray) -> float:
+def compute_kendall_tau(rating_m: np.ndarray, other_m: np.ndarray) -> float:
     """Tau-b of two ratings of the same m methods, -1 to 1; NaN of fewer than two, or where one
     tells nothing apart."""
     if len(rating_m) < 2:
@@ -102,7 +109,7 @@ def kendall(rating_m: np.ndarray, other_m: np.ndarray) -> float:
     return float(tau_and_p[0])
 
 
-def alpha(ratings_RU: np.ndarray) -> float:
+def compute_krippendorff_alpha(ratings_RU: np.ndarray) -> float:
     """Ordinal alpha of R raters on U units, NaN where a rater gives none: 1 is agreement, 0 what
     chance brings; NaN where nothing can be compared."""
     known_RU = np.isfinite(ratings_RU)
@@ -121,6 +128,6 @@ def alpha(ratings_RU: np.ndarray) -> float:
     return float(1 - observed / expected) if expected else float("nan")
 
 
-def ranks(values_nM: np.ndarray) -> np.ndarray:
+def rank_methods(values_nM: np.ndarray) -> np.ndarray:
     """Ranks among M methods of each row, 1 for the highest, ties by their mean."""
     return stats.rankdata(-values_nM, axis=-1)

@@ -4,9 +4,9 @@
 <out>/<kind>/<dataset>-<writer>-<n>.parquet     parts, which a writer seals from its own groups
 """
 
-from pipeline.storage.committed import Committed, Part
+from pipeline.compat.old_rows import METADATA_KEY
+from pipeline.storage.committed import CommittedIndex, PartRef
 from pipeline.storage.directory import RowKind, RunDir, Storage
-from pipeline.storage.parts import METADATA_KEY
 from pipeline.storage.writer import Writer
 
-__all__ = ["METADATA_KEY", "Committed", "Part", "RowKind", "RunDir", "Storage", "Writer"]
+__all__ = ["METADATA_KEY", "CommittedIndex", "PartRef", "RowKind", "RunDir", "Storage", "Writer"]

@@ -16,11 +16,11 @@ from typing import Any, TypeVar
 import fsspec
 import pyarrow as pa
 
-from pipeline.compat.rows import MARK, METADATA_KEY, Renamed
+from pipeline.compat.old_rows import METADATA_KEY, MIGRATED_KEY, RowMigration
 from pipeline.errors import UsageError
 from pipeline.storage import parts
-from pipeline.system import files as system
-from pipeline.system.failures import retried
+from pipeline.system.files import write_atomically
+from pipeline.system.retry import call_with_retries
 
 logger = logging.getLogger(__name__)
 
@@ -29,8 +29,8 @@ Result = TypeVar("Result")
 THREADS = 16
 """Parts read at once: an object store answers slowly, but many."""
 RELISTINGS = 5
-BY_IMAGE = [("shard", "ascending"), ("key", "ascending")]
-UNFINISHED = re.compile(r"\.(.+)\.[0-9a-f]{32}")
+IMAGE_SORT_KEYS = [("shard", "ascending"), ("key", "ascending")]
+TEMPORARY_NAME_PATTERN = re.compile(r"\.(.+)\.[0-9a-f]{32}")
 """What a file that is to have the name in it is called while it is written."""
 AZURE = {"abfs", "abfss", "az"}
 TAKEN = {"412", "PreconditionFailed", "ConditionalRequestConflict", "BlobAlreadyExists"}
@@ -63,11 +63,11 @@ class Storage:
         """A path below the folder, as `fs` knows it."""
         return posixpath.join(self._folder, *parts)
 
-    def place(self, *parts: str) -> str:
+    def location(self, *parts: str) -> str:
         """Where a file below the folder is, as people and other commands take it."""
         return self.path(*parts) if self.is_local else posixpath.join(self.out.rstrip("/"), *parts)
 
-    def names(self, *parts: str, unfinished: bool = False) -> list[str]:
+    def list_names(self, *parts: str, include_temporary: bool = False) -> list[str]:
         """Names in a folder below, sorted; none where there is no such folder. `unfinished`: those
         too that files have while they are written, or have kept since that was interrupted."""
         self.fs.invalidate_cache()
@@ -75,14 +75,18 @@ class Storage:
             found = sorted(map(posixpath.basename, self.fs.ls(self.path(*parts), detail=False)))
         except FileNotFoundError:
             return []
-        return found if unfinished else [name for name in found if not UNFINISHED.fullmatch(name)]
+        return (
+            found
+            if include_temporary
+            else [name for name in found if not TEMPORARY_NAME_PATTERN.fullmatch(name)]
+        )
 
-    def noted(self, name: str, kind: Callable[[], Result]) -> Result:
+    def read_optional_json(self, name: str, kind: Callable[[], Result]) -> Result:
         """What a small JSON file of the folder says that one can do without: an empty `kind` where
         there is none, or nothing is to be made of it."""
         path, none = self.path(name), kind()
         try:
-            found = json.loads(retried(lambda: self.fs.cat_file(path)))  # type: ignore[arg-type]
+            found = json.loads(call_with_retries(lambda: self.fs.cat_file(path)))  # type: ignore[arg-type]
             if isinstance(found, type(none)):
                 return found
             logger.warning("%s is damaged: taken as not there", path)
@@ -95,7 +99,7 @@ class Storage:
     def write(self, path: str, content: bytes) -> None:
         """Write a whole file or nothing, durably."""
         if self.is_local:
-            system.write(path, content)
+            write_atomically(path, content)
         else:
             self.fs.pipe_file(path, content)
 
@@ -105,7 +109,7 @@ class Storage:
         Raises FileExistsError for the others.
         """
         if self.is_local:
-            system.write(path, content, new=True)
+            write_atomically(path, content, exclusive=True)
             return
         try:
             self.fs.pipe_file(path, content, **self._new)
@@ -117,7 +121,7 @@ class Storage:
     def remove(self, path: str) -> None:
         """Remove a file, unless another, or an earlier try, already has."""
         with suppress(FileNotFoundError):
-            retried(lambda: self.fs.rm_file(path))
+            call_with_retries(lambda: self.fs.rm_file(path))
 
 
 def _taken(error: BaseException | None) -> bool:
@@ -143,15 +147,15 @@ class RowKind:
     study: str
     folder: str
     schema: pa.Schema
-    facet: str
+    variant_column: str
     job: str
 
     @property
-    def identity(self) -> list[str]:
+    def identity_columns(self) -> list[str]:
         """Columns that make a row one and the same."""
-        return ["shard", "key", "fingerprint", self.facet]
+        return ["shard", "key", "fingerprint", self.variant_column]
 
-    def earlier(self, schema: pa.Schema) -> Renamed | None:
+    def detect_legacy_format(self, schema: pa.Schema) -> RowMigration | None:
         """What has been renamed since a file of this schema was written; None where nothing was.
 
         Parts of version 2 lack `content`; their study knows what they mean today.
@@ -159,7 +163,7 @@ class RowKind:
         said = (schema.metadata or {}).get(METADATA_KEY, b"")
         if "content" in schema.names or not re.search(rb'"schema_version": [12]\b', said):
             return None
-        return import_module(f"..compat.version2_{self.study}", __package__).renamed(said)
+        return import_module(f"..compat.version2_{self.study}", __package__).build_migration(said)
 
 
 @dataclass(frozen=True)
@@ -168,9 +172,9 @@ class RunDir(Storage):
 
     kind: RowKind
 
-    def sealed(self) -> list[str]:
+    def list_parts(self) -> list[str]:
         """Names of parts."""
-        names = self.names(self.kind.folder)
+        names = self.list_names(self.kind.folder)
         return [name for name in names if name.endswith(".parquet") and name[0] != "."]
 
     def read(self, columns: list[str] | None = None, **where: Any) -> pa.Table:
@@ -178,87 +182,96 @@ class RunDir(Storage):
 
         Columns of the kind that a part lacks, since it is older, are null there.
         """
-        wanted = columns and list(dict.fromkeys([*columns, *self.kind.identity, "status"]))
+        wanted = columns and list(dict.fromkeys([*columns, *self.kind.identity_columns, "status"]))
         known = [f for f in self.kind.schema if wanted is None or f.name in wanted]
-        tables = self.look(lambda path: (path, self.table(path, wanted, where)))
+        tables = self.map_part_paths(lambda path: (path, self.read_part(path, wanted, where)))
         if not tables:
             folder, job = self.kind.folder, self.kind.job
             raise UsageError(f"out={self.out}: no {folder} there; run {job} first")
-        every = parts.fitted(tables, pa.schema(known))
+        every = parts.merge_tables(tables, pa.schema(known))
         if columns and (lacking := [c for c in columns if c not in every.column_names]):
             raise UsageError(f"out={self.out}: no row has the columns {', '.join(lacking)}")
-        rows = parts.distinct(every, self.kind.identity)
+        rows = parts.drop_duplicate_rows(every, self.kind.identity_columns)
         if repeated := len(every) - len(rows):
             logger.warning("out=%s: %d rows occur twice; each counts once", self.out, repeated)
         return rows.select(columns) if columns else rows
 
-    def each(
+    def map_part_tables(
         self,
         columns: Sequence[str],
-        look: Callable[[str, pa.Table], Result],
-        names: Sequence[str] | None = None,
+        function: Callable[[str, pa.Table], Result],
+        part_names: Sequence[str] | None = None,
     ) -> list[Result]:
         """What `look` makes of each part, given its name and just these columns of the kind, null
         where it is older; of all parts, or those of `names`."""
-        return self.look(
-            lambda path: look(posixpath.basename(path), self._columns(path, columns)), names
+        return self.map_part_paths(
+            lambda path: function(posixpath.basename(path), self._columns(path, columns)),
+            part_names,
         )
 
     def _columns(self, path: str, columns: Sequence[str]) -> pa.Table:
         schema = pa.schema([self.kind.schema.field(name) for name in columns])
-        table = parts.read(self.fs, path, columns, earlier=self.kind.earlier)
-        mark = {MARK: b"1"} if MARK in (table.schema.metadata or {}) else None
-        return parts.fitted([(path, table)], schema, only=True).replace_schema_metadata(mark)
+        table = parts.read_table(
+            self.fs, path, columns, detect_legacy_format=self.kind.detect_legacy_format
+        )
+        mark = {MIGRATED_KEY: b"1"} if MIGRATED_KEY in (table.schema.metadata or {}) else None
+        return parts.merge_tables(
+            [(path, table)], schema, exact_schema=True
+        ).replace_schema_metadata(mark)
 
-    def batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
+    def iter_part_batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
         """Just these columns of a part, null where it is older, so many rows at a time."""
         path = self.path(self.kind.folder, part)
         schema = pa.schema([self.kind.schema.field(name) for name in columns])
-        for batch in parts.batches(self.fs, path, rows, columns, self.kind.earlier):
-            yield parts.fitted([(path, pa.Table.from_batches([batch]))], schema, only=True)
+        for batch in parts.iter_batches(
+            self.fs, path, rows, columns, self.kind.detect_legacy_format
+        ):
+            yield parts.merge_tables(
+                [(path, pa.Table.from_batches([batch]))], schema, exact_schema=True
+            )
 
     def read_rows(self, part: str, **where: Any) -> list[dict[str, Any]]:
         """Whole rows of one part whose columns equal `where`, such as shard= and key=."""
         path = self.path(self.kind.folder, part)
-        table = self.table(path, where=where)
-        return parts.fitted([(path, table)], self.kind.schema).to_pylist()
+        table = self.read_part(path, where=where)
+        return parts.merge_tables([(path, table)], self.kind.schema).to_pylist()
 
-    def metadata(self) -> list[dict[str, Any]]:
+    def read_all_metadata(self) -> list[dict[str, Any]]:
         """What the parts say of how they were made, one entry a part."""
-        return self.look(self.made)
+        return self.map_part_paths(self.read_part_metadata)
 
-    def made(self, path: str) -> dict[str, Any]:
+    def read_part_metadata(self, path: str) -> dict[str, Any]:
         """What a part says of how it was made."""
-        return parts.metadata(self.fs, path, self.kind.earlier)
+        return parts.read_metadata(self.fs, path, self.kind.detect_legacy_format)
 
-    def table(
+    def read_part(
         self,
         path: str,
         columns: Sequence[str] | None = None,
         where: Mapping[str, Any] = MappingProxyType({}),
     ) -> pa.Table:
         """A part's rows that are `where`, of `columns` those that it has."""
-        return parts.read(self.fs, path, columns, where, self.kind.earlier)
+        return parts.read_table(self.fs, path, columns, where, self.kind.detect_legacy_format)
 
-    def look(
-        self, look: Callable[[str], Result], names: Sequence[str] | None = None
+    def map_part_paths(
+        self, function: Callable[[str], Result], part_names: Sequence[str] | None = None
     ) -> list[Result]:
         """What `look` makes of each part's path, some at a time, in the order of names. One that
         a rewrite has removed meanwhile is in others, so all are listed anew."""
         attempts = RELISTINGS
         while True:
             attempts -= 1
-            found = self.sealed() if names is None else names
+            found = self.list_parts() if part_names is None else part_names
             paths = [self.path(self.kind.folder, name) for name in found]
             with ThreadPoolExecutor(THREADS) as pool:
                 try:
-                    return list(pool.map(look, paths))
+                    return list(pool.map(function, paths))
                 except FileNotFoundError:
-                    if names is not None or not attempts:
+                    if part_names is not None or not attempts:
                         raise
 
 
-def beginning(rows: pa.Table) -> str:
+def get_part_prefix(rows: pa.Table) -> str:
     """Of a part's name: the data set's, as far as it is one for a file."""
     name = str(rows["dataset"][0]) if "dataset" in rows.column_names else "rows"
     return "".join(c if c.isalnum() or c in "-_" else "_" for c in name)

@@ -14,27 +14,34 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from pipeline.compat.rows import METADATA_KEY, Earlier, chosen, never, today
+from pipeline.compat.old_rows import (
+    METADATA_KEY,
+    MigrationFinder,
+    find_no_migration,
+    migrate_table,
+    select_rows,
+)
 from pipeline.errors import UsageError
-from pipeline.system.failures import one_line, redacted
+from pipeline.system.credentials import redact_secrets
+from pipeline.system.error_messages import format_one_line
 
 ROWS_PER_GROUP = 128
 """Few enough that reading one image's rows of a part reads little else."""
 
 
-def to_table(
+def build_table(
     rows: Sequence[dict[str, Any]], metadata: Mapping[str, Any], schema: pa.Schema
 ) -> pa.Table:
     """Rows with their metadata; columns that a row lacks are null. Errors may quote URLs, and go
     without their credentials."""
     columns = {name: [row.get(name) for row in rows] for name in schema.names}
     if "error" in columns:
-        columns["error"] = redacted(columns["error"])
-    schema = schema.with_metadata({METADATA_KEY: encoded(metadata)})
+        columns["error"] = redact_secrets(columns["error"])
+    schema = schema.with_metadata({METADATA_KEY: encode_metadata(metadata)})
     return pa.Table.from_pydict(columns, schema=schema)
 
 
-def to_bytes(table: pa.Table) -> bytes:
+def serialize_table(table: pa.Table) -> bytes:
     """A table as a Parquet file."""
     buffer = io.BytesIO()
     pq.write_table(
@@ -48,7 +55,7 @@ def to_bytes(table: pa.Table) -> bytes:
 
 
 @contextmanager
-def opened(fs: fsspec.AbstractFileSystem, path: str) -> Iterator[tuple[Any, pq.ParquetFile]]:
+def open_part(fs: fsspec.AbstractFileSystem, path: str) -> Iterator[tuple[Any, pq.ParquetFile]]:
     """A file of ours, and what Arrow makes of it.
 
     Raises UsageError for one that is damaged or somebody else's; OSError where a store fails.
@@ -66,24 +73,26 @@ def opened(fs: fsspec.AbstractFileSystem, path: str) -> Iterator[tuple[Any, pq.P
         if isinstance(error, UsageError) or gone or (isinstance(error, OSError) and error.errno):
             raise  # a store's own failure has an errno, and passes; what Arrow says is of the file
         raise UsageError(
-            f"{path} is no readable Parquet file ({one_line(error)}); remove it and run again"
+            f"{path} is no readable Parquet file ({format_one_line(error)}); remove it and run again"
         ) from None
 
 
-def read(
+def read_table(
     fs: fsspec.AbstractFileSystem,
     path: str,
     columns: Sequence[str] | None = None,
     where: Mapping[str, Any] = MappingProxyType({}),
-    earlier: Earlier = never,
+    detect_legacy_format: MigrationFinder = find_no_migration,
 ) -> pa.Table:
     """Rows whose columns equal `where`, and of `columns` those that the file has; those of an
     `earlier` release in today's words. Raises as `opened` does."""
-    with opened(fs, path) as (file, parquet):
+    with open_part(fs, path) as (file, parquet):
         schema = parquet.schema_arrow
-        if (renamed := earlier(schema)) is not None:
-            found = today(parquet.read(), renamed, {METADATA_KEY: encoded(renamed.made)})
-            return chosen(found, columns, where)
+        if (renamed := detect_legacy_format(schema)) is not None:
+            found = migrate_table(
+                parquet.read(), renamed, {METADATA_KEY: encode_metadata(renamed.metadata)}
+            )
+            return select_rows(found, columns, where)
         if not where.keys() <= set(schema.names):
             return schema.empty_table()
         known = None if columns is None else [c for c in columns if c in schema.names]
@@ -96,18 +105,20 @@ def read(
         return table
 
 
-def batches(
+def iter_batches(
     fs: fsspec.AbstractFileSystem,
     path: str,
     rows: int,
     columns: Sequence[str] | None = None,
-    earlier: Earlier = never,
+    detect_legacy_format: MigrationFinder = find_no_migration,
 ) -> Iterator[pa.RecordBatch]:
     """Every byte of a file, or of those of `columns` that it has, so many rows at a time. Raises as
     `opened` does."""
-    with opened(fs, path) as (_, parquet):
-        if earlier(parquet.schema_arrow) is not None:
-            yield from read(fs, path, columns, earlier=earlier).to_batches(rows)
+    with open_part(fs, path) as (_, parquet):
+        if detect_legacy_format(parquet.schema_arrow) is not None:
+            yield from read_table(
+                fs, path, columns, detect_legacy_format=detect_legacy_format
+            ).to_batches(rows)
             return
         names = parquet.schema_arrow.names
         known = None if columns is None else [c for c in columns if c in names]
@@ -116,19 +127,23 @@ def batches(
             yield batch
 
 
-def metadata(fs: fsspec.AbstractFileSystem, path: str, earlier: Earlier = never) -> dict[str, Any]:
+def read_metadata(
+    fs: fsspec.AbstractFileSystem,
+    path: str,
+    detect_legacy_format: MigrationFinder = find_no_migration,
+) -> dict[str, Any]:
     """What a file says of how it was made, as `read` reads its rows. Raises as `opened` does."""
-    with opened(fs, path) as (_, parquet):
+    with open_part(fs, path) as (_, parquet):
         said = json.loads(parquet.schema_arrow.metadata[METADATA_KEY])
-        if (renamed := earlier(parquet.schema_arrow)) is not None:
-            return dict(renamed.made)
+        if (renamed := detect_legacy_format(parquet.schema_arrow)) is not None:
+            return dict(renamed.metadata)
         if not isinstance(said, dict):
             raise pa.ArrowInvalid("its metadata is no mapping")
         return said
 
 
-def fitted(
-    tables: Sequence[tuple[str, pa.Table]], schema: pa.Schema, *, only: bool = False
+def merge_tables(
+    tables: Sequence[tuple[str, pa.Table]], schema: pa.Schema, *, exact_schema: bool = False
 ) -> pa.Table:
     """Tables of (file, rows) as one that has every column of `schema` and of theirs, widened where
     they differ, null where a file lacks it; `only` the columns of `schema`, just as it has them.
@@ -144,25 +159,25 @@ def fitted(
             both = [merged.empty_table(), table.replace_schema_metadata(None)]
             fits.append(pa.concat_tables(both, promote_options="permissive"))
         every = pa.concat_tables([merged.empty_table(), *fits])
-        return every.select(schema.names).cast(schema) if only else every
+        return every.select(schema.names).cast(schema) if exact_schema else every
     except pa.ArrowException as error:
         raise UsageError(
-            f"{path} does not fit the other parts ({one_line(error)}); move it away or make it anew"
+            f"{path} does not fit the other parts ({format_one_line(error)}); move it away or make it anew"
         ) from None
 
 
-def distinct(table: pa.Table, identity: Sequence[str]) -> pa.Table:
+def drop_duplicate_rows(table: pa.Table, identity: Sequence[str]) -> pa.Table:
     """The first of all rows that share an identity, or the first that is ok."""
-    kept = firsts(table, identity)
+    kept = mark_preferred_rows(table, identity)
     return table if kept.all() else table.filter(pa.array(kept))
 
 
-def firsts(table: pa.Table, identity: Sequence[str]) -> np.ndarray:
+def mark_preferred_rows(table: pa.Table, identity: Sequence[str]) -> np.ndarray:
     """Whether each row is the one that counts of those that share its identity: an ok one wins
     over failed ones, then the first."""
     code = np.zeros(len(table), np.int64)
     for column in identity:
-        values, place = coded(table[column])
+        values, place = dictionary_encode(table[column])
         code = code * (len(values) + 1) + place
     failed = np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
     order = np.lexsort((failed, code))  # stable
@@ -171,7 +186,7 @@ def firsts(table: pa.Table, identity: Sequence[str]) -> np.ndarray:
     return kept
 
 
-def coded(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.ndarray]:
+def dictionary_encode(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.ndarray]:
     """Distinct values and the place of each row's among them, which ends with that of null."""
     if isinstance(column, pa.ChunkedArray):
         column = column.combine_chunks()
@@ -181,6 +196,6 @@ def coded(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.ndarray]:
     return values, np.asarray(pc.fill_null(column.indices, len(values)))
 
 
-def encoded(metadata: Mapping[str, Any]) -> bytes:
+def encode_metadata(metadata: Mapping[str, Any]) -> bytes:
     """What a file says of how it was made."""
     return json.dumps(metadata, sort_keys=True).encode()

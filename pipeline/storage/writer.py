@@ -30,16 +30,16 @@ import pyarrow as pa
 
 from pipeline.errors import RunError
 from pipeline.storage import parts, rewrite
-from pipeline.storage.directory import BY_IMAGE, RunDir, beginning
-from pipeline.system.failures import retried
+from pipeline.storage.directory import IMAGE_SORT_KEYS, RunDir, get_part_prefix
+from pipeline.system.retry import call_with_retries
 
 logger = logging.getLogger(__name__)
 
-CLAIMS_KEPT = 20
+MAX_KEPT_CLAIMS = 20
 """Claims that a folder holds, so that listing it stays cheap; whoever takes over needs those that
 the writer has not told of, one or two."""
 _FILE = re.compile(r"(\d{6})\.(claim|parquet)")
-Identity = tuple[Any, ...]
+RowIdentity = tuple[Any, ...]
 """What makes a row one and the same: its values of the kind's `identity`."""
 
 
@@ -55,18 +55,18 @@ class Writer:
     run: RunDir
     name: str
     metadata: Mapping[str, Any]
-    sealed: int = 0
-    rows: int = 0
+    last_claim: int = 0
+    n_staged_rows: int = 0
     _groups: int = 0
     _open: list[pa.Table] = field(default_factory=list)
 
     def stage(self, rows: Sequence[dict[str, Any]]) -> None:
         """Make rows durable as one more group. Where it raises, it can be done again."""
-        table = parts.to_table(rows, self.metadata, self.run.kind.schema)
+        table = parts.build_table(rows, self.metadata, self.run.kind.schema)
         path = _path(self.run, self.name, self._groups + 1, "parquet")
-        retried(partial(self.run.write, path, parts.to_bytes(table)))
+        call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
         self._groups += 1
-        self.rows += len(rows)
+        self.n_staged_rows += len(rows)
         self._open.append(table)
 
     def seal(self) -> None:
@@ -75,37 +75,37 @@ class Writer:
             return
         first = self._groups - len(self._open) + 1
         tables = dict(enumerate(self._open, start=first))
-        made = _claimed(self.run, self.name, self.sealed + 1, tables, closed=False)
-        self.sealed += 1
+        made = _claimed(self.run, self.name, self.last_claim + 1, tables, closed=False)
+        self.last_claim += 1
         for part, groups in made.items():
             _make_part(self.run, part, [tables[n] for n in groups])
         for group in range(first, self._groups + 1):
             self.run.remove(_path(self.run, self.name, group, "parquet"))
-        self._open, self.rows = [], 0
-        if self.sealed > CLAIMS_KEPT:
-            self.run.remove(_path(self.run, self.name, self.sealed - CLAIMS_KEPT, "claim"))
+        self._open, self.n_staged_rows = [], 0
+        if self.last_claim > MAX_KEPT_CLAIMS:
+            self.run.remove(_path(self.run, self.name, self.last_claim - MAX_KEPT_CLAIMS, "claim"))
 
     def close(self) -> None:
         """Seal what is left and leave nothing behind."""
         self.seal()
-        forget(self.run, self.name)
+        remove_writer(self.run, self.name)
 
 
-def register(run: RunDir) -> str:
+def register_writer(run: RunDir) -> str:
     """Name of a new writer, known to whoever takes over from its driver."""
     name = uuid.uuid4().hex[:12]
-    retried(lambda: run.create(_path(run, name, 0, "claim"), b"{}"))
+    call_with_retries(lambda: run.create(_path(run, name, 0, "claim"), b"{}"))
     return name
 
 
-def take_over(run: RunDir, name: str, since: int = 0) -> set[Identity]:
+def take_over_writer(run: RunDir, name: str, since: int = 0) -> set[RowIdentity]:
     """Seal what a writer has left and fence it off; the rows that it made durable after its claim
     number `since`, whether it had told of them or not. Doing it again changes nothing."""
-    found: set[Identity] = set()
+    found: set[RowIdentity] = set()
     while True:
         groups, claims = _listed(run, name)
         if not claims:  # it has closed or was forgotten: what it staged since is nobody's
-            numbers = [(part, re.search(rf"-{name}-(\d{{6}})", part)) for part in run.sealed()]
+            numbers = [(part, re.search(rf"-{name}-(\d{{6}})", part)) for part in run.list_parts()]
             later = [part for part, number in numbers if number and int(number[1]) > since]
             return found.union(*(_identities(run, part) for part in later))
         last = claims[-1]
@@ -121,40 +121,40 @@ def take_over(run: RunDir, name: str, since: int = 0) -> set[Identity]:
             _claimed(run, name, last + 1, left, closed=True)
 
 
-def forget(run: RunDir, name: str) -> None:
+def remove_writer(run: RunDir, name: str) -> None:
     """Remove a closed writer's folder; what it stages or seals afterwards comes to nothing."""
     folder = ("staging", run.kind.folder, name)
-    for file in run.names(*folder, unfinished=True):
+    for file in run.list_names(*folder, include_temporary=True):
         run.remove(run.path(*folder, file))
     if run.is_local:
         with suppress(OSError):
             run.fs.rmdir(run.path(*folder))
 
 
-def recover(run: RunDir) -> int:
+def recover_staging(run: RunDir) -> int:
     """Finish what earlier runs, which are over, have begun: a rewrite, and parts of all that is
     staged; the number of their writers.
 
     Writers that were fenced off before have come to nothing since and are forgotten.
     """
-    there = run.names("staging", run.kind.folder)
-    if rewrite.PLAN in there:
-        rewrite.recover(run)
+    there = run.list_names("staging", run.kind.folder)
+    if rewrite.REWRITE_PLAN_FILE in there:
+        rewrite.recover_rewrite(run)
     if loose := [name for name in there if re.fullmatch(r"[0-9a-f]{24}\.parquet", name)]:
         _recover_loose(run, loose)
     names = [name for name in there if "." not in name]
     for name in names:
         _, claims = _listed(run, name)
         closed = not claims or _read_claim(run, name, claims[-1]).get("closed")
-        take_over(run, name)
+        take_over_writer(run, name)
         if closed:
-            forget(run, name)
+            remove_writer(run, name)
     return len(names)
 
 
-def staged(run: RunDir) -> Iterator[str]:
+def iter_staged_paths(run: RunDir) -> Iterator[str]:
     """Paths of groups that are not sealed."""
-    for name in run.names("staging", run.kind.folder):
+    for name in run.list_names("staging", run.kind.folder):
         if "." not in name:
             groups, _ = _listed(run, name)
             yield from (_path(run, name, number, "parquet") for number in groups)
@@ -164,24 +164,24 @@ def _recover_loose(run: RunDir, files: Sequence[str]) -> None:
     """Parts of what an earlier release has staged: a file an image, of no writer."""
     ways: dict[bytes, dict[str, pa.Table]] = defaultdict(dict)
     for name in files:
-        table = parts.read(run.fs, run.path("staging", run.kind.folder, name))
+        table = parts.read_table(run.fs, run.path("staging", run.kind.folder, name))
         ways[table.schema.metadata[parts.METADATA_KEY]][name] = table
     for tables in ways.values():
         first = next(iter(tables))
-        if (part := f"{beginning(tables[first])}-{first}") not in run.sealed():
+        if (part := f"{get_part_prefix(tables[first])}-{first}") not in run.list_parts():
             _make_part(run, part, list(tables.values()))
         for name in reversed(tables):  # the first, which names the part, is the last to go
             run.remove(run.path("staging", run.kind.folder, name))
 
 
-def _settled(run: RunDir, name: str, claim: dict[str, Any], groups: list[int]) -> set[Identity]:
+def _settled(run: RunDir, name: str, claim: dict[str, Any], groups: list[int]) -> set[RowIdentity]:
     """See to it that claimed parts are there and their groups are not; their rows. `groups`: those
     that the folder holds."""
     first, last = claim["groups"]
     left = [n for n in groups if first <= n <= last]
     # groups go once every part is there: whatever part is missing later was rewritten since
     whole = set(left).issuperset(n for mine in claim["parts"].values() for n in mine)
-    found: set[Identity] = set()
+    found: set[RowIdentity] = set()
     for part, mine in claim["parts"].items():
         path = run.path(run.kind.folder, part)
         there = run.fs.exists(path)
@@ -194,9 +194,9 @@ def _settled(run: RunDir, name: str, claim: dict[str, Any], groups: list[int]) -
     return found
 
 
-def _identities(run: RunDir, part: str) -> set[Identity]:
-    table = parts.read(run.fs, run.path(run.kind.folder, part), run.kind.identity)
-    return set(zip(*(table[c].to_pylist() for c in run.kind.identity), strict=True))
+def _identities(run: RunDir, part: str) -> set[RowIdentity]:
+    table = parts.read_table(run.fs, run.path(run.kind.folder, part), run.kind.identity_columns)
+    return set(zip(*(table[c].to_pylist() for c in run.kind.identity_columns), strict=True))
 
 
 def _claimed(
@@ -213,33 +213,35 @@ def _claimed(
     made = {}
     for place, groups in enumerate(ways.values()):
         further = f"-{place}" if place else ""
-        data = beginning(tables[groups[0]])
+        data = get_part_prefix(tables[groups[0]])
         made[f"{data}-{name}-{number:06d}{further}.parquet"] = groups
     claim = {"groups": [min(tables), max(tables)], "parts": made} if tables else {}
     path, content = _path(run, name, number, "claim"), json.dumps(claim | {"closed": closed})
-    retried(run.fs.invalidate_cache)
-    if not retried(lambda: run.fs.exists(_path(run, name, number - 1, "claim"))):
+    call_with_retries(run.fs.invalidate_cache)
+    if not call_with_retries(lambda: run.fs.exists(_path(run, name, number - 1, "claim"))):
         raise FencedError(f"out={run.out}: writer {name} is over")
     try:
-        retried(lambda: run.create(path, content.encode()))
+        call_with_retries(lambda: run.create(path, content.encode()))
     except FileExistsError:
         # a store that answered too late has written it: then it is ours
-        if retried(lambda: run.fs.cat_file(path)) != content.encode():
+        if call_with_retries(lambda: run.fs.cat_file(path)) != content.encode():
             raise FencedError(f"out={run.out}: writer {name} was taken over") from None
     return made
 
 
 def _make_part(run: RunDir, part: str, tables: Sequence[pa.Table]) -> None:
     metadata = tables[0].schema.metadata
-    table = parts.fitted([(part, table) for table in tables], pa.schema([])).sort_by(BY_IMAGE)
-    content = parts.to_bytes(table.replace_schema_metadata(metadata))
-    retried(lambda: run.write(run.path(run.kind.folder, part), content))
+    table = parts.merge_tables([(part, table) for table in tables], pa.schema([])).sort_by(
+        IMAGE_SORT_KEYS
+    )
+    content = parts.serialize_table(table.replace_schema_metadata(metadata))
+    call_with_retries(lambda: run.write(run.path(run.kind.folder, part), content))
 
 
 def _listed(run: RunDir, name: str) -> tuple[list[int], list[int]]:
     """Numbers of the groups and of the claims in a writer's folder."""
     found: dict[str, list[int]] = {"parquet": [], "claim": []}
-    for file in retried(lambda: run.names("staging", run.kind.folder, name)):
+    for file in call_with_retries(lambda: run.list_names("staging", run.kind.folder, name)):
         if match := _FILE.fullmatch(file):
             found[match[2]].append(int(match[1]))
     return found["parquet"], found["claim"]
@@ -250,13 +252,13 @@ def _read_claim(run: RunDir, name: str, number: int) -> dict[str, Any]:
     that lives has filled it a moment later, on a disk without hard links."""
     path = _path(run, name, number, "claim")
     try:
-        return retried(lambda: json.loads(run.fs.cat_file(path)))  # type: ignore[arg-type]
+        return call_with_retries(lambda: json.loads(run.fs.cat_file(path)))  # type: ignore[arg-type]
     except ValueError:
         return {}
 
 
 def _read_group(run: RunDir, name: str, number: int) -> pa.Table:
-    return retried(lambda: parts.read(run.fs, _path(run, name, number, "parquet")))
+    return call_with_retries(lambda: parts.read_table(run.fs, _path(run, name, number, "parquet")))
 
 
 def _path(run: RunDir, name: str, number: int, kind: str) -> str:

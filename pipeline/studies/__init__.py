@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from pipeline.statistics import Band
     from pipeline.studies.work import Work
 
-PACKAGES = {"curves": "evaluation", "evidence": "findings", "masks": "undesirable"}
+STUDY_PACKAGES = {"curves": "evaluation", "evidence": "findings", "masks": "undesirable"}
 """The package that implements each study."""
-NAMES = list(PACKAGES)
+STUDY_NAMES = list(STUDY_PACKAGES)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,11 +48,11 @@ class CellScore:
     name: str
     value: float
     n: int
-    larger: bool
+    more_is_better: bool
 
 
 @dataclass(frozen=True, kw_only=True)
-class Findings:
+class StudySummary:
     """What a study found in a run, as everything else takes it: rows of <out>/<name>.parquet, a
     table for the terminal, tables for <out>/tables by name, a section of the report with so many
     photographs and what others link to, charts and numbers to track; `files`: further
@@ -64,19 +64,19 @@ class Findings:
 
     run: RunDir
     name: str
-    summary: Sequence[Mapping[str, Any]]
-    table: str
-    section: "Callable[..., Section]"
+    rows: Sequence[Mapping[str, Any]]
+    terminal_text: str
+    build_section: "Callable[..., Section]"
     tables: "Mapping[str, Table]" = field(default_factory=dict)
     charts: Sequence[Chart] = ()
     numbers: Mapping[str, float] = field(default_factory=dict)
-    files: Mapping[str, pa.Table | None] = field(default_factory=dict)
-    aims: Mapping[str, str] = field(default_factory=dict)
-    samples: Callable[[int], Iterable[Mapping[str, Any]]] = lambda limit: ()
-    scores: Sequence[CellScore] = ()
-    words: Mapping[str, str] = field(default_factory=dict)
-    others: Sequence[str] = ()
-    links: Sequence[tuple[str, ...]] = ()
+    extra_files: Mapping[str, pa.Table | None] = field(default_factory=dict)
+    directions: Mapping[str, str] = field(default_factory=dict)
+    build_samples: Callable[[int], Iterable[Mapping[str, Any]]] = lambda limit: ()
+    cell_scores: Sequence[CellScore] = ()
+    texts: Mapping[str, str] = field(default_factory=dict)
+    optional_columns: Sequence[str] = ()
+    linked_images: Sequence[tuple[str, ...]] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,46 +89,48 @@ class Study:
     """
 
     kind: RowKind
-    aggregate: Callable[[RunDir, Mapping[str, Any]], Findings]
-    larger: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None]
+    aggregate: Callable[[RunDir, Mapping[str, Any]], StudySummary]
+    is_more_better: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None]
 
 
-def build(
+def build_work(
     study: str, settings: Mapping[str, Any], device: str = "cpu", model: "Model | None" = None
 ) -> "Work":
     """The work that settings of a study describe; its model, unless it is there, is loaded on
     `device`."""
     place = "image" if study == "masks" else "build"
-    return importlib.import_module(f"..{PACKAGES[study]}.{place}", __package__).build(
+    return importlib.import_module(f"..{STUDY_PACKAGES[study]}.{place}", __package__).build(
         settings, device, model
     )
 
 
-def study_of(settings: Mapping[str, Any]) -> str:
+def get_study_name(settings: Mapping[str, Any]) -> str:
     """The study that a job's settings are of: of masks there may be several trials."""
     return "masks" if "trials" in settings else "curves"
 
 
-def row_kinds() -> list[RowKind]:
+def load_row_kinds() -> list[RowKind]:
     """Those of all studies."""
-    return [row_kind(name) for name in NAMES]
+    return [load_row_kind(name) for name in STUDY_NAMES]
 
 
-def row_kind(study: str) -> RowKind:
+def load_row_kind(study: str) -> RowKind:
     """What a study's rows are like, without what is found in them, which takes PyTorch."""
-    rows = importlib.import_module(f"..{PACKAGES[study]}.rows", __package__)
+    rows = importlib.import_module(f"..{STUDY_PACKAGES[study]}.rows", __package__)
     return next(one for one in vars(rows).values() if isinstance(one, RowKind))
 
 
-def study_called(name: str) -> Study:
+def load_study(name: str) -> Study:
     """The study of a folder here, imported only now, so that workers stay lean."""
-    return importlib.import_module(f"..{PACKAGES[name]}.study", __package__).STUDY
+    return importlib.import_module(f"..{STUDY_PACKAGES[name]}.study", __package__).STUDY
 
 
-def findings(settings: Mapping[str, Any]) -> list[Findings]:
+def summarize_run(settings: Mapping[str, Any]) -> list[StudySummary]:
     """What each study finds in settings["out"]. Raises UsageError where no study has rows."""
-    runs = [RunDir(settings["out"], row_kind(name)) for name in NAMES]
-    found = [study_called(run.kind.study).aggregate(run, settings) for run in runs if run.sealed()]
+    runs = [RunDir(settings["out"], load_row_kind(name)) for name in STUDY_NAMES]
+    found = [
+        load_study(run.kind.study).aggregate(run, settings) for run in runs if run.list_parts()
+    ]
     if not found:
         jobs = " or ".join(run.kind.job for run in runs)
         raise UsageError(f"out={settings['out']}: no rows there; run {jobs} first")

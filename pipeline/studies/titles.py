@@ -9,12 +9,12 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from pipeline.report import Name
+from pipeline.report import GroupName
 
-Key = Mapping[str, Any]
+GroupKey = Mapping[str, Any]
 """Labels and fingerprint of a group."""
 
-HEADS = {
+LABEL_HEADINGS = {
     "dataset": "data set",
     "model": "model",
     "players": "players",
@@ -32,13 +32,15 @@ ELSEWHERE = (
 """Settings that are asked for by name, or that do not say how rows were made."""
 
 
-def names(keys: Sequence[Key], provenance: Sequence[Mapping[str, Any]]) -> dict[str, Name]:
+def build_group_names(
+    keys: Sequence[GroupKey], provenance: Sequence[Mapping[str, Any]]
+) -> dict[str, GroupName]:
     """Names by fingerprint; `provenance`: what the run's parts say of how they were made."""
     made = {f: entry for entry in provenance for f in entry.get("fingerprints", {}).values()}
     groups = {key["fingerprint"]: key for key in keys}
     settings = [_settings(key, made.get(f, {})) for f, key in groups.items()]
-    columns = varied(keys)
-    heads = {name: f"{HEADS[name]} " for name in ("curve_masking", "order_model")}
+    columns = find_varying_labels(keys)
+    heads = {name: f"{LABEL_HEADINGS[name]} " for name in ("curve_masking", "order_model")}
     labels = [
         [f"{heads.get(c, '')}{key[c]}" for c in columns if key.get(c) is not None]
         for key in groups.values()
@@ -57,7 +59,7 @@ def names(keys: Sequence[Key], provenance: Sequence[Mapping[str, Any]]) -> dict[
         strict=True,
     )
     return {
-        fingerprint: Name(
+        fingerprint: GroupName(
             method=key["method"],
             variant=", ".join((*said, *more)),
             model=f"{key.get('model')}" + (f" ({', '.join(model)})" if model else ""),
@@ -66,15 +68,15 @@ def names(keys: Sequence[Key], provenance: Sequence[Mapping[str, Any]]) -> dict[
     }
 
 
-def varied(keys: Sequence[Key]) -> list[str]:
+def find_varying_labels(keys: Sequence[GroupKey]) -> list[str]:
     """Labels that differ among groups; the judging masking only where it is not always the own."""
-    found = [column for column in HEADS if len({key.get(column) for key in keys}) > 1]
+    found = [column for column in LABEL_HEADINGS if len({key.get(column) for key in keys}) > 1]
     if all(key.get("curve_masking") == key.get("masking") for key in keys):
         found = [column for column in found if column != "curve_masking"]
     return found
 
 
-def short(title: str, labels: Sequence[str]) -> str:
+def shorten_title(title: str, labels: Sequence[str]) -> str:
     """A title less labels that its place tells already."""
     for label in labels:
         title = re.sub(rf", (judged under )?{re.escape(label)}(?=, |$)", "", title, count=1)
@@ -99,7 +101,7 @@ def _differences(
     return found
 
 
-def _settings(key: Key, made: Mapping[str, Any]) -> dict[tuple[int, str], str]:
+def _settings(key: GroupKey, made: Mapping[str, Any]) -> dict[tuple[int, str], str]:
     """Leaves of a group's provenance by (rank, name), likely causes before their consequences."""
     config, prints = made.get("config", {}), made.get("fingerprints", {})
     method = next((m for m, f in prints.items() if f == key["fingerprint"]), key["method"])

@@ -14,12 +14,13 @@ from pathlib import Path
 from typing import Any, ClassVar, Protocol, cast
 
 from pipeline.compat.imports import get_job_module_arguments
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import RunError
 from pipeline.run.settings import ClusterSettings
-from pipeline.system.failures import one_line, retried
+from pipeline.system.error_messages import format_one_line
+from pipeline.system.retry import call_with_retries
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,7 +37,7 @@ class Job:
     def id(self) -> str:
         """The same for the same settings and code, a Kubernetes name."""
         same = [self.name, self.overrides, self.settings, self.metadata]
-        return f"{self.name}-{fingerprint(same)[:12]}"
+        return f"{self.name}-{compute_fingerprint(same)[:12]}"
 
     def command(self, python: str = "python") -> list[str]:
         """What is run."""
@@ -53,7 +54,7 @@ class State:
     message: str = ""
 
     @property
-    def over(self) -> bool:
+    def is_over(self) -> bool:
         """Whether nothing more will happen by itself."""
         return self.phase not in ("pending", "running")
 
@@ -72,10 +73,10 @@ class Backend(Protocol):
 
     remote: ClassVar[bool]
     """Whether jobs run where this machine's files are not seen."""
-    standing: ClassVar[bool]
+    recurring: ClassVar[bool]
     """Whether what is submitted is an order to be replaced, known by its job, not its content."""
 
-    def additions(self, settings: Mapping[str, Any]) -> list[str]:
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """Overrides that a job of these settings needs there, beside those given."""
         ...
 
@@ -83,7 +84,7 @@ class Backend(Protocol):
         """The request or manifest, as it would be sent."""
         ...
 
-    def check(self, job: Job, say: Say) -> None:
+    def check(self, job: Job, say: Log) -> None:
         """Refuse what cannot work there, and say what is odd."""
         ...
 
@@ -91,11 +92,11 @@ class Backend(Protocol):
         """Send it."""
         ...
 
-    def look(self, id: str) -> State | None:
+    def get_state(self, id: str) -> State | None:
         """What became of it; None where nobody has submitted it."""
         ...
 
-    def log(self, id: str) -> str:
+    def read_log(self, id: str) -> str:
         """What it has printed so far."""
         ...
 
@@ -104,14 +105,14 @@ class Backend(Protocol):
         ...
 
 
-def cluster_of(settings: Mapping[str, Any]) -> ClusterSettings | None:
+def get_cluster_settings(settings: Mapping[str, Any]) -> ClusterSettings | None:
     """How workers are to be placed, of a job that has any: jobs.aggregate calls otherwise what its
     images are clustered by."""
     found = settings.get("cluster")
     return cast(ClusterSettings, found) if isinstance(found, Mapping) else None
 
 
-def rendered(template: str, **values: Any) -> str:
+def render_template(template: str, **values: Any) -> str:
     """A template of this folder, filled in. Filters: `json` (which YAML reads), `sh` (quoted)."""
     import jinja2
 
@@ -126,12 +127,15 @@ def rendered(template: str, **values: Any) -> str:
     return environment.get_template(template).render(**values)
 
 
-PAUSES_S = (1.0, 2.0, 4.0)
+RETRY_DELAYS_S = (1.0, 2.0, 4.0)
 """A question that found nobody at home is asked again after so long: that says nothing of a job."""
 
 
-def answered(
-    command: Sequence[str], *, stdin: str | None = None, away: re.Pattern[str] | None = None
+def run_command(
+    command: Sequence[str],
+    *,
+    stdin: str | None = None,
+    retry_pattern: re.Pattern[str] | None = None,
 ) -> subprocess.CompletedProcess[str]:
     """What a program says; asked again while it fails with words that `away` finds, which is for
     questions alone: an order whose answer is lost may have been carried out.
@@ -145,10 +149,10 @@ def answered(
             command, input=stdin or "", capture_output=True, encoding="utf-8", errors="replace"
         )
         if done.returncode:
-            raise RunError(one_line(done.stderr or done.stdout))
+            raise RunError(format_one_line(done.stderr or done.stdout))
         return done
 
     def passes(error: Exception) -> bool:
-        return away is not None and away.search(str(error)) is not None
+        return retry_pattern is not None and retry_pattern.search(str(error)) is not None
 
-    return retried(ask, pauses_s=PAUSES_S, passes=passes)
+    return call_with_retries(ask, delays_s=RETRY_DELAYS_S, is_transient=passes)

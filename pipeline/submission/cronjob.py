@@ -5,9 +5,9 @@ from dataclasses import asdict, dataclass
 from typing import Any, ClassVar
 
 from pipeline.errors import RunError
-from pipeline.submission import Job, Say, State, rendered
-from pipeline.submission.kubectl import found, kubectl, tried
-from pipeline.submission.kuberay import grace_s
+from pipeline.submission import Job, Log, State, render_template
+from pipeline.submission.kubectl import fetch_object, run_kubectl, validate_manifest
+from pipeline.submission.kuberay import compute_pod_grace_s
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,46 +27,48 @@ class CronJob:
     deadline_s: int
 
     remote: ClassVar[bool] = True
-    standing: ClassVar[bool] = True
+    recurring: ClassVar[bool] = True
 
-    def additions(self, settings: Mapping[str, Any]) -> list[str]:
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """None."""
         return []
 
     def preview(self, job: Job, id: str) -> str:
         """The manifest."""
-        return rendered(
+        return render_template(
             "cronjob.yaml.j2",
             **asdict(self),
             id=id,
             arguments=[f"jobs.{job.name}", *job.overrides],
             metadata=job.metadata,
-            grace_s=grace_s(job),
+            grace_s=compute_pod_grace_s(job),
         )
 
-    def check(self, job: Job, say: Say) -> None:
+    def check(self, job: Job, say: Log) -> None:
         """What the API server says of the manifest."""
-        tried(self.namespace, self.preview(job, job.name))
+        validate_manifest(self.namespace, self.preview(job, job.name))
 
     def start(self, job: Job, id: str) -> None:
         """By kubectl apply: what is scheduled under the same name is replaced."""
-        kubectl(self.namespace, "apply", "--filename=-", stdin=self.preview(job, id))
+        run_kubectl(self.namespace, "apply", "--filename=-", stdin=self.preview(job, id))
 
-    def look(self, id: str) -> State | None:
+    def get_state(self, id: str) -> State | None:
         """Whether it is scheduled, and when it last ran."""
-        order = found(self.namespace, "cronjob", id)
+        order = fetch_object(self.namespace, "cronjob", id)
         if order is None:
             return None
         last = order.get("status", {}).get("lastSuccessfulTime")
         return State(phase="scheduled", message=f"last success {last}" if last else "")
 
-    def log(self, id: str) -> str:
+    def read_log(self, id: str) -> str:
         """Of the pods that are kept."""
         label = f"--selector=app.kubernetes.io/instance={id}"
-        return kubectl(self.namespace, "logs", label, "--tail=-1", "--prefix", "--ignore-errors")
+        return run_kubectl(
+            self.namespace, "logs", label, "--tail=-1", "--prefix", "--ignore-errors"
+        )
 
     def stop(self, id: str) -> None:
         """Remove it; a run that is under way ends."""
-        if found(self.namespace, "cronjob", id) is None:
+        if fetch_object(self.namespace, "cronjob", id) is None:
             raise RunError(f"{id}: there is no such CronJob in {self.namespace}")
-        kubectl(self.namespace, "delete", "cronjob", id)
+        run_kubectl(self.namespace, "delete", "cronjob", id)

@@ -5,7 +5,7 @@ import re
 from typing import Any
 
 from pipeline.errors import RunError, UsageError
-from pipeline.submission import answered
+from pipeline.submission import run_command
 
 ANSWER_S = 60
 AWAY = re.compile(
@@ -24,7 +24,7 @@ NO_KIND = re.compile(r"no matches for kind|doesn't have a resource type")
 NO_PLACE = re.compile(r'namespaces "[^"]*" not found')
 
 
-def kubectl(namespace: str, *arguments: str, stdin: str | None = None) -> str:
+def run_kubectl(namespace: str, *arguments: str, stdin: str | None = None) -> str:
     """What kubectl prints. Raises UsageError for what is to be mended here, RunError with the API
     server's words for whatever else it refuses."""
     verb, limit = arguments[0], f"--request-timeout={ANSWER_S}s"
@@ -32,7 +32,7 @@ def kubectl(namespace: str, *arguments: str, stdin: str | None = None) -> str:
     command += [] if verb == "logs" else [limit]  # a long log takes its time
     try:
         away = AWAY if verb in ("get", "logs") else None
-        return answered(command, stdin=stdin, away=away).stdout
+        return run_command(command, stdin=stdin, retry_pattern=away).stdout
     except FileNotFoundError:
         raise UsageError(
             "there is no kubectl here: install it, or print the manifest with --dry-run"
@@ -60,15 +60,15 @@ def _way_on(said: str, namespace: str) -> str | None:
     return None
 
 
-def tried(namespace: str, manifest: str) -> None:
+def validate_manifest(namespace: str, manifest: str) -> None:
     """Have the API server look at a manifest, and keep nothing. Raises UsageError if it refuses."""
     try:
-        kubectl(namespace, "apply", "--dry-run=server", "--filename=-", stdin=manifest)
+        run_kubectl(namespace, "apply", "--dry-run=server", "--filename=-", stdin=manifest)
     except RunError as error:
         raise UsageError(str(error)) from None
 
 
-def found(namespace: str, kind: str, name: str) -> dict[str, Any] | None:
+def fetch_object(namespace: str, kind: str, name: str) -> dict[str, Any] | None:
     """An object of the API server; None where there is none of that name."""
-    said = kubectl(namespace, "get", kind, name, "--output=json", "--ignore-not-found")
+    said = run_kubectl(namespace, "get", kind, name, "--output=json", "--ignore-not-found")
     return json.loads(said) if said.strip() else None

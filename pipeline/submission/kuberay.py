@@ -8,9 +8,9 @@ from importlib.metadata import version
 from typing import Any, ClassVar
 
 from pipeline.errors import UsageError
-from pipeline.submission import Job, Say, State, cluster_of, rendered
-from pipeline.submission.kubectl import found, kubectl, tried
-from pipeline.system.failures import one_line
+from pipeline.submission import Job, Log, State, get_cluster_settings, render_template
+from pipeline.submission.kubectl import fetch_object, run_kubectl, validate_manifest
+from pipeline.system.error_messages import format_one_line
 
 QUEUE = "kueue.x-k8s.io/queue-name"
 PHASES = {
@@ -57,11 +57,11 @@ class KubeRay:
     deadline_s: int | None
 
     remote: ClassVar[bool] = True
-    standing: ClassVar[bool] = False
+    recurring: ClassVar[bool] = False
 
-    def additions(self, settings: Mapping[str, Any]) -> list[str]:
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """The driver joins its cluster, and asks for all the workers that this may grow to."""
-        cluster, added = cluster_of(settings), list[str]()
+        cluster, added = get_cluster_settings(settings), list[str]()
         if cluster is None:
             return []
         if cluster["address"] is None:
@@ -74,51 +74,51 @@ class KubeRay:
 
     def preview(self, job: Job, id: str) -> str:
         """The manifest."""
-        return rendered(
+        return render_template(
             "rayjob.yaml.j2",
             **asdict(self),
             id=id,
-            command=entrypoint(job.command()),
+            command=build_entrypoint(job.command()),
             metadata=job.metadata,
-            grace_s=grace_s(job),
+            grace_s=compute_pod_grace_s(job),
             ray=version("ray"),
         )
 
-    def check(self, job: Job, say: Say) -> None:
+    def check(self, job: Job, say: Log) -> None:
         """What the API server says of the manifest."""
-        tried(self.namespace, self.preview(job, job.id))
+        validate_manifest(self.namespace, self.preview(job, job.id))
 
     def start(self, job: Job, id: str) -> None:
         """By kubectl create."""
-        kubectl(self.namespace, "create", "--filename=-", stdin=self.preview(job, id))
+        run_kubectl(self.namespace, "create", "--filename=-", stdin=self.preview(job, id))
 
-    def look(self, id: str) -> State | None:
+    def get_state(self, id: str) -> State | None:
         """By the status that the operator keeps."""
-        job = found(self.namespace, "rayjob", id)
-        return None if job is None else state(job)
+        job = fetch_object(self.namespace, "rayjob", id)
+        return None if job is None else parse_rayjob_state(job)
 
-    def log(self, id: str) -> str:
+    def read_log(self, id: str) -> str:
         """Of the pod that submits, which follows the driver's; the last, where one was lost."""
         asked = [f"--selector=job-name={id}", "--field-selector=status.phase!=Pending"]
         order = ["--sort-by=.metadata.creationTimestamp", "--output=name"]
-        pods = kubectl(self.namespace, "get", "pods", *asked, *order).split()
-        return kubectl(self.namespace, "logs", pods[-1], "--tail=-1") if pods else ""
+        pods = run_kubectl(self.namespace, "get", "pods", *asked, *order).split()
+        return run_kubectl(self.namespace, "logs", pods[-1], "--tail=-1") if pods else ""
 
     def stop(self, id: str) -> None:
         """Delete it, its cluster first: Kueue decides who is suspended, and would have a job that
         is no more than that begin again."""
         how = ["--cascade=foreground", "--wait=false", "--ignore-not-found"]
-        kubectl(self.namespace, "delete", "rayjob", id, *how)
+        run_kubectl(self.namespace, "delete", "rayjob", id, *how)
 
 
-def state(job: Mapping[str, Any]) -> State:
+def parse_rayjob_state(job: Mapping[str, Any]) -> State:
     """What a RayJob's status says. The driver's exit status is in its message alone."""
     told, about = job.get("status") or {}, job.get("metadata") or {}
     stage, word = told.get("jobDeploymentStatus") or "", told.get("jobStatus") or ""
     phase = STAGES.get(stage) or PHASES.get(word, "running")
     if stage == "Failed" and word in ("STOPPED", "SUCCEEDED"):
         phase = PHASES[word]  # what failed is no more than to follow its log
-    said = one_line((told.get("message") or "").split(", last available logs")[0])
+    said = format_one_line((told.get("message") or "").split(", last available logs")[0])
     if phase == "failed":
         code = re.search(r"exit code (-?\d+)", said)
         reason = "" if stage == "Running" else told.get("reason")
@@ -137,7 +137,7 @@ def state(job: Mapping[str, Any]) -> State:
     return State(phase=phase)
 
 
-def entrypoint(command: Sequence[str]) -> str:
+def build_entrypoint(command: Sequence[str]) -> str:
     """A command line that arrives as it is, though three read it in turn: the shell of the pod that
     submits; `ray job submit`, which joins words as Windows does, blanks within double quotes and a
     double quote behind a backslash; and the shell of the driver.
@@ -160,6 +160,6 @@ def _quoted(word: str) -> str:
     return re.sub(" (?= )", " ''", "".join(quoted)) or "''"
 
 
-def grace_s(job: Job) -> int:
+def compute_pod_grace_s(job: Job) -> int:
     """Seconds that a pod of the job is given to finish what is under way."""
-    return int((cluster_of(job.settings) or {}).get("grace_s", 0)) + 30
+    return int((get_cluster_settings(job.settings) or {}).get("grace_s", 0)) + 30

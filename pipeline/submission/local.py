@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from pipeline.errors import RunError
-from pipeline.run.lock import started
+from pipeline.run.lock import read_process_start_time
 from pipeline.storage.directory import Storage
-from pipeline.submission import Job, Say, State, rendered
+from pipeline.submission import Job, Log, State, render_template
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class SubmissionFolder:
         except FileNotFoundError:
             return None
 
-    def ended(self) -> State | None:
+    def read_final_state(self) -> State | None:
         """How it ended, None while it has not."""
         with suppress(FileNotFoundError):
             os.listdir(self.path)  # for NFS to look again, where another machine has written it
@@ -70,15 +70,15 @@ class Local:
     folder: str
 
     remote: ClassVar[bool] = False
-    standing: ClassVar[bool] = False
+    recurring: ClassVar[bool] = False
 
-    def additions(self, settings: Mapping[str, Any]) -> list[str]:
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """None."""
         return []
 
     def preview(self, job: Job, id: str) -> str:
         """The script."""
-        return rendered(
+        return render_template(
             "job.sh.j2",
             id=id,
             directives=[],
@@ -89,7 +89,7 @@ class Local:
             folder=SubmissionFolder(self.folder, id).path,
         )
 
-    def check(self, job: Job, say: Say) -> None:
+    def check(self, job: Job, say: Log) -> None:
         """The job's own checks are all that there is."""
 
     def start(self, job: Job, id: str) -> None:
@@ -104,13 +104,13 @@ class Local:
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
             )
-        folder.write("process", f"{process.pid} {started(process.pid)}")
+        folder.write("process", f"{process.pid} {read_process_start_time(process.pid)}")
 
-    def look(self, id: str) -> State | None:
+    def get_state(self, id: str) -> State | None:
         """By its exit status, or its process."""
         folder = SubmissionFolder(self.folder, id)
         alive = self._process(folder) is not None  # looked for first: it may end meanwhile
-        if ended := folder.ended():
+        if ended := folder.read_final_state():
             return ended
         if alive:
             return State(phase="running")
@@ -118,7 +118,7 @@ class Local:
             return None
         return State(phase="failed", message="its process is gone without an exit status")
 
-    def log(self, id: str) -> str:
+    def read_log(self, id: str) -> str:
         """What it printed."""
         return SubmissionFolder(self.folder, id).read("log") or ""
 
@@ -131,4 +131,4 @@ class Local:
     def _process(self, folder: SubmissionFolder) -> int | None:
         """Its script's process, while that lives."""
         pid, _, since = (folder.read("process") or "0 none").partition(" ")
-        return int(pid) if started(int(pid)) == since else None
+        return int(pid) if read_process_start_time(int(pid)) == since else None

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pipeline.data.urls import braces
+from pipeline.data.shard_listing import expand_braces
 from pipeline.errors import UsageError
 
 LEFT_OUT = ("runs", "data", "outputs", "multirun", "wandb")
@@ -40,7 +40,7 @@ class Package:
         """A name that says what it holds."""
         return f"_ray_pkg_{hashlib.sha256(self.content).hexdigest()[:16]}.zip"
 
-    def text(self) -> str:
+    def format_summary(self) -> str:
         """A line of it."""
         size = sum(self.files.values())
         return (
@@ -49,7 +49,7 @@ class Package:
         )
 
 
-def packed(folder: str, include: Sequence[str], most_mb: float) -> Package:
+def build_package(folder: str, include: Sequence[str], max_mb: float) -> Package:
     """The package of a folder, with what `include` names besides.
 
     Raises UsageError for one of more than `most_mb`, naming the biggest entries, and for what is to
@@ -60,23 +60,23 @@ def packed(folder: str, include: Sequence[str], most_mb: float) -> Package:
         raise UsageError(f"submit.working_dir={folder}: no such folder; give one, or null")
     files = {name: (root / name).stat().st_size for name in sorted(_chosen(root, include))}
     size = sum(files.values())
-    if size > most_mb * 1e6:
+    if size > max_mb * 1e6:
         raise UsageError(
             f"submit.working_dir={folder}: {size / 1e6:.1f} MB are more than submit.most_mb="
-            f"{most_mb:g}; the biggest: {_biggest(files)}; move them, have git ignore them, or "
+            f"{max_mb:g}; the biggest: {_biggest(files)}; move them, have git ignore them, or "
             "raise the limit"
         )
     return Package(root, files, _zip(root, files))
 
 
-def lacking(settings: Any, package: Package, name: str = "") -> Iterator[str]:
+def find_unpackaged_files(settings: Any, package: Package, name: str = "") -> Iterator[str]:
     """Settings that name files of this folder which the package does not hold."""
     if isinstance(settings, Mapping):
         for key, value in settings.items():
-            yield from lacking(value, package, f"{name}.{key}" if name else str(key))
+            yield from find_unpackaged_files(value, package, f"{name}.{key}" if name else str(key))
     elif isinstance(settings, list | tuple):
         for value in settings:
-            yield from lacking(value, package, name)
+            yield from find_unpackaged_files(value, package, name)
     elif isinstance(settings, str) and (file := _unsent(settings, package)):
         yield f"{name}={settings} ({file} is not in the package)"
 
@@ -85,7 +85,7 @@ def _unsent(value: str, package: Package) -> str | None:
     """A file of the folder that a setting names, and the package does not hold."""
     if "/" not in value or "://" in value or os.path.isabs(value):
         return None
-    for pattern in braces(value)[:LOOKED_FOR]:
+    for pattern in expand_braces(value)[:LOOKED_FOR]:
         for found in sorted(glob.glob(pattern, root_dir=package.folder)):
             path = os.path.normpath(found)
             if not any(file == path or file.startswith(f"{path}/") for file in package.files):
@@ -94,7 +94,7 @@ def _unsent(value: str, package: Package) -> str | None:
 
 
 def _chosen(root: Path, include: Sequence[str]) -> Iterator[str]:
-    listed = git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    listed = run_git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
     names = _walked(root, root) if listed is None else os.fsdecode(listed).split("\0")
     for name in names:
         if name and (root / name).is_file() and not _left_out(name):
@@ -139,21 +139,21 @@ def _biggest(files: Mapping[str, int]) -> str:
     return ", ".join(f"{name} {size / 1e6:.1f} MB" for name, size in sizes.most_common(BIGGEST))
 
 
-def revision(folder: Path) -> dict[str, str]:
+def describe_revision(folder: Path) -> dict[str, str]:
     """The commit that is checked out in a folder, whether files differ from it, and a hash of how;
     nothing where there is no git to ask."""
-    commit = git(folder, "rev-parse", "HEAD")
+    commit = run_git(folder, "rev-parse", "HEAD")
     if commit is None:
         return {}
-    state = git(folder, "status", "--porcelain") or b""
+    state = run_git(folder, "status", "--porcelain") or b""
     found = {"revision": commit.decode().strip(), "dirty": "true" if state else "false"}
     if state:
-        changes = state + (git(folder, "diff", "HEAD") or b"")
+        changes = state + (run_git(folder, "diff", "HEAD") or b"")
         found["changes"] = hashlib.sha256(changes).hexdigest()[:12]
     return found
 
 
-def git(folder: Path, *arguments: str) -> bytes | None:
+def run_git(folder: Path, *arguments: str) -> bytes | None:
     """What git prints; None where it is missing or refuses, as outside of a repository."""
     try:
         done = subprocess.run(["git", "-C", str(folder), *arguments], capture_output=True)

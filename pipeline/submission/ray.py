@@ -21,16 +21,18 @@ from requests.auth import AuthBase
 
 from pipeline.errors import RunError, UsageError
 from pipeline.run.settings import ClusterSettings
-from pipeline.submission import Job, Say, State, cluster_of
-from pipeline.submission.package import Package, lacking, packed
-from pipeline.system.failures import one_line, ray_token, redacted, retried
+from pipeline.submission import Job, Log, State, get_cluster_settings
+from pipeline.submission.package import Package, build_package, find_unpackaged_files
+from pipeline.system.credentials import read_ray_token, redact_secrets
+from pipeline.system.error_messages import format_one_line
+from pipeline.system.retry import call_with_retries
 
 TIMEOUT_S = 60.0
 LONGEST = 500
 
 
 @dataclass(frozen=True)
-class Server:
+class JobServer:
     """A dashboard by its URL. Raises UsageError for what is no such URL."""
 
     address: str
@@ -43,24 +45,24 @@ class Server:
             )
 
     @property
-    def local(self) -> bool:
+    def is_local(self) -> bool:
         """Whether it listens on this machine's loopback."""
         return _is_loopback(urlsplit(self.address).hostname or "")
 
-    def url(self, path: str) -> str:
+    def build_url(self, path: str) -> str:
         """Where a request goes."""
         return self.address.rstrip("/") + path
 
-    def ask(self, method: str, path: str, **content: Any) -> Any:
+    def request_json(self, method: str, path: str, **content: Any) -> Any:
         """The JSON of an answer. Raises RunError with the server's own words if it refuses."""
         return self._accepted(path, self._sent(method, path, content))
 
-    def find(self, path: str) -> Any:
+    def find_json(self, path: str) -> Any:
         """The JSON at a path, None where there is none."""
         answer = self._sent("GET", path, {})
         return None if answer.status_code == 404 else self._accepted(path, answer)
 
-    def holds(self, path: str) -> bool:
+    def has_resource(self, path: str) -> bool:
         """Whether something is at a path."""
         return self._sent("GET", path, {}).status_code == 200
 
@@ -72,7 +74,7 @@ class Server:
 
     def _sent(self, method: str, path: str, content: dict[str, Any]) -> requests.Response:
         """Any answer but one that asks for a token. Raises UsageError where there is none."""
-        known, local = ray_token(), self.local
+        known, local = read_ray_token(), self.is_local
         if known is None and not local:
             raise UsageError(
                 f"submit.address={self.address} is another host, and there is no token: whoever "
@@ -84,7 +86,7 @@ class Server:
             try:
                 answer = session.request(
                     method,
-                    self.url(path),
+                    self.build_url(path),
                     auth=_Bearer(known),
                     timeout=TIMEOUT_S,
                     allow_redirects=False,
@@ -131,12 +133,12 @@ def _said(text: str) -> str:
     lines = [line for line in str(text).splitlines() if line.strip()]
     if lines and lines[0].startswith("Traceback"):
         lines = lines[-1:]
-    return one_line(" ".join(lines))[:LONGEST]
+    return format_one_line(" ".join(lines))[:LONGEST]
 
 
 GRACE_S = 15
 """Seconds that stopping may take beyond the job's own cluster.grace_s."""
-NO_AGENT, WAITS_S = "No available agent", (2, 4, 8, 15, 30)
+NO_AGENT, NO_AGENT_RETRY_DELAYS_S = "No available agent", (2, 4, 8, 15, 30)
 """What a server says whose nodes have only just started, and how long they are waited for."""
 
 
@@ -155,33 +157,33 @@ class RayJobs:
     env: Mapping[str, str] = field(default_factory=dict)
 
     remote: ClassVar[bool] = True
-    standing: ClassVar[bool] = False
+    recurring: ClassVar[bool] = False
 
     def __post_init__(self):
-        Server(self.address)
+        JobServer(self.address)
 
-    def additions(self, settings: Mapping[str, Any]) -> list[str]:
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """The driver joins the cluster that it runs on."""
-        cluster = cluster_of(settings)
+        cluster = get_cluster_settings(settings)
         return ["cluster.address=auto"] if cluster and cluster["address"] is None else []
 
     def preview(self, job: Job, id: str) -> str:
         """The package and the request."""
-        said = [self._package.text()] if self._package else []
-        body = json.dumps(redacted(self._request(job, id)), indent=2)
-        return "\n".join([*said, f"POST {self._server.url('/api/jobs/')}", body])
+        said = [self._package.format_summary()] if self._package else []
+        body = json.dumps(redact_secrets(self._request(job, id)), indent=2)
+        return "\n".join([*said, f"POST {self._server.build_url('/api/jobs/')}", body])
 
-    def check(self, job: Job, say: Say) -> None:
+    def check(self, job: Job, say: Log) -> None:
         """Whether the server answers, has what the job needs, and gets what the job reads."""
         if self._package:
-            say(self._package.text())
-            if unsent := list(lacking(job.settings, self._package)):
+            say(self._package.format_summary())
+            if unsent := list(find_unpackaged_files(job.settings, self._package)):
                 raise UsageError(
                     f"{'; '.join(unsent)}: the cluster will not find it; put it where all nodes "
                     "see it (a URL, an absolute path), or name it in submit.include"
                 )
-        lacks, notes = self._compared(cluster_of(job.settings))
-        if self.address.startswith("http://") and not self._server.local:
+        lacks, notes = self._compared(get_cluster_settings(job.settings))
+        if self.address.startswith("http://") and not self._server.is_local:
             notes.append("is not encrypted: who listens gets the token; use https, or ssh -L")
         for note in [*notes, *(lacks if self.growing else [])]:
             say(f"note: {self.address} {note}")
@@ -195,44 +197,44 @@ class RayJobs:
         """Upload the package unless the server holds it, and send the request."""
         if package := self._package:
             place = f"/api/packages/gcs/{package.name}"
-            if not self._server.holds(place):
-                self._server.ask("PUT", place, data=package.content)
+            if not self._server.has_resource(place):
+                self._server.request_json("PUT", place, data=package.content)
         request = self._request(job, id)
-        retried(
-            lambda: self._server.ask("POST", "/api/jobs/", json=request),
-            pauses_s=WAITS_S,
-            passes=lambda error: NO_AGENT in str(error),
+        call_with_retries(
+            lambda: self._server.request_json("POST", "/api/jobs/", json=request),
+            delays_s=NO_AGENT_RETRY_DELAYS_S,
+            is_transient=lambda error: NO_AGENT in str(error),
         )
 
-    def look(self, id: str) -> State | None:
+    def get_state(self, id: str) -> State | None:
         """The server's word, and the exit status of the driver itself."""
-        found = self._server.find(f"/api/jobs/{id}")
+        found = self._server.find_json(f"/api/jobs/{id}")
         if found is None:
             return None
         phase = found["status"].lower()
         # which goes on with the end of the log
         message = (found.get("message") or "").split(", last available logs")[0].strip()
-        told = one_line(message) if phase in ("pending", "failed") else ""
+        told = format_one_line(message) if phase in ("pending", "failed") else ""
         return State(phase=phase, code=found.get("driver_exit_code"), message=told)
 
-    def log(self, id: str) -> str:
+    def read_log(self, id: str) -> str:
         """What the driver printed."""
-        found = self._server.find(f"/api/jobs/{id}/logs")
+        found = self._server.find_json(f"/api/jobs/{id}/logs")
         return (found or {}).get("logs") or ""
 
     def stop(self, id: str) -> None:
         """SIGTERM to the driver, and SIGKILL after what `env_vars` give it."""
-        self._server.ask("POST", f"/api/jobs/{id}/stop")
+        self._server.request_json("POST", f"/api/jobs/{id}/stop")
 
     @property
-    def _server(self) -> Server:
-        return Server(self.address)
+    def _server(self) -> JobServer:
+        return JobServer(self.address)
 
     @cached_property
     def _package(self) -> Package | None:
         if self.working_dir is None:
             return None
-        return packed(self.working_dir, self.include, self.most_mb)
+        return build_package(self.working_dir, self.include, self.most_mb)
 
     def _request(self, job: Job, id: str) -> dict[str, Any]:
         grace = job.settings.get("cluster", {}).get("grace_s", 0)
@@ -253,8 +255,10 @@ class RayJobs:
 
     def _compared(self, cluster: ClusterSettings | None) -> tuple[list[str], list[str]]:
         """What the cluster lacks for a job with these settings of one, and what is odd."""
-        runs = self._server.ask("GET", "/api/v0/cluster_metadata")["data"]
-        listed = self._server.ask("GET", "/api/v0/nodes?limit=10000")["data"]["result"]["result"]
+        runs = self._server.request_json("GET", "/api/v0/cluster_metadata")["data"]
+        listed = self._server.request_json("GET", "/api/v0/nodes?limit=10000")["data"]["result"][
+            "result"
+        ]
         nodes = [one.get("resources_total") or {} for one in listed if one["state"] == "ALIVE"]
         total = {name: sum(node.get(name, 0.0) for node in nodes) for name in ("CPU", "GPU")}
         lacks, notes = [], []
@@ -276,12 +280,12 @@ def _too_small(
     nodes: Sequence[Mapping[str, float]], total: Mapping[str, float], cluster: ClusterSettings
 ) -> list[str]:
     """Workers for which no node is large enough."""
-    from pipeline.run.cluster import plan  # imports Ray
+    from pipeline.run.cluster import plan_actor_layout  # imports Ray
 
     if not total["CPU"]:
         return ["has no CPU for workers"]
     found = []
-    for group in plan(cluster, total, nodes).groups:
+    for group in plan_actor_layout(cluster, total, nodes).groups:
         needs = {n.removeprefix("num_")[:3].upper(): v for n, v in group.resources.items()}
         if not any(all(node.get(n, 0.0) >= v for n, v in needs.items()) for node in nodes):
             words = ", ".join(f"{value:g} {name}" for name, value in needs.items())

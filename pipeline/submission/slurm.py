@@ -17,15 +17,15 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from pipeline.errors import RunError, UsageError
-from pipeline.submission import Job, Say, State, answered, cluster_of, rendered
+from pipeline.submission import Job, Log, State, get_cluster_settings, render_template, run_command
 from pipeline.submission.local import SubmissionFolder
-from pipeline.system.failures import one_line
+from pipeline.system.error_messages import format_one_line
 
-PENDING = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD RESV_DEL_HOLD
+PENDING_STATES = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD RESV_DEL_HOLD
 SPECIAL_EXIT EXPEDITING SUSPENDED""".split()
-RUNNING = "RUNNING COMPLETING RESIZING SIGNALING STAGE_OUT STOPPED REVOKED".split()
+RUNNING_STATES = "RUNNING COMPLETING RESIZING SIGNALING STAGE_OUT STOPPED REVOKED".split()
 """REVOKED: another cluster of a federation runs it."""
-ENDED = {
+FINAL_STATE_PHASES = {
     "COMPLETED": "succeeded",
     "CANCELLED": "stopped",
     "FAILED": "failed",
@@ -42,7 +42,7 @@ AWAY = re.compile(r"Unable to contact slurm|timed out|Zero Bytes|temporarily|try
 """Of a controller that is busy, or is being replaced."""
 NUMBER = re.compile(r"^(?:Submitted batch job )?(\d+)(?:;| on cluster )?(\S+)?\s*$", re.M)
 """What sbatch says, with and without --parsable: a job's number and, of several, the cluster."""
-YOUNG_S = 60.0
+REGISTRATION_DELAY_S = 60.0
 """A job that was sent no longer ago may be one that not all of Slurm knows."""
 
 
@@ -60,9 +60,9 @@ class Slurm:
     options: Sequence[str]
 
     remote: ClassVar[bool] = False
-    standing: ClassVar[bool] = False
+    recurring: ClassVar[bool] = False
 
-    def additions(self, settings: Mapping[str, Any]) -> list[str]:
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """None: a node is a machine with an embedded Ray."""
         return []
 
@@ -83,7 +83,7 @@ class Slurm:
             "account": self.account,
         }
         named = [f"--{name}={value}" for name, value in given.items() if value is not None]
-        return rendered(
+        return render_template(
             "job.sh.j2",
             id=id,
             directives=["--exclusive", "--requeue", *named, *self.options],
@@ -94,9 +94,9 @@ class Slurm:
             folder=folder,
         )
 
-    def check(self, job: Job, say: Say) -> None:
+    def check(self, job: Job, say: Log) -> None:
         """Whether the job drains in time, and what Slurm itself says of the script."""
-        grace = (cluster_of(job.settings) or {}).get("grace_s", 0)
+        grace = (get_cluster_settings(job.settings) or {}).get("grace_s", 0)
         if grace >= self.notice_s:
             raise UsageError(
                 f"cluster.grace_s={grace:g}: the job must finish what is under way within "
@@ -118,28 +118,28 @@ class Slurm:
                 raise
             return
         if (found := NUMBER.search(said)) is None:
-            raise RunError(f"sbatch names no job: {one_line(said)}")
+            raise RunError(f"sbatch names no job: {format_one_line(said)}")
         folder.write("number", ";".join(filter(None, found.groups())))
 
-    def look(self, id: str) -> State | None:
+    def get_state(self, id: str) -> State | None:
         """By its place in the queue, then by its exit status, then by Slurm's accounting."""
         folder = SubmissionFolder(self.folder, id)
         if folder.read("job.sh") is None:
             return None
         age = time.time() - (folder.path / "job.sh").stat().st_mtime
         if (number := self._number(folder)) is None:
-            if age < YOUNG_S:
+            if age < REGISTRATION_DELAY_S:
                 return State(phase="pending", message="it is being submitted")
             return State(phase="failed", message="it never got to Slurm")
         queued = _queued(number)  # asked for first: it may end meanwhile
-        ended = folder.ended()
-        if ended and (ended.phase == "succeeded" or queued is None or queued.over):
+        ended = folder.read_final_state()
+        if ended and (ended.phase == "succeeded" or queued is None or queued.is_over):
             return ended
-        if queued is None and age < YOUNG_S:
+        if queued is None and age < REGISTRATION_DELAY_S:
             return State(phase="pending", message=f"Slurm does not know job {number} yet")
         return queued or _accounted(number)
 
-    def log(self, id: str) -> str:
+    def read_log(self, id: str) -> str:
         """What it printed, all of its times."""
         return SubmissionFolder(self.folder, id).read("log") or ""
 
@@ -166,7 +166,7 @@ class Slurm:
         return numbers[-1] if numbers else None
 
 
-def state(said: str) -> State | None:
+def parse_slurm_state(said: str) -> State | None:
     """What a state of squeue or sacct means, with what follows it: a reason, or who cancelled it;
     of an array's jobs, that which is least over. None where there is none."""
     found = []
@@ -175,7 +175,7 @@ def state(said: str) -> State | None:
         word, more = word.rstrip("+").upper(), more.strip()
         if not word or word == "CLUSTER:":
             continue
-        phase = "pending" if word in PENDING else ENDED.get(word, "running")
+        phase = "pending" if word in PENDING_STATES else FINAL_STATE_PHASES.get(word, "running")
         message = "" if more in ("", "None") else more
         if phase == "failed" or word not in ("PENDING", "RUNNING", "COMPLETED"):
             message = f"Slurm says {word} {message}".strip()
@@ -192,7 +192,7 @@ def _queued(number: str) -> State | None:
     job, where = _of(number)
     try:
         asked = ["--noheader", f"--jobs={job}", "--states=all", "--format=%T %r"]
-        return state(_slurm("squeue", *where, *asked))
+        return parse_slurm_state(_slurm("squeue", *where, *asked))
     except RunError as error:
         if "Invalid job id" in str(error):
             return None
@@ -208,10 +208,10 @@ def _accounted(number: str) -> State:
     )
     try:
         asked = ["--noheader", "--parsable2", "--allocations", f"--jobs={job}", "--format=State"]
-        found = state(_slurm("sacct", *where, *asked))
+        found = parse_slurm_state(_slurm("sacct", *where, *asked))
     except (RunError, UsageError):
         return lost
-    return found if found is not None and found.over else lost
+    return found if found is not None and found.is_over else lost
 
 
 def _of(number: str) -> tuple[str, list[str]]:
@@ -224,7 +224,7 @@ def _slurm(*command: str, stdin: str | None = None) -> str:
     """What one of Slurm's commands says; of questions alone, asked again where nobody answers."""
     question = command[0] in ("squeue", "sacct")
     try:
-        done = answered(command, stdin=stdin, away=AWAY if question else None)
+        done = run_command(command, stdin=stdin, retry_pattern=AWAY if question else None)
     except FileNotFoundError:
         raise UsageError(
             f"submit=slurm: there is no {command[0]} here; submit from a login node of the cluster"

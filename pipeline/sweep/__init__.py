@@ -11,12 +11,12 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from pipeline.errors import RunError, UsageError
-from pipeline.system.failures import retried
+from pipeline.system.retry import call_with_retries
 
 if TYPE_CHECKING:
     from pipeline.storage import Storage
 
-FILE = "sweep.json"
+CELL_RECORDS_FILE = "sweep.json"
 """Of a run directory: the cells of all its sweeps."""
 
 
@@ -45,7 +45,7 @@ class Combination:
     @property
     def name(self) -> str:
         """Its options as they are given."""
-        return named(self.options)
+        return format_options(self.options)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,11 +54,11 @@ class Sweep:
     `compose` makes a combination of values, which has an error where they cannot work."""
 
     axes: Sequence[Axis]
-    how: Mapping[str, Any]
+    strategy: Mapping[str, Any]
     compose: Callable[[Mapping[str, str]], Combination]
 
 
-def named(options: Mapping[str, str]) -> str:
+def format_options(options: Mapping[str, str]) -> str:
     """Options as they are given on a command line."""
     return " ".join(f"{option}={value}" for option, value in options.items())
 
@@ -71,20 +71,21 @@ class CellRecord:
     fingerprints: Mapping[str, str]
 
 
-def remember(place: "Storage", cells: Sequence[CellRecord]) -> None:
+def save_cell_records(place: "Storage", cells: Sequence[CellRecord]) -> None:
     """Remember cells beside those of earlier sweeps."""
     known = {
-        json.dumps(asdict(cell), sort_keys=True): cell for cell in [*remembered(place), *cells]
+        json.dumps(asdict(cell), sort_keys=True): cell
+        for cell in [*load_cell_records(place), *cells]
     }
     content = json.dumps({"cells": [asdict(cell) for cell in known.values()]}, indent=1)
-    retried(lambda: place.write(place.path(FILE), content.encode()))
+    call_with_retries(lambda: place.write(place.path(CELL_RECORDS_FILE), content.encode()))
 
 
-def remembered(place: "Storage") -> list[CellRecord]:
+def load_cell_records(place: "Storage") -> list[CellRecord]:
     """Cells of all sweeps; none where there was none. Raises UsageError for a damaged file."""
-    path = place.path(FILE)
+    path = place.path(CELL_RECORDS_FILE)
     try:
-        content: Any = retried(lambda: place.fs.cat_file(path))
+        content: Any = call_with_retries(lambda: place.fs.cat_file(path))
         return [CellRecord(**cell) for cell in json.loads(content)["cells"]]
     except FileNotFoundError:
         return []

@@ -15,17 +15,17 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components import fingerprint, limits
+from pipeline.components import compute_fingerprint, limits
 from pipeline.components.limits import at_least, setting
 from pipeline.errors import UsageError
 from pipeline.storage import RunDir
 from pipeline.studies import Study
-from pipeline.sweep import Axis, named
+from pipeline.sweep import Axis, format_options
 
 if TYPE_CHECKING:
     import optuna
 
-JOURNAL = "optuna.journal"
+JOURNAL_FILE = "optuna.journal"
 FREE = ("cluster", "tracking", "lock", "retry", "max_failed", "out", "published", "table")
 """Settings that no row depends on: a search goes on whatever they are."""
 Worth = Callable[[Mapping[str, str]], float | None]
@@ -49,15 +49,15 @@ class Adaptive:
     fail_fast: bool = False  # true: the first trial that goes wrong ends the sweep
 
     def __post_init__(self):
-        limits.check(self, "sweep")
+        limits.check_limits(self, "sweep")
 
-    def directed(self, study: Study, settings: Mapping[str, Any]) -> "Adaptive":
+    def resolve_direction(self, study: Study, settings: Mapping[str, Any]) -> "Adaptive":
         """With the direction that is better in rows of such settings, unless one is given. Raises
         UsageError where these rows do not agree."""
         if self.direction is not None:
             return self
         facet = None if self.facet is None else str(self.facet)
-        more = study.larger(settings, self.measure, facet, self.method)
+        more = study.is_more_better(settings, self.measure, facet, self.method)
         if more is None:
             raise UsageError(
                 f"sweep.facet=null: more {self.measure} is better of insertion, less of deletion; "
@@ -92,7 +92,7 @@ class Adaptive:
         done = study.get_trials(states=(optuna.trial.TrialState.COMPLETE,))
         if done:
             best = study.best_trial
-            said = named({option: _text(value) for option, value in best.params.items()})
+            said = format_options({option: _text(value) for option, value in best.params.items()})
             what = f"{self.measure} {best.value:.4f}"
             yield f"best of {len(done)} trials: {best.number}, {what}; {said}"
 
@@ -110,15 +110,15 @@ class Adaptive:
             names = [f.name for f in known if pa.types.is_floating(f.type)]
             raise UsageError(f"sweep.measure={self.measure}: use one of {', '.join(names)}")
 
-    def worth(self, run: RunDir, fingerprints: Mapping[str, str]) -> float | None:
+    def compute_trial_value(self, run: RunDir, fingerprints: Mapping[str, str]) -> float | None:
         """Mean over a cell's rows, given its fingerprints by method; None where none is ok."""
         mine = [p for name, p in fingerprints.items() if self.method in (None, name)]
-        rows = run.read(["fingerprint", "status", run.kind.facet, self.measure])
+        rows = run.read(["fingerprint", "status", run.kind.variant_column, self.measure])
         kept = pc.and_(
             pc.is_in(rows["fingerprint"], value_set=pa.array(mine)), pc.equal(rows["status"], "ok")
         )
         if self.facet is not None:
-            facet = pc.equal(pc.cast(rows[run.kind.facet], pa.string()), str(self.facet))
+            facet = pc.equal(pc.cast(rows[run.kind.variant_column], pa.string()), str(self.facet))
             kept = pc.and_(kept, facet)
         values = rows.filter(kept)[self.measure].drop_null().to_numpy()
         mean = float(np.mean(values)) if len(values) else float("nan")
@@ -144,10 +144,10 @@ class Adaptive:
             "settings": _without({k: v for k, v in settings.items() if k not in FREE}, swept),
             "worth": [self.measure, self.facet, self.method, direction, self.seed],
         }
-        journal = place.path(JOURNAL)
+        journal = place.path(JOURNAL_FILE)
         lock = JournalFileOpenLock(journal)  # the usual one is a link, which not all disks have
         return optuna.create_study(
-            study_name=fingerprint(content),
+            study_name=compute_fingerprint(content),
             storage=JournalStorage(JournalFileBackend(journal, lock)),
             direction=direction,
             load_if_exists=True,

@@ -13,9 +13,9 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
 from pipeline.report import Section, figures
-from pipeline.report.tables import Table, number, rendered, visible
+from pipeline.report.tables import Table, choose_number_format, format_number, render_template
 from pipeline.studies import CellScore
-from pipeline.sweep import CellRecord, named
+from pipeline.sweep import CellRecord, format_options
 
 VALUES = 12
 """Of an option, up to which there is a map of it."""
@@ -31,7 +31,9 @@ class CellScores:
     scores: Mapping[str, CellScore]
 
 
-def lines(cells: Sequence[CellRecord], scores: Sequence[CellScore]) -> list[CellScores]:
+def match_scores_to_cells(
+    cells: Sequence[CellRecord], scores: Sequence[CellScore]
+) -> list[CellScores]:
     """Cells whose rows are scored. A score is called by its name, and by its method where cells
     have several."""
     several = any(len(cell.fingerprints) > 1 for cell in cells)
@@ -54,7 +56,7 @@ def lines(cells: Sequence[CellRecord], scores: Sequence[CellScore]) -> list[Cell
     return found
 
 
-def table(found: Sequence[CellScores]) -> Table:
+def build_sweep_table(found: Sequence[CellScores]) -> Table:
     """A row a cell, the best of each column marked; `records` hold the numbers."""
     options = _options(found)
     titles = list(dict.fromkeys(title for line in found for title in line.scores))
@@ -65,7 +67,7 @@ def table(found: Sequence[CellScores]) -> Table:
         cells = [line.options.get(option, "-") for option in options]
         for title, value in values.items():
             mark = " *" if best[title] == place else ""
-            cells.append(number(value, visible([value], ".4f")) + mark)
+            cells.append(format_number(value, choose_number_format([value], ".4f")) + mark)
         images = max(score.n for score in line.scores.values())
         rows.append([*cells, f"{images}"])
         own = {option: line.options.get(option) for option in options}
@@ -74,7 +76,7 @@ def table(found: Sequence[CellScores]) -> Table:
     return Table(heads, rows, title="cells of the sweep; * the best of a column", records=records)
 
 
-def labelled(
+def add_sweep_columns(
     summary: Sequence[Mapping[str, Any]], cells: Sequence[CellRecord]
 ) -> list[dict[str, Any]]:
     """Rows of a summary with what was swept, as sweep.<option>; several values where cells share
@@ -88,9 +90,11 @@ def labelled(
     return found
 
 
-def section(found: Sequence[CellScores]) -> Section:
+def build_sweep_section(found: Sequence[CellScores]) -> Section:
     """Table and maps for the report."""
-    html = rendered(Path(__file__).with_name("section.html"), table=table(found), maps=_maps(found))
+    html = render_template(
+        Path(__file__).with_name("section.html"), table=build_sweep_table(found), maps=_maps(found)
+    )
     return Section(html=html, models=[], datasets=[])
 
 
@@ -111,11 +115,11 @@ def _maps(found: Sequence[CellScores]) -> Markup | None:
         if {down, across} <= line.options.keys():
             rest = {o: v for o, v in line.options.items() if o in some[2:]}
             for title in line.scores:
-                panels.setdefault((title, named(rest)), []).append(line)
+                panels.setdefault((title, format_options(rest)), []).append(line)
     shown = list(panels.items())[:PANELS]
     columns = min(COLUMNS, len(shown))
     height = -(-len(shown) // columns)
-    size = (figures.WIDTH, height * (1.2 + 0.45 * len(values[down])))
+    size = (figures.FIGURE_WIDTH_INCHES, height * (1.2 + 0.45 * len(values[down])))
     figure = Figure(figsize=size, layout="constrained")
     axes = figure.subplots(height, columns, squeeze=False).ravel()
     for panel, ((title, rest), mine) in zip(axes, shown, strict=False):
@@ -123,7 +127,7 @@ def _maps(found: Sequence[CellScores]) -> Markup | None:
         panel.set_title(f"{title}\n{rest}" if rest else title, fontsize=9)
     for panel in axes[len(shown) :]:
         panel.set_axis_off()
-    return figures.svg(figure, "sweep", "scores over two swept options")
+    return figures.render_svg(figure, "sweep", "scores over two swept options")
 
 
 def _map(
@@ -163,7 +167,7 @@ def _best(scores: Sequence[CellScore | None]) -> int | None:
     known = [(i, s) for i, s in enumerate(scores) if s is not None and not math.isnan(s.value)]
     if not known:
         return None
-    sign = 1 if known[0][1].larger else -1
+    sign = 1 if known[0][1].more_is_better else -1
     return max(known, key=lambda one: sign * one[1].value)[0]
 
 

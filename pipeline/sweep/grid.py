@@ -17,7 +17,7 @@ class Grid:
     fail_fast: bool = False  # true: the first cell that goes wrong ends the sweep
 
 
-def combinations(axes: Sequence[Axis]) -> Iterator[dict[str, str]]:
+def iterate_combinations(axes: Sequence[Axis]) -> Iterator[dict[str, str]]:
     """Options of each, the last axis fastest, each once. Raises UsageError for an interval."""
     for axis in axes:
         if not axis.values:

@@ -1,12 +1,4 @@
-"""What a process of ours needs of its machine: files written whole or not at all, folders that can
-be written on whatever disk there is, and imports that wait until they are needed.
-
-torchvision, timm and PyTorch's counter of FLOPs each load PyTorch's compiler, to ask it something
-or to leave a function out of what is compiled, and timm loads W&B for its training script. Nothing
-here compiles or trains with these, and all that takes as long as PyTorch itself. Only our own
-processes have that wait, commands and workers: a program that imports the library finds everything
-as usual.
-"""
+"""Write local files atomically, and find writable cache directories."""
 
 import errno
 import os
@@ -15,120 +7,196 @@ import uuid
 from contextlib import suppress
 from functools import cache
 
-UNABLE = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EPERM, errno.EACCES}
-"""How Windows shares and mounted drives say that they have no such operation."""
-TROUBLE = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EPERM, errno.EIO}
-TROUBLE |= {errno.ESTALE, errno.ENOTCONN, errno.EMFILE, errno.ENFILE}
-"""What only somebody at this machine can mend."""
+UNSUPPORTED_ERRNOS = {
+    errno.EINVAL,
+    errno.ENOSYS,
+    errno.ENOTSUP,
+    errno.EOPNOTSUPP,
+    errno.EPERM,
+    errno.EACCES,
+}
+"""The error codes with which Windows shares and mounted drives reject unsupported operations."""
+DISK_ERRNOS = {
+    errno.ENOSPC,
+    errno.EDQUOT,
+    errno.EROFS,
+    errno.EACCES,
+    errno.EPERM,
+    errno.EIO,
+    errno.ESTALE,
+    errno.ENOTCONN,
+    errno.EMFILE,
+    errno.ENFILE,
+}
+"""The error codes of problems that the user has to fix on the machine, such as a full disk."""
 
-KEPT = """HOME XDG_CACHE_HOME XDG_CONFIG_HOME XDG_DATA_HOME HF_HOME HF_HUB_CACHE TORCH_HOME
-MPLCONFIGDIR WANDB_CACHE_DIR WANDB_CONFIG_DIR WANDB_DATA_DIR""".split()
-"""Variables that name folders where libraries keep fonts, models, tokens."""
-SHARED = """.cache .config .local share .ray huggingface hub torch checkpoints matplotlib wandb logs
-artifacts staging pixel-quorum""".split()
-"""Folders in these that several programs write into."""
+CACHE_VARIABLES = """HOME XDG_CACHE_HOME XDG_CONFIG_HOME XDG_DATA_HOME HF_HOME HF_HUB_CACHE
+TORCH_HOME MPLCONFIGDIR WANDB_CACHE_DIR WANDB_CONFIG_DIR WANDB_DATA_DIR""".split()
+"""The environment variables that name directories where libraries keep fonts, models and tokens."""
+CACHE_SUBDIRECTORIES = """.cache .config .local share .ray huggingface hub torch checkpoints
+matplotlib wandb logs artifacts staging pixel-quorum""".split()
+"""The names of the subdirectories of those directories that libraries write to."""
 
 
-def write(path: str, content: bytes, *, new: bool = False) -> None:
-    """Write a whole file or nothing, durably: under a dot name, fsynced, renamed, its folder
-    fsynced. `new`: of many who write it at once, one succeeds; raises FileExistsError for the
-    others."""
-    folder, name = os.path.split(path)
-    os.makedirs(folder, exist_ok=True)
-    temporary = os.path.join(folder, f".{name}.{uuid.uuid4().hex}")
+def write_atomically(path: str, content: bytes, *, exclusive: bool = False) -> None:
+    """Write a file durably, so that readers see either all of it or none of it.
+
+    The content goes to a hidden temporary file, which is synced and then renamed.
+
+    Args:
+        path: The local path. Missing parent directories are created.
+        content: The bytes to write.
+        exclusive: Whether to refuse to replace a file. Of several concurrent writers, exactly one
+            then succeeds.
+
+    Raises:
+        FileExistsError: If `exclusive` is set and the file exists.
+        OSError: If the file cannot be written.
+    """
+    directory, name = os.path.split(path)
+    os.makedirs(directory, exist_ok=True)
+    temporary_path = os.path.join(directory, f".{name}.{uuid.uuid4().hex}")
     try:
-        with open(temporary, "wb") as file:
+        with open(temporary_path, "wb") as file:
             file.write(content)
             file.flush()
-            _sync(file.fileno())
-        try:
-            (os.link if new else os.replace)(temporary, path)
-        except OSError as error:  # exFAT, Windows shares and mounted drives have no hard links
-            if not new or isinstance(error, FileExistsError | FileNotFoundError):
-                raise
-            _rename_once(temporary, path)
+            _sync_descriptor(file.fileno())
+        if exclusive:
+            _link_exclusively(temporary_path, path)
+        else:
+            os.replace(temporary_path, path)
     except OSError as error:
         if error.errno and not error.filename:
-            error.filename = path  # which a full disk does not say
+            error.filename = path  # The error of a full disk does not name the file.
         raise
     finally:
         with suppress(FileNotFoundError):
-            os.unlink(temporary)
-    try:
-        handle = os.open(folder, os.O_RDONLY)
-    except PermissionError:  # it may be written, not read
-        return
-    try:
-        _sync(handle)
-    finally:
-        os.close(handle)
+            os.unlink(temporary_path)
+    _sync_directory(directory)
 
 
-def can_write(folder: str) -> bool:
-    """Whether a folder takes files, or can be made: a disk that is full or read-only shows it only
-    when somebody writes."""
-    there = os.path.abspath(folder)
-    while not os.path.lexists(there):
-        there = os.path.dirname(there)
+def is_writable(directory: str) -> bool:
+    """Test a directory by writing a temporary file, which also detects full and read-only disks.
+
+    Args:
+        directory: The directory. If it does not exist, its closest existing ancestor is tested.
+
+    Returns:
+        Whether the write succeeded.
+    """
+    existing = os.path.abspath(directory)
+    while not os.path.lexists(existing):
+        existing = os.path.dirname(existing)
     try:
-        with tempfile.TemporaryFile(dir=there, buffering=0) as file:
+        with tempfile.TemporaryFile(dir=existing, buffering=0) as file:
             return file.write(bytes(4096)) == 4096
     except OSError:
         return False
 
 
-def settle() -> None:
-    """Have this process and those that it starts find folders that can be written. Containers may
-    have no home, or one that is read-only, and sudo leaves folders behind that are root's."""
+def ensure_writable_cache_dirs() -> None:
+    """Point `HOME`, `TMPDIR` and the libraries' cache variables at writable directories.
+
+    A container may have no home directory or a read-only one, and sudo leaves directories behind
+    that belong to root. Child processes inherit the changed variables.
+    """
     os.environ["HOME"] = os.path.expanduser("~")
-    for variable in KEPT:
-        if folder := os.environ.get(variable):
-            os.environ[variable] = writable(os.path.expanduser(folder))
+    for variable in CACHE_VARIABLES:
+        if directory := os.environ.get(variable):
+            os.environ[variable] = get_writable_directory(os.path.expanduser(directory))
     if "TMPDIR" in os.environ:
-        with suppress(FileNotFoundError):  # nothing can be written anywhere
+        with suppress(FileNotFoundError):  # There is no writable temporary directory at all.
             os.environ["TMPDIR"] = tempfile.gettempdir()
 
 
 @cache
-def writable(folder: str) -> str:
-    """A folder in which all can be written, else one in the temporary folder with links to what
-    is there."""
-    shared = [folder]
-    for place in shared:  # and those in it that several programs write into
-        shared += filter(os.path.isdir, (os.path.join(place, name) for name in SHARED))
-    if folder[:1] != "~" and all(map(can_write, shared)):
-        return folder
-    name = folder.strip("/~").replace("/", "-") or "home"
+def get_writable_directory(directory: str) -> str:
+    """Return a cache directory if it is writable, and otherwise a writable mirror of it.
+
+    Args:
+        directory: A home or cache directory.
+
+    Returns:
+        `directory` if it and its cache subdirectories are writable, or if no mirror can be made.
+        Otherwise, a temporary directory with symbolic links to the existing content.
+    """
+    cache_directories = _list_cache_directories(directory)
+    if not directory.startswith("~") and all(map(is_writable, cache_directories)):
+        return directory
+    name = directory.strip("/~").replace("/", "-") or "home"
     with suppress(OSError):
-        ours = os.path.join(tempfile.gettempdir(), f"pixel-quorum-{os.getuid()}")
-        os.makedirs(ours, 0o700, exist_ok=True)
-        if os.lstat(ours).st_uid != os.getuid():  # somebody else was there first
-            ours = tempfile.mkdtemp()
-        for place in shared:
-            here = os.path.join(ours, name, os.path.relpath(place, folder))
-            os.makedirs(here, exist_ok=True)
-            _, folders, files = next(os.walk(place if place != "/" else ""), ("", [], []))
-            for entry in {*folders, *files} - {*SHARED}:
-                with suppress(FileExistsError):
-                    os.symlink(os.path.join(place, entry), os.path.join(here, entry))
-        return os.path.join(ours, name)
-    return folder
+        mirror = os.path.join(_create_private_temporary_directory(), name)
+        for source in cache_directories:
+            _link_entries(source, os.path.join(mirror, os.path.relpath(source, directory)))
+        return mirror
+    return directory
 
 
-def _sync(handle: int) -> None:
-    """Wait until it is on the disk, where the disk can say so."""
+def _list_cache_directories(directory: str) -> list[str]:
+    """Return a directory and, recursively, its existing cache subdirectories."""
+    directories = [directory]
+    for name in CACHE_SUBDIRECTORIES:
+        if os.path.isdir(subdirectory := os.path.join(directory, name)):
+            directories += _list_cache_directories(subdirectory)
+    return directories
+
+
+def _create_private_temporary_directory() -> str:
+    """Create or reuse a temporary directory that belongs to the current user."""
+    directory = os.path.join(tempfile.gettempdir(), f"pixel-quorum-{os.getuid()}")
+    os.makedirs(directory, 0o700, exist_ok=True)
+    if os.lstat(directory).st_uid != os.getuid():  # Another user has taken the name.
+        return tempfile.mkdtemp()
+    return directory
+
+
+def _link_entries(source: str, destination: str) -> None:
+    """Link the entries of `source` into `destination`, except for the cache subdirectories."""
+    os.makedirs(destination, exist_ok=True)
+    if source == "/":  # Users without a home get `/`, whose entries are no caches.
+        return
+    _, directories, files = next(os.walk(source), ("", [], []))
+    for name in {*directories, *files} - {*CACHE_SUBDIRECTORIES}:
+        with suppress(FileExistsError):
+            os.symlink(os.path.join(source, name), os.path.join(destination, name))
+
+
+def _sync_descriptor(descriptor: int) -> None:
+    """Flush an open file to the disk, if the file system supports that."""
     try:
-        os.fsync(handle)
+        os.fsync(descriptor)
     except OSError as error:
-        if error.errno not in UNABLE:
+        if error.errno not in UNSUPPORTED_ERRNOS:
             raise
 
 
-def _rename_once(there: str, path: str) -> None:
-    """Give a file a name that none has, which a renaming would replace, without a hard link."""
-    os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY))  # empty for a moment
+def _sync_directory(directory: str) -> None:
+    """Flush a directory's entries to the disk, so that a rename survives a power failure."""
     try:
-        os.replace(there, path)
+        descriptor = os.open(directory, os.O_RDONLY)
+    except PermissionError:  # The directory is writable but not readable.
+        return
+    try:
+        _sync_descriptor(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _link_exclusively(source: str, destination: str) -> None:
+    """Make `source` available as `destination`, or raise FileExistsError if that exists."""
+    try:
+        os.link(source, destination)
+    except (FileExistsError, FileNotFoundError):
+        raise
+    except OSError:  # exFAT, Windows shares and mounted drives have no hard links.
+        _rename_exclusively(source, destination)
+
+
+def _rename_exclusively(source: str, destination: str) -> None:
+    """Reserve `destination` with an empty file, and then rename `source` over it."""
+    os.close(os.open(destination, os.O_CREAT | os.O_EXCL | os.O_WRONLY))
+    try:
+        os.replace(source, destination)
     except OSError:
-        os.unlink(path)
+        os.unlink(destination)
         raise

@@ -13,16 +13,16 @@ from importlib.util import find_spec
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import UsageError
 from pipeline.storage import Storage
-from pipeline.tracking import described, records
-from pipeline.tracking.live import Follower
-from pipeline.tracking.records import Record
+from pipeline.tracking import metadata, records
+from pipeline.tracking.progress import ProgressWatcher
+from pipeline.tracking.records import RunRecord
 
 if TYPE_CHECKING:
     from pipeline.run.outcome import Outcome
-    from pipeline.studies import Findings
+    from pipeline.studies import StudySummary
 
 logger = logging.getLogger(__name__)
 
@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 class Tracker(Protocol):
     """Somebody who is told of a run; see `wandb_run` and `board`."""
 
-    def progress(self, told: Mapping[str, Any]) -> None:
+    def log_progress(self, told: Mapping[str, Any]) -> None:
         """How far an evaluation is, as progress.json says."""
         ...
 
@@ -38,15 +38,15 @@ class Tracker(Protocol):
         """What is to be compared between runs."""
         ...
 
-    def artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
+    def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """Files below <out>, and the artifacts that they were made of."""
         ...
 
-    def findings(self, found: "Findings", samples: int) -> None:
+    def log_study(self, found: "StudySummary", samples: int) -> None:
         """Curves, table, so many photographs, numbers."""
         ...
 
-    def alert(self, title: str, text: str, level: str) -> None:
+    def send_alert(self, title: str, text: str, level: str) -> None:
         """What somebody should be told of; `level`: INFO, WARN or ERROR."""
         ...
 
@@ -55,14 +55,14 @@ class Tracker(Protocol):
         ...
 
 
-def check(settings: Mapping[str, Any]) -> None:
+def check_tracker_available(settings: Mapping[str, Any]) -> None:
     """Raise UsageError where a tracker that is wanted cannot work; asks no server."""
     mode = settings["tracking"]["mode"]
     if mode == "online":
         from pipeline.tracking import login
 
         try:
-            login.demand("give tracking=offline (pixel-quorum sync uploads later)")
+            login.require_login("give tracking=offline (pixel-quorum sync uploads later)")
         except UsageError as error:
             raise UsageError(f"tracking=online: {error}") from None
     if mode == "tensorboard":
@@ -79,46 +79,48 @@ def check(settings: Mapping[str, Any]) -> None:
 
 
 @contextmanager
-def evaluation(settings: Mapping[str, Any]) -> Iterator[Callable[["Outcome"], None]]:
+def track_evaluation(settings: Mapping[str, Any]) -> Iterator[Callable[["Outcome"], None]]:
     """Track what is computed in this context, if that is wanted; what is to be told its outcome.
     Raises as `check` does."""
     if settings["tracking"]["mode"] == "disabled":
         yield lambda outcome: None
         return
-    check(settings)
-    with Evaluation(settings) as tracked:
-        yield tracked.tell
+    check_tracker_available(settings)
+    with EvaluationTracker(settings) as tracked:
+        yield tracked.log_outcome
 
 
 @dataclass
-class Evaluation:
+class EvaluationTracker:
     """Tells of an evaluation from its first word in progress.json on, and `tell`s its outcome."""
 
     settings: Mapping[str, Any]
     _lost: bool = False
     _tracker: Tracker | None = None
     _artifact: str = ""
-    _follower: Follower | None = None
+    _follower: ProgressWatcher | None = None
 
     def __enter__(self) -> Self:
-        self._follower = Follower(self.settings["out"], self._progress)
+        self._follower = ProgressWatcher(self.settings["out"], self._progress)
         self._follower.start()
         return self
 
-    def tell(self, outcome: "Outcome") -> None:
+    def log_outcome(self, outcome: "Outcome") -> None:
         """What it spent, and where its rows are; nothing where nothing was computed."""
-        if self._follower is None or not outcome.computed:
+        if self._follower is None or not outcome.computed_images:
             return
         self._leave(self._follower)
         numbers = {
             "images": outcome.images,
-            "computed": outcome.computed,
-            "failed_rows": outcome.counted.failures.total(),
+            "computed": outcome.computed_images,
+            "failed_rows": outcome.row_counts.failures.total(),
             "seconds": outcome.seconds,
             **{f"engine_{name}": n for name, n in vars(outcome.counters).items()},
         }
         self._do(lambda tracker: tracker.numbers(numbers))
-        self._do(lambda tracker: tracker.artifact(self._artifact, "rows", ["results", "masks"], []))
+        self._do(
+            lambda tracker: tracker.log_artifact(self._artifact, "rows", ["results", "masks"], [])
+        )
 
     def __exit__(
         self,
@@ -132,10 +134,10 @@ class Evaluation:
             _close(self._tracker, failed=error is not None)
 
     def _progress(self, told: Mapping[str, Any]) -> None:
-        self._do(lambda tracker: tracker.progress(told))
+        self._do(lambda tracker: tracker.log_progress(told))
 
-    def _leave(self, follower: Follower) -> None:
-        if not follower.leave():
+    def _leave(self, follower: ProgressWatcher) -> None:
+        if not follower.stop():
             self._lost = True
             logger.warning("tracking: no answer; the run goes on without")
         self._follower = None
@@ -154,29 +156,35 @@ class Evaluation:
     def _opened(self) -> Tracker:
         """Online a run goes on when its evaluation does; offline runs of one id do not merge."""
         out, mode = self.settings["out"], self.settings["tracking"]["mode"]
-        place, base = Storage(out), described.evaluation(self.settings)
-        self._artifact = _safe(f"rows-{described.name(out)}-{base[:8]}")
-        before = sum(record.base == base for record in records.read(place))
+        place, base = Storage(out), metadata.compute_evaluation_id(self.settings)
+        self._artifact = sanitize_artifact_name(
+            f"rows-{metadata.get_directory_name(out)}-{base[:8]}"
+        )
+        before = sum(record.base == base for record in records.read_records(place))
         id = base if mode != "offline" or not before else f"{base}-{before + 1}"
-        tracker = _tracker(self.settings, "evaluate", id, described.said(self.settings))
+        tracker = _tracker(
+            self.settings, "evaluate", id, metadata.select_logged_settings(self.settings)
+        )
         if mode != "tensorboard":
-            records.write(place, Record(id=id, base=base, mode=mode, artifact=self._artifact))
+            records.write_record(
+                place, RunRecord(id=id, base=base, mode=mode, artifact=self._artifact)
+            )
         return tracker
 
 
-def log_aggregation(settings: Mapping[str, Any], found: "Sequence[Findings]") -> None:
+def log_aggregation(settings: Mapping[str, Any], found: "Sequence[StudySummary]") -> None:
     """Each study's charts, table, photographs and numbers; results and report by reference. What
     was told already is not told again."""
     place, mode = Storage(settings["out"]), settings["tracking"]["mode"]
 
     def report(content: str) -> str:
-        called = described.name(settings["out"])
-        return _safe(f"report-{called}-{content[:8]}")
+        called = metadata.get_directory_name(settings["out"])
+        return sanitize_artifact_name(f"report-{called}-{content[:8]}")
 
-    def prepared(content: str) -> tuple[Record, dict[str, Any]]:
-        made = [record for record in records.read(place) if record.job == "evaluate"]
-        config = described.evaluations(found) | {
-            "aggregate": described.said(settings),
+    def prepared(content: str) -> tuple[RunRecord, dict[str, Any]]:
+        made = [record for record in records.read_records(place) if record.job == "evaluate"]
+        config = metadata.merge_evaluation_settings(found) | {
+            "aggregate": metadata.select_logged_settings(settings),
             "evaluation_runs": [record.id for record in made],
         }
         live = [record for record in made if record.mode == mode == "online"]
@@ -184,24 +192,30 @@ def log_aggregation(settings: Mapping[str, Any], found: "Sequence[Findings]") ->
             return live[0], config
         uses = list(dict.fromkeys(record.artifact for record in made if record.artifact))
         own = {"id": content, "base": content, "job": "aggregate", "mode": mode}
-        return Record(**own, artifact=report(content), uses=uses), config
+        return RunRecord(**own, artifact=report(content), uses=uses), config
 
-    def log(tracker: Tracker, record: Record) -> None:
+    def log(tracker: Tracker, record: RunRecord) -> None:
         for one in found:
-            tracker.findings(one, settings["tracking"]["samples"])
-        files = [name for name in place.names() if name.endswith((".parquet", ".csv"))]
-        name = report(described.aggregation(settings, found))
-        tracker.artifact(name, "report", ["report", "tables", *files], list(record.uses))
+            tracker.log_study(one, settings["tracking"]["samples"])
+        files = [name for name in place.list_names() if name.endswith((".parquet", ".csv"))]
+        name = report(metadata.compute_aggregation_id(settings, found))
+        tracker.log_artifact(name, "report", ["report", "tables", *files], list(record.uses))
 
-    _tracked(settings, "aggregate", lambda: described.aggregation(settings, found), prepared, log)
+    _tracked(
+        settings,
+        "aggregate",
+        lambda: metadata.compute_aggregation_id(settings, found),
+        prepared,
+        log,
+    )
 
 
-def log_cell(
+def log_sweep_cell(
     settings: Mapping[str, Any], options: Mapping[str, str], numbers: Mapping[str, float]
 ) -> None:
     """A run for a cell of a sweep, in one group with the others: its options and its numbers."""
     config = {"sweep": dict(options)}
-    id = fingerprint([described.location(settings["out"]), config, dict(numbers)])
+    id = compute_fingerprint([metadata.resolve_location(settings["out"]), config, dict(numbers)])
     _short(settings, "cell", id, config, lambda tracker: tracker.numbers(numbers))
 
 
@@ -219,11 +233,13 @@ def log_verdict(
         tracker.numbers(numbers)
         if verdict["verdict"] != "pass":
             level = "ERROR" if verdict["verdict"] == "regression" else "WARN"
-            tracker.alert(lines[0], "\n".join(lines[1:]), level)
+            tracker.send_alert(lines[0], "\n".join(lines[1:]), level)
 
     config = {name: verdict[name] for name in ("baseline", "checkpoint")}
-    config |= {"reevaluate": described.said(settings)}
-    id = fingerprint([described.location(settings["out"]), repr(config), repr(numbers)])
+    config |= {"reevaluate": metadata.select_logged_settings(settings)}
+    id = compute_fingerprint(
+        [metadata.resolve_location(settings["out"]), repr(config), repr(numbers)]
+    )
     _short(settings, "reevaluate", id, config, log)
 
 
@@ -235,7 +251,7 @@ def _short(
     log: Callable[[Tracker], None],
 ) -> None:
     """A run that is opened, told and closed."""
-    record = Record(id=id, base=id, job=job, mode=settings["tracking"]["mode"])
+    record = RunRecord(id=id, base=id, job=job, mode=settings["tracking"]["mode"])
     _tracked(settings, job, lambda: id, lambda _: (record, config), lambda told, _: log(told))
 
 
@@ -243,8 +259,8 @@ def _tracked(
     settings: Mapping[str, Any],
     job: str,
     identify: Callable[[], str],
-    prepared: Callable[[str], tuple[Record, dict[str, Any]]],
-    log: Callable[[Tracker, Record], None],
+    prepared: Callable[[str], tuple[RunRecord, dict[str, Any]]],
+    log: Callable[[Tracker, RunRecord], None],
 ) -> None:
     """Tell a tracker what `identify` names, unless it knows."""
     place, mode = Storage(settings["out"]), settings["tracking"]["mode"]
@@ -252,7 +268,7 @@ def _tracked(
         return
     try:
         content = identify()
-        known = [r for r in records.read(place) if (r.content, r.mode) == (content, mode)]
+        known = [r for r in records.read_records(place) if (r.content, r.mode) == (content, mode)]
         if known:
             logger.info("tracking: run %s holds this already", known[0].id)
             return
@@ -265,7 +281,7 @@ def _tracked(
             raise
         tracker.close()
         if mode != "tensorboard":
-            records.write(place, Record(**vars(record) | {"content": content}))
+            records.write_record(place, RunRecord(**vars(record) | {"content": content}))
     except Exception as error:
         logger.warning("tracking: nothing tracked, results are complete on disk: %s", error)
 
@@ -280,14 +296,14 @@ def _close(tracker: Tracker, *, failed: bool) -> None:
 def _tracker(settings: Mapping[str, Any], job: str, id: str, config: Mapping[str, Any]) -> Tracker:
     """Open the tracker that is configured; neither is imported unless it is."""
     if settings["tracking"]["mode"] == "tensorboard":
-        from pipeline.tracking.board import Board
+        from pipeline.tracking.tensorboard_run import TensorBoardRun
 
-        return Board(settings, job, id, config)
+        return TensorBoardRun(settings, job, id, config)
     from pipeline.tracking.wandb_run import WandbRun
 
     return WandbRun(settings, job, id, config)
 
 
-def _safe(name: str) -> str:
+def sanitize_artifact_name(name: str) -> str:
     """What W&B allows in an artifact's name."""
-    return described.fit("artifact", name)
+    return metadata.sanitize_name("artifact", name)

@@ -13,11 +13,11 @@ from pipeline.studies import Chart
 
 logger = logging.getLogger(__name__)
 
-PRESET = "pixel-quorum-curves"
-PLAIN = "wandb/lineseries/v0"
+PRESET_NAME = "pixel-quorum-curves"
+FALLBACK_PRESET = "wandb/lineseries/v0"
 COLUMNS = ("step", "lineKey", "lineVal", "low", "high")
 """Those that W&B's own lines read, and the interval."""
-MOST_ROWS = 10_000
+MAX_CHART_ROWS = 10_000
 """Of a custom chart; W&B drops what is beyond."""
 
 _X = {"field": "${field:step}", "type": "quantitative", "title": "${string:xname}"}
@@ -29,7 +29,7 @@ def _axis(field: str) -> dict[str, Any]:
     return {"field": f"${{field:{field}}}", "type": "quantitative", "title": "${string:yname}"}
 
 
-SPEC: dict[str, Any] = {
+VEGA_SPEC: dict[str, Any] = {
     "$schema": "https://vega.github.io/schema/vega-lite/v5.json",
     "description": "Mean curves with their intervals; runs that are shown together by dashes",
     "data": {"name": "wandb"},
@@ -52,24 +52,24 @@ SPEC: dict[str, Any] = {
 }
 
 
-def publish(entity: str) -> None:
+def publish_preset(entity: str) -> None:
     """Make the preset known to a user or team, once; an older one of the name stays."""
     try:
         wandb.Api().create_custom_chart(
             entity=entity,
-            name=PRESET,
+            name=PRESET_NAME,
             display_name="Curves with intervals",
             spec_type="vega2",
             access="private",
-            spec=SPEC,
+            spec=VEGA_SPEC,
         )
     except Exception as error:  # W&B has no question whether one is there
-        logger.debug("preset %s/%s: %s", entity, PRESET, error)
+        logger.debug("preset %s/%s: %s", entity, PRESET_NAME, error)
 
 
-def drawn(chart: Chart, entity: str | None) -> Any:
+def build_custom_chart(chart: Chart, entity: str | None) -> Any:
     """A custom chart of the means of a chart's lines and their intervals."""
-    step = -(-len(chart.x_G) * len(chart.lines) // MOST_ROWS)
+    step = -(-len(chart.x_G) * len(chart.lines) // MAX_CHART_ROWS)
     shown = sorted({*range(0, len(chart.x_G), step), len(chart.x_G) - 1})
     data: list[Any] = [
         [float(chart.x_G[i]), title, float(band.mean_G[i]), float(band.low_G[i]), high]
@@ -77,7 +77,7 @@ def drawn(chart: Chart, entity: str | None) -> Any:
         for i, high in ((i, float(band.high_G[i])) for i in shown)
     ]
     return wandb.plot_table(
-        vega_spec_name=f"{entity}/{PRESET}" if entity else PLAIN,
+        vega_spec_name=f"{entity}/{PRESET_NAME}" if entity else FALLBACK_PRESET,
         data_table=wandb.Table(columns=list[Any](COLUMNS), data=data),
         fields={column: column for column in COLUMNS},
         string_fields={

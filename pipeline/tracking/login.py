@@ -10,7 +10,7 @@ from pipeline.errors import UsageError
 OFF = ("offline", "dryrun", "disabled")
 
 
-def demand(otherwise: str) -> None:
+def require_login(otherwise: str) -> None:
     """Raise UsageError unless there is a login; `otherwise` says what to do without one. Neither a
     server nor whoever sits at the terminal is asked."""
     if (mode := os.environ.get("WANDB_MODE", "").lower()) in OFF:

@@ -6,11 +6,11 @@ from dataclasses import asdict, dataclass, fields
 
 from pipeline.storage import Storage
 
-FOLDER = "wandb-runs"
+RECORDS_DIRECTORY = "wandb-runs"
 
 
 @dataclass(frozen=True, kw_only=True)
-class Record:
+class RunRecord:
     """A W&B run of a run directory.
 
     `base`: its id without the number of an offline repetition; `artifact`: what it logs; `uses`:
@@ -26,17 +26,17 @@ class Record:
     content: str = ""
 
 
-def read(place: Storage) -> list[Record]:
+def read_records(place: Storage) -> list[RunRecord]:
     """All of them, by id."""
-    known = {field.name for field in fields(Record)}
+    known = {field.name for field in fields(RunRecord)}
     found = []
-    for name in place.names(FOLDER):
-        told = json.loads(place.fs.cat_file(place.path(FOLDER, name)))
-        found.append(Record(**{key: value for key, value in told.items() if key in known}))
+    for name in place.list_names(RECORDS_DIRECTORY):
+        told = json.loads(place.fs.cat_file(place.path(RECORDS_DIRECTORY, name)))
+        found.append(RunRecord(**{key: value for key, value in told.items() if key in known}))
     return found
 
 
-def write(place: Storage, record: Record) -> None:
+def write_record(place: Storage, record: RunRecord) -> None:
     """Add one, or replace that of the same id."""
     content = json.dumps(asdict(record), indent=1).encode()
-    place.write(place.path(FOLDER, f"{record.id}.json"), content)
+    place.write(place.path(RECORDS_DIRECTORY, f"{record.id}.json"), content)

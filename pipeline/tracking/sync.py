@@ -17,22 +17,22 @@ import wandb
 from pipeline.errors import RunError, UsageError
 from pipeline.storage import Storage
 from pipeline.tracking import charts, login, records
-from pipeline.tracking.described import fit
-from pipeline.tracking.records import Record
+from pipeline.tracking.metadata import sanitize_name
+from pipeline.tracking.records import RunRecord
 
 logger = logging.getLogger(__name__)
 
 MARK = ".synced"
 
 
-def sync(settings: Mapping[str, Any]) -> tuple[int, int]:
+def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
     """How many runs were uploaded now, and how many before.
 
     Raises UsageError where there are none or nobody is logged in, RunError where W&B did not take
     all of them.
     """
     place = Storage(settings["out"])
-    runs = [name for name in place.names("wandb") if name.startswith("offline-run-")]
+    runs = [name for name in place.list_names("wandb") if name.startswith("offline-run-")]
     waiting = [name for name in runs if not _marked(place, name)]
     if not runs:
         raise UsageError(
@@ -41,9 +41,9 @@ def sync(settings: Mapping[str, Any]) -> tuple[int, int]:
         )
     if not waiting:
         return 0, len(runs)
-    login.demand("leave the runs where they are")
+    login.require_login("leave the runs where they are")
     if settings["entity"]:
-        charts.publish(settings["entity"])
+        charts.publish_preset(settings["entity"])
     said = _upload(place, waiting, settings)
     left = [name for name in waiting if not _marked(place, name)]
     if left:
@@ -51,14 +51,16 @@ def sync(settings: Mapping[str, Any]) -> tuple[int, int]:
             f"{len(left)} of {len(waiting)} runs were not uploaded: {said}; run the same command "
             "again"
         )
-    link(records.read(place), settings)
+    link_artifacts(records.read_records(place), settings)
     return len(waiting), len(runs) - len(waiting)
 
 
-def link(made: Sequence[Record], settings: Mapping[str, Any]) -> None:
+def link_artifacts(made: Sequence[RunRecord], settings: Mapping[str, Any]) -> None:
     """Make the rows of evaluations inputs of the aggregations that stand on them. That this fails
     is no failure of the upload."""
-    scope = "/".join(filter(None, (settings["entity"], fit("project", settings["project"]))))
+    scope = "/".join(
+        filter(None, (settings["entity"], sanitize_name("project", settings["project"])))
+    )
     try:
         api = wandb.Api()
         for record in made:
@@ -69,14 +71,14 @@ def link(made: Sequence[Record], settings: Mapping[str, Any]) -> None:
 
 
 def _marked(place: Storage, run: str) -> bool:
-    return any(name.endswith(MARK) for name in place.names("wandb", run))
+    return any(name.endswith(MARK) for name in place.list_names("wandb", run))
 
 
 def _upload(place: Storage, waiting: Sequence[str], settings: Mapping[str, Any]) -> str:
     """Run W&B's own command; returns the last line that it said. Runs in a store are fetched, and
     their marks put beside them."""
     command = [sys.executable, "-m", "wandb", "sync", "--project"]
-    command += [fit("project", settings["project"])]
+    command += [sanitize_name("project", settings["project"])]
     command += ["--entity", settings["entity"]] if settings["entity"] else []
     with tempfile.TemporaryDirectory() as folder:
         root = Path(place.path("wandb") if place.is_local else folder)

@@ -15,14 +15,14 @@ import wandb
 from wandb.sdk.artifacts.artifact_manifest_entry import ArtifactManifestEntry
 from wandb.sdk.lib.paths import LogicalPath
 
-from pipeline.components import one_line
 from pipeline.errors import RunError
-from pipeline.statistics import completed
+from pipeline.statistics import fill_missing_columns
 from pipeline.storage import Storage
-from pipeline.studies import Chart, Findings
-from pipeline.system.failures import redacted
-from pipeline.tracking import charts, described
-from pipeline.tracking.described import fit
+from pipeline.studies import Chart, StudySummary
+from pipeline.system.credentials import redact_secrets
+from pipeline.system.error_messages import format_one_line
+from pipeline.tracking import charts, metadata
+from pipeline.tracking.metadata import sanitize_name
 
 logger = logging.getLogger(__name__)
 
@@ -44,37 +44,39 @@ class WandbRun:
     ):
         """Online a run of this id goes on, if there is one; where W&B does not answer, the run is
         an offline one."""
-        tracking = redacted(settings["tracking"])
+        tracking = redact_secrets(settings["tracking"])
         self._place = Storage(settings["out"])
         self._online = tracking["mode"] == "online"
         self._folder = self._place.path() if self._place.is_local else tempfile.mkdtemp()
         Path(self._folder).mkdir(parents=True, exist_ok=True)
-        called = described.name(settings["out"])
+        called = metadata.get_directory_name(settings["out"])
         about = {
-            "project": fit("project", tracking["project"]),
+            "project": sanitize_name("project", tracking["project"]),
             "entity": tracking["entity"],
-            "group": fit("label", tracking["group"] or called),
+            "group": sanitize_name("label", tracking["group"] or called),
             "job_type": job,
-            "tags": [fit("tag", str(tag)) for tag in tracking["tags"] if tag],
+            "tags": [sanitize_name("tag", str(tag)) for tag in tracking["tags"] if tag],
             "id": id,
             "dir": self._folder,
         }
         if self._online:
             try:
-                self.run = _opened("online", about | {"name": fit("label", called)})
+                self.run = _opened("online", about | {"name": sanitize_name("label", called)})
             except Exception as error:
-                logger.warning("W&B: %s; %s", one_line(error), self._later)
+                logger.warning("W&B: %s; %s", format_one_line(error), self._later)
                 self._online = False
                 _forget_service()  # which would not begin another run of this id
         if not self._online:
-            self.run = _opened("offline", about | {"name": fit("label", f"{called}-{job}")})
-        self.run.config.update(redacted(config), allow_val_change=True)
+            self.run = _opened(
+                "offline", about | {"name": sanitize_name("label", f"{called}-{job}")}
+            )
+        self.run.config.update(redact_secrets(config), allow_val_change=True)
         self.run.define_metric("run/*", step_metric=CLOCK)
         self._entity = (self.run.entity if self._online else None) or tracking["entity"]
         if self._online and self._entity:
-            charts.publish(self._entity)
+            charts.publish_preset(self._entity)
 
-    def progress(self, told: Mapping[str, Any]) -> None:
+    def log_progress(self, told: Mapping[str, Any]) -> None:
         """What progress.json says, over the seconds of the run."""
         self.run.log(
             {
@@ -92,7 +94,7 @@ class WandbRun:
         """Into the summary."""
         self.run.summary.update(dict(numbers))
 
-    def artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
+    def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
         """What lies below <out>, by reference; online, artifacts that it stands on are inputs of
         this run (offline W&B cannot say so: pixel-quorum sync does)."""
         if self._online:
@@ -102,7 +104,7 @@ class WandbRun:
         for path in paths:
             if not self._place.fs.exists(self._place.path(path)):
                 continue
-            where = f"{described.location(self._place.out)}/{path}"
+            where = f"{metadata.resolve_location(self._place.out)}/{path}"
             if self._place.is_local:
                 made.add_reference(
                     f"file://{where}", name=path, checksum=False, max_objects=1_000_000
@@ -112,29 +114,33 @@ class WandbRun:
                 made.manifest.add_entry(entry)
         self.run.log_artifact(made)
 
-    def findings(self, found: Findings, samples: int) -> None:
+    def log_study(self, found: StudySummary, samples: int) -> None:
         """Curves, in charts with intervals and as a hidden history over their axis; the table, so
         many photographs, and numbers with the direction in which they are better."""
         for axis in dict.fromkeys(chart.axis for chart in found.charts):
             self._history(axis, [chart for chart in found.charts if chart.axis == axis])
         for chart in found.charts:
-            drawn = charts.drawn(chart, self._entity)
+            drawn = charts.build_custom_chart(chart, self._entity)
             self.run.log({f"curves/{chart.name}/{chart.quantity}": drawn})
-        if found.summary:
-            self.run.log({found.name: _table(completed(found.summary))})
-        if samples and (rows := completed(list(found.samples(samples)))):
+        if found.rows:
+            self.run.log({found.name: _table(fill_missing_columns(found.rows))})
+        if samples and (rows := fill_missing_columns(list(found.build_samples(samples)))):
             self.run.log({f"{found.name}/images": _table(rows)})
-        numbers = {fit("key", name): number for name, number in found.numbers.items()}
-        aims = {fit("key", name): way for name, way in found.aims.items() if name in found.numbers}
+        numbers = {sanitize_name("key", name): number for name, number in found.numbers.items()}
+        aims = {
+            sanitize_name("key", name): way
+            for name, way in found.directions.items()
+            if name in found.numbers
+        }
         for name, way in aims.items():
             self._hide(name, summary=way)
         self.run.log({name: numbers[name] for name in aims})
         self.numbers({name: number for name, number in numbers.items() if name not in aims})
-        self.numbers(found.words)
+        self.numbers(found.texts)
 
-    def alert(self, title: str, text: str, level: str) -> None:
+    def send_alert(self, title: str, text: str, level: str) -> None:
         """As W&B sends it by mail or chat; `level`: INFO, WARN or ERROR."""
-        self.run.alert(title=title, text=text, level=level)
+        self.run.send_alert(title=title, text=text, level=level)
 
     def close(self, *, failed: bool = False) -> None:
         """Upload what is left, for a while; what W&B has not taken by then is an offline run. Where
@@ -158,7 +164,9 @@ class WandbRun:
                 self._place.fs.put(f"{files}/", f"{to}/", recursive=True)
             except Exception as error:
                 stays = f"the W&B run stays in {files}"
-                raise RunError(f"{to} cannot be written: {one_line(error)}; {stays}") from None
+                raise RunError(
+                    f"{to} cannot be written: {format_one_line(error)}; {stays}"
+                ) from None
         shutil.rmtree(self._folder, ignore_errors=True)
 
     @property
@@ -168,7 +176,7 @@ class WandbRun:
     def _history(self, axis: str, drawn: Sequence[Chart]) -> None:
         """Every point, for panels of one's own; none by itself, and no end point in the summary."""
         lines = {
-            fit("key", f"curve/{chart.name}/{title}/{chart.quantity}{side}"): values_G
+            sanitize_name("key", f"curve/{chart.name}/{title}/{chart.quantity}{side}"): values_G
             for chart in drawn
             for title, band in chart.lines.items()
             for side, values_G in (("", band.mean_G), ("_low", band.low_G), ("_high", band.high_G))
@@ -190,7 +198,7 @@ def _opened(mode: Literal["online", "offline"], about: Mapping[str, Any]) -> Any
     own errors are connections, too, which an offline run has none of."""
     if mode == "offline":
         os.environ["WANDB_ERROR_REPORTING"] = "false"
-    given, sys.argv = sys.argv, redacted(sys.argv)  # W&B keeps the command line
+    given, sys.argv = sys.argv, redact_secrets(sys.argv)  # W&B keeps the command line
     try:
         return wandb.init(
             mode=mode,

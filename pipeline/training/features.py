@@ -36,16 +36,18 @@ MOST = 10.0
 """Largest exponent of evidence, either way."""
 
 
-class Labelled(NamedTuple):
+class LabelledFeatures(NamedTuple):
     """Features (M, D), float32, and class indices (M,), int64, on the CPU; how many samples were
     left out, which could not be read or have no label."""
 
     features_MD: Tensor
     labels_M: Tensor
-    left_out: int
+    n_skipped: int
 
 
-def labelled(model: Model, data: Shards, encode: Callable[[Tensor], Tensor]) -> Labelled:
+def extract_labelled_features(
+    model: Model, data: Shards, encode: Callable[[Tensor], Tensor]
+) -> LabelledFeatures:
     """What `encode` makes of normalised images (B, C, H, W) on the model's device.
 
     Raises UsageError where no image has a label.
@@ -70,10 +72,10 @@ def labelled(model: Model, data: Shards, encode: Callable[[Tensor], Tensor]) -> 
                 labels += [label for label, _ in read_in]
     if not labels:
         raise UsageError(f"dataset: none of its {len(refs)} samples is an image with a label")
-    return Labelled(torch.cat(features), torch.tensor(labels), len(refs) - len(labels))
+    return LabelledFeatures(torch.cat(features), torch.tensor(labels), len(refs) - len(labels))
 
 
-def prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool) -> Tensor:
+def compute_prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool) -> Tensor:
     """Unit rows (K, D) of classes 0 to K - 1. Raises UsageError for a class without an image."""
     counts_K = labels_M.bincount()
     if len(missing := (counts_K == 0).nonzero()[:, 0]):
@@ -93,16 +95,16 @@ def prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool) -> Tens
 
 
 @dataclass(frozen=True)
-class Head:
+class EvidentialHead:
     """weight (K, D) and bias (K,) on features as the network gives them; `scale` is a."""
 
     weight_KD: Tensor
     bias_K: Tensor
     scale: float
 
-    def alpha(self, features_BD: Tensor) -> Tensor:
+    def compute_alpha(self, features_BD: Tensor) -> Tensor:
         """Parameters of the Dirichlet distributions, (B, K), each above 1."""
-        return alpha(features_BD @ self.weight_KD.T + self.bias_K, self.scale)
+        return compute_dirichlet_alpha(features_BD @ self.weight_KD.T + self.bias_K, self.scale)
 
     def to_bytes(self, weights_hash: str) -> bytes:
         """A safetensors file; `weights_hash` says to which network's features it belongs."""
@@ -111,24 +113,24 @@ class Head:
         return safetensors.torch.save(tensors, metadata | {"weights_hash": weights_hash})
 
 
-def alpha(logits_BK: Tensor, scale: float) -> Tensor:
+def compute_dirichlet_alpha(logits_BK: Tensor, scale: float) -> Tensor:
     """Parameters of Dirichlet distributions, (B, K)."""
     return (scale * logits_BK).clamp(-MOST, MOST).exp() + 1
 
 
-def uncertainty(alpha_BK: Tensor) -> Tensor:
+def compute_uncertainty(alpha_BK: Tensor) -> Tensor:
     """u = K / S of each row, 0 to 1."""
     return alpha_BK.shape[1] / alpha_BK.sum(1)
 
 
-def squared_error(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
+def compute_squared_error(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
     """Expected squared error of each row (Eq. 5): (y - p)^2 + p (1 - p) / (S + 1), summed."""
     strength_B1 = alpha_BK.sum(1, keepdim=True)
     p_BK = alpha_BK / strength_B1
     return ((target_BK - p_BK) ** 2 + p_BK * (1 - p_BK) / (strength_B1 + 1)).sum(1)
 
 
-def divergence(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
+def compute_kl_divergence(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
     """KL of each row from the uniform distribution, evidence of the true class removed:
     alpha~ = y + (1 - y) alpha."""
     alpha_BK = target_BK + (1 - target_BK) * alpha_BK
@@ -140,7 +142,7 @@ def divergence(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Training:
+class HeadTraining:
     """Adam on features that were computed once.
 
     `scale`: a, 5 in SMDL-Attribution's code for faces, 1 for birds. `annealing`: epochs in which
@@ -154,7 +156,9 @@ class Training:
     annealing: int = 10
     seed: int = 0
 
-    def fit(self, features_MD: Tensor, labels_M: Tensor, classes: int) -> tuple[Head, list[float]]:
+    def fit(
+        self, features_MD: Tensor, labels_M: Tensor, classes: int
+    ) -> tuple[EvidentialHead, list[float]]:
         """The head, and the mean loss of each epoch, its KL term as weighted then.
 
         Features are standardised for training; the head that is returned takes them as they are.
@@ -170,19 +174,22 @@ class Training:
             share, total = min(1.0, epoch / self.annealing), 0.0
             for rows in torch.randperm(len(x_MD), generator=generator).split(self.batch):
                 logits_BK = x_MD[rows] @ weight_KD.T + bias_K
-                alpha_BK, target_BK = alpha(logits_BK, self.scale), target_MK[rows]
-                loss_B = squared_error(alpha_BK, target_BK)
-                loss_B = loss_B + share * divergence(alpha_BK, target_BK)
+                alpha_BK, target_BK = (
+                    compute_dirichlet_alpha(logits_BK, self.scale),
+                    target_MK[rows],
+                )
+                loss_B = compute_squared_error(alpha_BK, target_BK)
+                loss_B = loss_B + share * compute_kl_divergence(alpha_BK, target_BK)
                 optimiser.zero_grad()
                 loss_B.mean().backward()
                 optimiser.step()
                 total += float(loss_B.detach().sum())
             losses.append(total / len(x_MD))
         plain_KD, plain_K = weight_KD.detach() * inverse_D, bias_K.detach()
-        return Head(plain_KD, plain_K - plain_KD @ mean_D, self.scale), losses
+        return EvidentialHead(plain_KD, plain_K - plain_KD @ mean_D, self.scale), losses
 
 
-def split(count: int, *, held_out: float, seed: int) -> tuple[Tensor, Tensor]:
+def split_train_test(count: int, *, held_out: float, seed: int) -> tuple[Tensor, Tensor]:
     """Indices to train on and to test on. Raises UsageError where one of both would be empty."""
     shuffled = torch.randperm(count, generator=torch.Generator().manual_seed(seed))
     cut = round(held_out * count)

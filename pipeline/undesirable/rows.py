@@ -2,12 +2,12 @@
 
 import pyarrow as pa
 
-from pipeline.components.limits import CONTROLS
+from pipeline.components.limits import MASK_CONTROLS
 from pipeline.storage import RowKind
 
-THRESHOLDS = tuple(round(0.05 * i, 2) for i in range(1, 20))
+BLUR_THRESHOLDS = tuple(round(0.05 * i, 2) for i in range(1, 20))
 """Blur 1 - M' above which a pixel counts as undesirable, for the column `fractions`."""
-THRESHOLD = 0.6
+BLUR_THRESHOLD = 0.6
 
 SCHEMA = pa.schema(
     [
@@ -33,7 +33,7 @@ SCHEMA = pa.schema(
         ("losses", pa.list_(pa.float32())),
         ("improved", pa.bool_()),
         ("converged", pa.bool_()),
-        *((f"residual_{name}", pa.float64()) for name in CONTROLS),
+        *((f"residual_{name}", pa.float64()) for name in MASK_CONTROLS),
         ("greedy_patches", pa.int32()),
         ("evaluations", pa.int64()),
         ("seconds", pa.float64()),

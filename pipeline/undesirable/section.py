@@ -9,15 +9,16 @@ import torch
 from markupsafe import Markup
 from torch.nn.functional import adaptive_avg_pool2d
 
-from pipeline.report import Section, coded, figures
-from pipeline.report.gallery import Gallery, Photographs, Record
-from pipeline.report.tables import Table, counted, interval, rendered
-from pipeline.statistics import n_images
+from pipeline.components.limits import MASK_CONTROLS
+from pipeline.report import Section, encoding, figures
+from pipeline.report.gallery import Gallery, GalleryRow, RunImageReader
+from pipeline.report.tables import Table, format_image_count, format_interval, render_template
+from pipeline.statistics import count_images
 from pipeline.storage import RunDir
-from pipeline.studies.titles import HEADS, varied
-from pipeline.undesirable.facts import CONTROLS, SAME_AREA
-from pipeline.undesirable.rows import THRESHOLD, THRESHOLDS
-from pipeline.undesirable.statistics import CONFIDENCE, MaskAggregate, MaskGroup
+from pipeline.studies.titles import LABEL_HEADINGS, find_varying_labels
+from pipeline.undesirable.controls import SAME_AREA_CONTROLS
+from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
+from pipeline.undesirable.statistics import PROBABILITY_BINS, MaskAggregate, MaskGroup
 
 Columns = dict[str, tuple[str, str]]
 """Column of the summary and its format, by head."""
@@ -45,19 +46,19 @@ CELLS = 56
 """Of a mask that the page draws, a side: masks are smooth."""
 
 
-def section(
+def build_section(
     run: RunDir, found: MaskAggregate, settings: Mapping[str, Any], gallery: int, _: object = ()
 ) -> Section:
     """Tables, a figure and so many photographs, given jobs.aggregate's settings."""
     groups = [group for group in found.groups if group.summary["n"]]
     summaries = [group.summary for group in groups]
-    columns = varied([group.summary for group in found.groups])
+    columns = find_varying_labels([group.summary for group in found.groups])
     several = any(s["trials"] > 1 for s in summaries)
     pictures = Gallery(run, found.names, settings.get("plugins", ()))
     subset = found.groups[0].summary["subset"]
-    html = rendered(
+    html = render_template(
         Path(__file__).with_name("section.html"),
-        images=n_images(found.rows),
+        images=count_images(found.rows),
         subset=subset,
         figure=_figure(groups),
         results=_results(summaries, columns),
@@ -69,46 +70,47 @@ def section(
         models=list(dict.fromkeys(group.name.model for group in found.groups)),
         datasets=list(dict.fromkeys(str(group.summary["dataset"]) for group in found.groups)),
         run=run,
-        exhibits=pictures.exhibits(found.rows, _items, gallery),
+        gallery_entries=pictures.iter_entries(found.rows, _items, gallery),
     )
 
 
-def table(found: MaskAggregate) -> Table:
+def build_summary_table(found: MaskAggregate) -> Table:
     """The summary: a line a method."""
     heads = ["method", "phi", "best control of equal area", "undesirable", "images"]
     cells = []
     for group in found.groups:
-        s, images = group.summary, counted(group.summary, "rows ")
+        s, images = group.summary, format_image_count(group.summary, "rows ")
         if not s["n"]:
             cells.append([s["title"], "-", "-", "-", images])
             continue
         best = max(
-            (f"phi_{name}" for name in SAME_AREA), key=lambda name: np.nan_to_num(s[name], nan=-1e9)
+            (f"phi_{name}" for name in SAME_AREA_CONTROLS),
+            key=lambda name: np.nan_to_num(s[name], nan=-1e9),
         )
         cells.append(
             [
                 s["title"],
-                interval(s, "phi", ".1f"),
-                interval(s, best, ".1f"),
-                interval(s, "undesirable", ".4f"),
+                format_interval(s, "phi", ".1f"),
+                format_interval(s, best, ".1f"),
+                format_interval(s, "undesirable", ".4f"),
                 images,
             ]
         )
     return Table(heads, cells)
 
 
-def _items(records: list[Record], photographs: Photographs) -> Iterable[Mapping[str, Any]]:
+def _items(records: list[GalleryRow], photographs: RunImageReader) -> Iterable[Mapping[str, Any]]:
     """The first trial of each method: how much of each cell its mask blurs."""
     for row in records:
         if row["trial"]:
             continue
-        method = photographs.method(row)
+        method = photographs.build_method(row)
         mask_c = torch.from_numpy(np.asarray(row["mask"], dtype=np.float32))
         mask_Bcc = mask_c.view(1, method.cells, method.cells)
         hw = (photographs.pixels_HWC.shape[0], photographs.pixels_HWC.shape[1])
-        blurred_BHW = 1 - method.enlarge(mask_Bcc, hw)
+        blurred_BHW = 1 - method.upsample_mask(mask_Bcc, hw)
         size = (min(CELLS, hw[0]), min(CELLS, hw[1]))
-        then = photographs.class_name(row["prediction_after"])
+        then = photographs.format_class(row["prediction_after"])
         turned = "" if row["prediction_after"] == row["prediction"] else f", now predicted {then}"
         caption = (
             f"probability {row['probability_before']:.3f} to {row['probability_after']:.3f}"
@@ -116,17 +118,17 @@ def _items(records: list[Record], photographs: Photographs) -> Iterable[Mapping[
         )
         yield {
             **{"title": row["title"], "method": row["method"], "objective": "mask"},
-            **{"caption": caption, "area": None, "threshold": THRESHOLD},
-            "blur": coded.levels(adaptive_avg_pool2d(blurred_BHW, size)[0].numpy()),
+            **{"caption": caption, "area": None, "threshold": BLUR_THRESHOLD},
+            "blur": encoding.encode_grey_image(adaptive_avg_pool2d(blurred_BHW, size)[0].numpy()),
         }
 
 
 def _figure(groups: list[MaskGroup]) -> Markup:
     """phi of masks and controls, and the share of undesirable pixels over thresholds."""
     titles = ["phi: residual probability recovered, %", "share of pixels blurred more than"]
-    figure, (left, right) = figures.panels(titles)
-    names = ["phi", *(f"phi_{name}" for name in CONTROLS)]
-    looks = figures.styles([group.name for group in groups])
+    figure, (left, right) = figures.create_panels(titles)
+    names = ["phi", *(f"phi_{name}" for name in MASK_CONTROLS)]
+    looks = figures.assign_line_styles([group.name for group in groups])
     step = 0.8 / max(1, len(groups))
     for i, (group, look) in enumerate(zip(groups, looks, strict=True)):
         s, y = group.summary, np.arange(len(names)) + step * i
@@ -134,10 +136,10 @@ def _figure(groups: list[MaskGroup]) -> Markup:
         bounds = np.array([[s[f"{name}_{side}"] for name in names] for side in ("low", "high")])
         mark = {"color": look["color"], "fmt": look["marker"] or "o", "ms": 4}
         left.errorbar(middle, y, xerr=np.abs(bounds - middle), **mark)
-        figures.band(right, THRESHOLDS, group.fractions, look, group.name.title)
+        figures.plot_band(right, BLUR_THRESHOLDS, group.fractions, look, group.name.title)
     left.set_yticks(
         np.arange(len(names)) + step * (len(groups) - 1) / 2,
-        ["mask", *(name.replace("_", " ") for name in CONTROLS)],
+        ["mask", *(name.replace("_", " ") for name in MASK_CONTROLS)],
     )
     left.invert_yaxis()
     left.set_xscale("symlog", linthresh=100)
@@ -145,15 +147,17 @@ def _figure(groups: list[MaskGroup]) -> Markup:
     left.set_xticks(ticks, [str(tick) for tick in ticks])
     left.set_xlim(low, 105)  # ticks widen limits
     left.axvline(0, color="0.6", lw=0.8)
-    right.axvline(THRESHOLD, color="0.6", lw=0.8)
+    right.axvline(BLUR_THRESHOLD, color="0.6", lw=0.8)
     right.set(xlabel="threshold on 1 - M'", ylim=(0, None))
-    figures.legend(figure, right)
-    return figures.svg(figure, "undesirable", "phi of masks and controls; shares of blurred pixels")
+    figures.add_legend(figure, right)
+    return figures.render_svg(
+        figure, "undesirable", "phi of masks and controls; shares of blurred pixels"
+    )
 
 
 def _results(summaries: list[dict[str, Any]], columns: list[str]) -> dict[str, Any]:
     more = ["better, worse than no mask", "converged", "1 - p < 0.0001", "p (1 - p) < 0.001"]
-    heads = [HEADS[column] for column in columns]
+    heads = [LABEL_HEADINGS[column] for column in columns]
     return {
         "heads": ["method", *heads, *RESULTS, *more, "device s", "images"],
         "rows": [
@@ -166,7 +170,7 @@ def _results(summaries: list[dict[str, Any]], columns: list[str]) -> dict[str, A
                 s["saturated"],
                 s["flat"],
                 f"{s['seconds']:.1f}",
-                counted(s, "rows "),
+                format_image_count(s, "rows "),
             ]
             for s in summaries
         ],
@@ -184,7 +188,7 @@ def _changes(summaries: list[dict[str, Any]], several: bool) -> dict[str, Any]:
                 *(
                     cell
                     for name, form in likeness.values()
-                    for cell in (interval(s, name, form), s[f"n_{name}"])
+                    for cell in (format_interval(s, name, form), s[f"n_{name}"])
                 ),
             ]
             for s in summaries
@@ -194,13 +198,13 @@ def _changes(summaries: list[dict[str, Any]], several: bool) -> dict[str, Any]:
 
 def _by_confidence(summaries: list[dict[str, Any]]) -> dict[str, Any]:
     return {
-        "heads": ["method", *(f"{low} to {high} %" for low, high in CONFIDENCE)],
+        "heads": ["method", *(f"{low} to {high} %" for low, high in PROBABILITY_BINS)],
         "rows": [
             [
                 s["title"],
                 *(
-                    f"{interval(s, f'phi_{low}_{high}', '.1f')} (n = {s[f'n_{low}_{high}']})"
-                    for low, high in CONFIDENCE
+                    f"{format_interval(s, f'phi_{low}_{high}', '.1f')} (n = {s[f'n_{low}_{high}']})"
+                    for low, high in PROBABILITY_BINS
                 ),
             ]
             for s in summaries
@@ -209,4 +213,4 @@ def _by_confidence(summaries: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _intervals(summary: Mapping[str, Any], columns: Columns) -> list[str]:
-    return [interval(summary, name, form) for name, form in columns.values()]
+    return [format_interval(summary, name, form) for name, form in columns.values()]

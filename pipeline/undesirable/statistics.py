@@ -9,15 +9,21 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import torch
 
+from pipeline.components.limits import MASK_CONTROLS
 from pipeline.methods.undesirable import Undesirable
-from pipeline.report import Name
-from pipeline.statistics import IMAGE, Band, bootstrap_weights, grouped, intervals
-from pipeline.statistics.attributes import chosen
-from pipeline.statistics.bootstrap import bounds
+from pipeline.report import GroupName
+from pipeline.statistics import (
+    IMAGE_COLUMNS,
+    Band,
+    compute_bootstrap_intervals,
+    draw_weight_blocks,
+    group_rows,
+)
+from pipeline.statistics.attributes import select_subset
+from pipeline.statistics.bootstrap import compute_interval_from_draws
 from pipeline.storage import RunDir
-from pipeline.studies.titles import names
-from pipeline.undesirable.facts import CONTROLS
-from pipeline.undesirable.rows import THRESHOLD, THRESHOLDS
+from pipeline.studies.titles import build_group_names
+from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
 
 SATURATED = 1e-4
 """Residual under which phi says little: its denominator is next to nothing."""
@@ -27,12 +33,12 @@ WORSE = 1e-4
 """Loss above that of M = 1 from which a mask is worse than none; below, it is M = 1, rounded."""
 BASE = "undesirable_base"
 """The method that others are to be more consistent than."""
-ABOVE_BASE = (
+ABOVE_BASE_COLUMNS = (
     *(f"{name}_above_base{end}" for name in ("iou", "pearson") for end in ("", "_low", "_high")),
     *(f"n_{name}_above_base" for name in ("iou", "pearson")),
 )
 """Columns of runs that have it."""
-CONFIDENCE = ((0, 50), (50, 90), (90, 99), (99, 100))
+PROBABILITY_BINS = ((0, 50), (50, 90), (90, 99), (99, 100))
 """Probabilities of the target, in percent, between which images are told apart."""
 
 SHARES = ("undesirable", "area", "probability", "improved", "converged", "worse", "top", "iou")
@@ -48,7 +54,7 @@ class MaskGroup:
     """
 
     summary: dict[str, Any]
-    name: Name
+    name: GroupName
     fractions: Band
 
 
@@ -57,24 +63,24 @@ class MaskAggregate:
     """All groups of a run and the rows that they stand on; `names` by fingerprint."""
 
     groups: list[MaskGroup]
-    names: Mapping[str, Name]
+    names: Mapping[str, GroupName]
     rows: pa.Table
 
 
-def aggregate(run: RunDir, settings: Mapping[str, Any]) -> MaskAggregate:
+def aggregate_mask_rows(run: RunDir, settings: Mapping[str, Any]) -> MaskAggregate:
     """Group the rows of a run; an image's trials are averaged before anything else.
 
     Raises UsageError for a run without rows to stand on.
     """
     # by image, so that resamples draw the same ones whichever worker was first
-    rows = run.read().sort_by([(column, "ascending") for column in IMAGE])
-    chosen_N = chosen(run, rows, settings["subset"], settings.get("plugins", ()))
+    rows = run.read().sort_by([(column, "ascending") for column in IMAGE_COLUMNS])
+    chosen_N = select_subset(run, rows, settings["subset"], settings.get("plugins", ()))
     rows = rows.filter(pa.array(chosen_N))
-    keys, group_N = grouped(rows)
+    keys, group_N = group_rows(rows)
     mine = [(key, rows.filter(pa.array(group_N == i))) for i, key in enumerate(keys)]
     # methods stay as they were asked for
     mine.sort(key=lambda group: (str(group[0]["dataset"]), str(group[0]["model"])))
-    named = names([key for key, _ in mine], run.metadata())
+    named = build_group_names([key for key, _ in mine], run.read_all_metadata())
     methods = [_Statistics(key, rows, named[key["fingerprint"]], settings) for key, rows in mine]
     groups = [method.group() for method in methods]
     compared = [method for method in methods if method.n]
@@ -89,7 +95,7 @@ class _Statistics:
     """Of one group; `_n` arrays hold a value per image."""
 
     def __init__(
-        self, key: Mapping[str, Any], rows: pa.Table, name: Name, settings: Mapping[str, Any]
+        self, key: Mapping[str, Any], rows: pa.Table, name: GroupName, settings: Mapping[str, Any]
     ):
         good = rows.filter(pc.equal(rows["status"], "ok"))
         self.rows, self.name = good, name
@@ -112,7 +118,7 @@ class _Statistics:
 
     def group(self) -> MaskGroup:
         if not self.n:
-            nothing = Band.nothing(len(THRESHOLDS))
+            nothing = Band.build_empty(len(BLUR_THRESHOLDS))
             return MaskGroup(summary=self.summary, name=self.name, fractions=nothing)
         before_n = self.of("residual_before")
         self.phis(before_n)
@@ -146,7 +152,7 @@ class _Statistics:
     def phis(self, before_n: np.ndarray) -> None:
         """phi as printed, without saturated images, its median and the ratio of sums; controls."""
         after_n = self.of("residual_after")
-        phi_n = recovered(before_n, after_n)
+        phi_n = compute_phi_per_image(before_n, after_n)
         fit_n = before_n >= SATURATED
         self.summary["saturated"] = int((~fit_n).sum())
         self.summary["flat"] = int((before_n * (1 - before_n) < FLAT).sum())
@@ -154,9 +160,9 @@ class _Statistics:
         self.mean("phi", phi_n, fit_n)
         self.medians["phi_median"] = phi_n
         self.ratio("phi_ratio", 100 * (before_n - after_n), before_n)
-        self.mean("phi_best", recovered(before_n, self.of("residual_best")), fit_n)
-        for name in CONTROLS:
-            control_n = recovered(before_n, self.of(f"residual_{name}"))
+        self.mean("phi_best", compute_phi_per_image(before_n, self.of("residual_best")), fit_n)
+        for name in MASK_CONTROLS:
+            control_n = compute_phi_per_image(before_n, self.of(f"residual_{name}"))
             known_n = np.isfinite(self.of(f"residual_{name}"))
             there_n = fit_n & known_n
             self.mean(f"phi_{name}", control_n, there_n)
@@ -166,9 +172,9 @@ class _Statistics:
 
     def confidence(self, before_n: np.ndarray) -> None:
         """phi among images of like probability of the target."""
-        phi_n = recovered(before_n, self.of("residual_after"))
+        phi_n = compute_phi_per_image(before_n, self.of("residual_after"))
         p_n = 100 * (1 - before_n)
-        for low, high in CONFIDENCE:
+        for low, high in PROBABILITY_BINS:
             inside_n = (p_n >= low) & ((p_n < high) | (high == 100)) & (before_n >= SATURATED)
             self.summary[f"n_{low}_{high}"] = int(inside_n.sum())
             self.mean(f"phi_{low}_{high}", phi_n, inside_n)
@@ -198,7 +204,7 @@ class _Statistics:
             masks = [np.asarray(mask, dtype=np.float32) for mask in self.rows["mask"].to_pylist()]
             for i in range(self.n):
                 mine = [masks[j] for j in np.flatnonzero(self.image == i)]
-                iou_n[i], r_n[i] = alike(np.stack(mine), side=224)
+                iou_n[i], r_n[i] = measure_mask_similarity(np.stack(mine), side=224)
         self.alike = {"iou": iou_n, "pearson": r_n}
         for name, values_n in self.alike.items():
             self.summary[f"n_{name}"] = int(np.isfinite(values_n).sum())
@@ -219,7 +225,7 @@ class _Statistics:
     def fractions(self) -> Band:
         values = np.array(self.rows["fractions"].to_pylist(), dtype=float)
         values_nG = np.stack([self.per_image(column) for column in values.T], 1)
-        low_G, high_G = intervals(values_nG, **self.bootstrap)
+        low_G, high_G = compute_bootstrap_intervals(values_nG, **self.bootstrap)
         return Band(mean_G=values_nG.mean(0), low_G=low_G.clip(0, 1), high_G=high_G.clip(0, 1))
 
     def mean(self, name: str, values_n: np.ndarray, there_n: np.ndarray | None = None) -> None:
@@ -240,7 +246,7 @@ class _Statistics:
         with np.errstate(invalid="ignore", divide="ignore"):
             ratio_S = over_nS.sum(0) / under_nS.sum(0)
             drawn = []
-            for weights_Rn in bootstrap_weights(
+            for weights_Rn in draw_weight_blocks(
                 self.n, self.bootstrap["resamples"], self.bootstrap["seed"]
             ):
                 ratios_RS = (weights_Rn @ over_nS) / (weights_Rn @ under_nS)
@@ -259,13 +265,15 @@ class _Statistics:
         self.summary[name] = value
         low, high = np.nan, np.nan
         if len(drawn_R):
-            low, high = bounds(drawn_R, np.array(value), n, self.bootstrap["confidence"])
-            least, most = within(name)
+            low, high = compute_interval_from_draws(
+                drawn_R, np.array(value), n, self.bootstrap["confidence"]
+            )
+            least, most = get_column_range(name)
             low, high = max(low, least), min(high, most)
         self.summary[f"{name}_low"], self.summary[f"{name}_high"] = float(low), float(high)
 
 
-def within(column: str) -> tuple[float, float]:
+def get_column_range(column: str) -> tuple[float, float]:
     """Between what a column can lie: phi recovers no more than everything."""
     if "_above_" in column or "_drift" in column:
         return -np.inf, np.inf
@@ -280,22 +288,22 @@ def _medians(values_n: np.ndarray, weights_Rn: np.ndarray) -> np.ndarray:
     return values_n[order][reached_Rn.argmax(1)]
 
 
-def recovered(before_n: np.ndarray, after_n: np.ndarray) -> np.ndarray:
+def compute_phi_per_image(before_n: np.ndarray, after_n: np.ndarray) -> np.ndarray:
     """phi of each image, in percent; NaN where there was no residual."""
     with np.errstate(invalid="ignore", divide="ignore"):
         return np.where(before_n > 0, 100 * (before_n - after_n) / before_n, np.nan)
 
 
-def alike(masks_Tc: np.ndarray, *, side: int) -> tuple[float, float]:
+def measure_mask_similarity(masks_Tc: np.ndarray, *, side: int) -> tuple[float, float]:
     """Mean over pairs of masks of the IoU of {1 - M' > 0.6} and of the correlation of M', enlarged
     to side x side; NaN where no pair has undesirable pixels, or where masks are constant."""
     cells = round(masks_Tc.shape[1] ** 0.5)
     masks_Tcc = torch.from_numpy(masks_Tc).view(-1, cells, cells)
-    blurred_TP = 1 - Undesirable().enlarge(masks_Tcc, (side, side)).flatten(1).double()
+    blurred_TP = 1 - Undesirable().upsample_mask(masks_Tcc, (side, side)).flatten(1).double()
     ious, rs = [], []
     for i in range(len(masks_Tc)):
         for j in range(i):
-            a, b = blurred_TP[i] > THRESHOLD, blurred_TP[j] > THRESHOLD
+            a, b = blurred_TP[i] > BLUR_THRESHOLD, blurred_TP[j] > BLUR_THRESHOLD
             if bool((a | b).any()):
                 ious.append(float((a & b).sum() / (a | b).sum()))
             pair = blurred_TP[[i, j]]

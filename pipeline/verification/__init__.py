@@ -17,11 +17,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import yaml
 
-from pipeline.data import addressed, dataset
+from pipeline.data import build_dataset, get_dataset_fingerprint_settings
 from pipeline.errors import UsageError
-from pipeline.storage import Committed, RunDir, parts
-from pipeline.storage.committed import CommittedRows
-from pipeline.studies import study_of
+from pipeline.storage import CommittedIndex, RunDir, parts
+from pipeline.storage.committed import ShardRowStatus
+from pipeline.studies import get_study_name
 
 BATCH = 1024
 """Rows of a part in memory at a time."""
@@ -34,7 +34,7 @@ EXAMPLES = 10
 
 
 @dataclass
-class Survey:
+class PartSurvey:
     """What one part holds; `pairs`: how many of each row."""
 
     name: str
@@ -44,16 +44,18 @@ class Survey:
     trouble: str = ""
 
 
-def surveyed(run: RunDir, path: str) -> Survey:
+def survey_part(run: RunDir, path: str) -> PartSurvey:
     """Read every byte of a part; what is wrong with it becomes `trouble`."""
-    survey = Survey(path.rpartition("/")[2])
-    facet = run.kind.facet
+    survey = PartSurvey(path.rpartition("/")[2])
+    facet = run.kind.variant_column
     columns = ("fingerprint", facet, "status", "error")
     schema = pa.schema([run.kind.schema.field(name) for name in columns])
     try:
-        survey.made = run.made(path)
-        for batch in parts.batches(run.fs, path, BATCH, earlier=run.kind.earlier):
-            table = parts.fitted([(path, pa.table(batch))], schema, only=True)
+        survey.made = run.read_part_metadata(path)
+        for batch in parts.iter_batches(
+            run.fs, path, BATCH, detect_legacy_format=run.kind.detect_legacy_format
+        ):
+            table = parts.merge_tables([(path, pa.table(batch))], schema, exact_schema=True)
             counts = table.group_by(["fingerprint", facet]).aggregate([([], "count_all")])
             for row in counts.to_pylist():
                 survey.pairs[row["fingerprint"], row[facet]] += row["count_all"]
@@ -61,12 +63,12 @@ def surveyed(run: RunDir, path: str) -> Survey:
             for count in failed["error"].value_counts().to_pylist():
                 survey.reasons[count["values"] or "no reason"] += count["counts"]
     except UsageError as error:
-        return Survey(survey.name, trouble=str(error))
+        return PartSurvey(survey.name, trouble=str(error))
     return survey
 
 
-def expected(
-    surveys: Sequence[Survey], accepted: Sequence[Mapping[str, Any]]
+def collect_expected_rows(
+    surveys: Sequence[PartSurvey], accepted: Sequence[Mapping[str, Any]]
 ) -> tuple[dict[Row, str], list[tuple[Mapping[str, Any], set[Row]]]]:
     """Everything that was asked for, by each part's settings and by those accepted last: which
     method each row is of, and of each data set, given by its settings, the rows of a sample."""
@@ -125,7 +127,7 @@ def _print_of(
 def _decisive(config: Mapping[str, Any]) -> dict[str, Any]:
     """Settings that content addresses depend on."""
     decisive = {key: value for key, value in config.items() if key not in FREE}
-    decisive["dataset"] = addressed(config["dataset"])
+    decisive["dataset"] = get_dataset_fingerprint_settings(config["dataset"])
     decisive["engine"] = {"precision": config.get("engine", {}).get("precision")}
     decisive["orders"] = (config.get("orders") or {}).get("fingerprints")  # wherever they lie
     return decisive
@@ -138,12 +140,12 @@ def _same(one: Any, other: Any) -> bool:
     return one == other
 
 
-def accepted_last(run: RunDir) -> list[Mapping[str, Any]]:
+def read_last_accepted_settings(run: RunDir) -> list[Mapping[str, Any]]:
     """The settings accepted last, of each cell of a sweep, that are of this kind of rows."""
     path = run.path("config.yaml")
     try:
         known = list(yaml.safe_load_all(run.fs.cat_file(path)))
-        ours = [settings for settings in known if study_of(settings) == run.kind.study]
+        ours = [settings for settings in known if get_study_name(settings) == run.kind.study]
         return [settings for settings in ours if settings["methods"] and settings["dataset"]]
     except FileNotFoundError:
         return []
@@ -152,7 +154,7 @@ def accepted_last(run: RunDir) -> list[Mapping[str, Any]]:
 
 
 @dataclass
-class Examples:
+class Tally:
     """How many of something there are, and a few of them."""
 
     count: int = 0
@@ -171,38 +173,45 @@ class RowCheck:
 
     kind: str
     expected: int = 0
-    missing: Examples = field(default_factory=Examples)
-    duplicate: Examples = field(default_factory=Examples)
-    failed: Examples = field(default_factory=Examples)
-    foreign: Examples = field(default_factory=Examples)
-    unreadable: Examples = field(default_factory=Examples)
-    staged: Examples = field(default_factory=Examples)
+    missing: Tally = field(default_factory=Tally)
+    duplicate: Tally = field(default_factory=Tally)
+    failed: Tally = field(default_factory=Tally)
+    foreign: Tally = field(default_factory=Tally)
+    unreadable: Tally = field(default_factory=Tally)
+    staged: Tally = field(default_factory=Tally)
 
-    def wrong(self) -> dict[str, Examples]:
+    def get_problems(self) -> dict[str, Tally]:
         """Everything that keeps a run from being whole."""
         names = ("missing", "duplicate", "failed", "foreign", "unreadable")
         return {name: getattr(self, name) for name in names}
 
-    def tallies(self) -> dict[str, Examples]:
+    def get_tallies(self) -> dict[str, Tally]:
         """What is wrong, and what waits."""
-        return self.wrong() | {"staged": self.staged}
+        return self.get_problems() | {"staged": self.staged}
 
 
-def verify(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
+def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     """Read every byte of every part and index every data set. Raises UsageError where a data set
     is not there; `plugins`: packages whose classes the settings may name."""
-    surveys = run.look(lambda path: surveyed(run, path))
-    names, datasets = expected(surveys, accepted_last(run))
+    surveys = run.map_part_paths(lambda path: survey_part(run, path))
+    names, datasets = collect_expected_rows(surveys, read_last_accepted_settings(run))
     datasets = [(_moved_along(node, run), wanted) for node, wanted in datasets]
     verdict = RowCheck(run.kind.folder)
     readable = [s.name for s in surveys if not s.trouble]
-    committed = Committed.read(run, list(names), names=readable)
+    committed = CommittedIndex.read(run, list(names), part_names=readable)
     absent = committed.shards
     for shard, keys, wanted_nW in _by_shard(datasets, list(names), plugins):
-        _compare(verdict, shard, keys, wanted_nW, committed.of(shard, keys), list(names.items()))
+        _compare(
+            verdict,
+            shard,
+            keys,
+            wanted_nW,
+            committed.get_shard_status(shard, keys),
+            list(names.items()),
+        )
         absent.discard(shard)
     for shard in sorted(absent):
-        rows = committed.of(shard, []).strange
+        rows = committed.get_shard_status(shard, []).n_unexpected_rows
         verdict.foreign.add(rows, f"{shard}: {rows} rows of a shard that is not in the data set")
     _account(verdict, surveys, names)
     _files(verdict, run)
@@ -213,7 +222,7 @@ def _moved_along(node: Mapping[str, Any], run: RunDir) -> Mapping[str, Any]:
     """A data set's settings, with lists of keys that findings keep where the run is by now."""
     name = "/".join(str(node.get("keys")).split("/")[-2:])
     ours = name.startswith("findings/") and run.fs.exists(run.path(name))
-    return {**node, "keys": run.place(name)} if ours else node
+    return {**node, "keys": run.location(name)} if ours else node
 
 
 def _by_shard(
@@ -225,7 +234,7 @@ def _by_shard(
     shards: dict[str, list[tuple[pa.Array, np.ndarray]]] = defaultdict(list)
     for node, wanted in datasets:
         wanted_W = np.array([row in wanted for row in rows], bool)
-        refs = dataset({"dataset": node, "plugins": plugins}).index()
+        refs = build_dataset({"dataset": node, "plugins": plugins}).index()
         for shard, of_shard in groupby(refs, key=lambda ref: ref.shard):
             shards[shard].append((pa.array([r.key for r in of_shard], pa.string()), wanted_W))
     for shard, asked in shards.items():
@@ -241,25 +250,25 @@ def _compare(
     shard: str,
     keys: pa.Array,
     wanted_nW: np.ndarray,
-    found: CommittedRows,
+    found: ShardRowStatus,
     names: Sequence[tuple[Row, str]],
 ) -> None:
     """Count what is wrong with one shard."""
     verdict.expected += int(wanted_nW.sum())
     for tally, wrong_nW in (
-        (verdict.missing, wanted_nW & (found.rows_nW == 0)),
-        (verdict.duplicate, np.maximum(found.rows_nW - 1, 0)),
+        (verdict.missing, wanted_nW & (found.row_counts_nW == 0)),
+        (verdict.duplicate, np.maximum(found.row_counts_nW - 1, 0)),
         (verdict.failed, found.failed_nW),
     ):
         tally.count += int(wrong_nW.sum())
         for i, j in np.argwhere(wrong_nW)[: EXAMPLES - len(tally.examples)].tolist():
             (_, facet), method = names[j]
             tally.examples.append(f"{shard} {keys[i]} {method} {facet}")
-    rows = found.strange
+    rows = found.n_unexpected_rows
     verdict.foreign.add(rows, f"{shard}: {rows} rows of samples that are not in the data set")
 
 
-def _account(verdict: RowCheck, surveys: Sequence[Survey], names: Mapping[Row, str]) -> None:
+def _account(verdict: RowCheck, surveys: Sequence[PartSurvey], names: Mapping[Row, str]) -> None:
     """What whole parts say: damaged ones, rows that no settings ask for, reasons of failures."""
     reasons: Counter[str] = Counter()
     for survey in surveys:
@@ -278,7 +287,7 @@ def _files(verdict: RowCheck, run: RunDir) -> None:
     """Files among the parts that are none, and what waits in staging. Names with a dot in front
     are writes that were interrupted, which nobody reads."""
     folder = run.kind.folder
-    for name in run.names(folder):
+    for name in run.list_names(folder):
         if not name.startswith(".") and not name.endswith(".parquet"):
             verdict.foreign.add(1, f"{folder}/{name} is no part")
     for path in run.fs.find(run.path("staging", folder)):

@@ -9,12 +9,12 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from pipeline.answers import Whole, check
+from pipeline.answers import AnswerInput, check_answer_fits_model
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.models import Model
-from pipeline.models.asked import AskedNetwork, Question
-from pipeline.models.layers import split
+from pipeline.models.layers import split_classifier
+from pipeline.models.questions import Question, QuestionNetwork
 
 SIZE = 16
 
@@ -27,10 +27,10 @@ class Grey(Question):
     unit: Tensor
 
 
-class Brightness(AskedNetwork):
+class Brightness(QuestionNetwork):
     """Answers by the pixel that it is asked about, and counts its batches."""
 
-    answers: ClassVar[str] = "grey"
+    answer_kind: ClassVar[str] = "grey"
 
     def __init__(self):
         super().__init__(nn.Linear(1, 1))
@@ -43,7 +43,7 @@ class Brightness(AskedNetwork):
         ]
         return torch.stack(pixels)
 
-    def anything(self, x_BCHW: Tensor) -> Tensor:
+    def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         return x_BCHW.mean((1, 2, 3))
 
 
@@ -55,7 +55,7 @@ class Whitest:
     kind: ClassVar[str] = "grey"
     members: ClassVar[tuple[str, ...]] = ()
 
-    def question(self, model: Model, whole: Whole) -> Grey:
+    def question(self, model: Model, whole: AnswerInput) -> Grey:
         if not whole.image_CHW.any():
             raise ValueError("all is black")
         place = divmod(int(whole.image_CHW[0].argmax()), SIZE)
@@ -109,13 +109,13 @@ def test_what_does_not_fit_is_said():
     classifier = nn.Sequential(nn.Flatten(), nn.Linear(3 * SIZE * SIZE, 2))
     plain = Model(module=classifier, preprocessing={"input_size": (3, SIZE, SIZE)}, name="plain")
     with pytest.raises(UsageError, match="plain is a classifier; leave answer out"):
-        check(Whitest(), plain)
+        check_answer_fits_model(Whitest(), plain)
     with pytest.raises(UsageError, match="brightness gives no classes: add answer=grey"):
-        check(None, model())
-    check(None, plain)
+        check_answer_fits_model(None, model())
+    check_answer_fits_model(None, plain)
 
 
 def test_an_asked_network_has_no_classifier_to_take_off():
     module = Brightness().eval()
-    parts = split(module, torch.rand(1, 3, SIZE, SIZE))
+    parts = split_classifier(module, torch.rand(1, 3, SIZE, SIZE))
     assert parts.body is module

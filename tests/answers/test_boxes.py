@@ -17,7 +17,7 @@ from pipeline.answers.box import Box
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.models.detectors import BoxQuestion, Detector, TransformersDetector
-from pipeline.models.torchvision import TorchvisionModel, of_detector
+from pipeline.models.torchvision import TorchvisionModel, read_detector_preprocessing
 from pipeline.models.torchvision_detectors import TorchvisionDetector
 from pipeline.models.transformers import TransformersModel
 from tests.support.small_detectors import (
@@ -25,10 +25,10 @@ from tests.support.small_detectors import (
     SIZE,
     TORCHVISION,
     TRANSFORMERS,
-    of_bright_squares,
-    of_torchvision,
-    of_transformers,
-    spread,
+    build_bright_square_detector,
+    build_torchvision_detector,
+    build_transformers_detector,
+    randomise_weights,
 )
 
 KINDS = [*TORCHVISION, *TRANSFORMERS]
@@ -44,9 +44,9 @@ def images(count: int = 3) -> Tensor:
 def made(kind: str) -> tuple[nn.Module, Detector]:
     """A network as its package makes it, and the one that is asked."""
     if kind in TORCHVISION:
-        network = of_torchvision(kind)
+        network = build_torchvision_detector(kind)
         return network, TorchvisionDetector(network)
-    network = of_transformers(kind)
+    network = build_transformers_detector(kind)
     return network, TransformersDetector(network)
 
 
@@ -82,12 +82,12 @@ def test_a_value_is_the_networks_own_output(kind):
     network, detector = made(kind)
     x_BCHW = images()
     questions = []
-    for found in detector.detections(x_BCHW, 0.01):
+    for found in detector.detect(x_BCHW, 0.01):
         sides_P2 = found.box_P4[:, 2:] - found.box_P4[:, :2]
         place = int(sides_P2.clamp_min(0).prod(1).argmax())
         box_4 = found.box_P4[place] + 0.1 * sides_P2[place].repeat(2)
         questions.append(BoxQuestion(box_4=box_4, label=int(found.label_P[place])))
-    with detector.about(questions):
+    with detector.use_questions(questions):
         value_B = detector(x_BCHW).softmax(1)[:, 1]
     wanted = [by_hand(network, *one) for one in zip(x_BCHW, questions, strict=True)]
     assert min(wanted) > 0.01 and len(set(wanted)) == 3
@@ -100,8 +100,8 @@ def test_a_value_is_the_networks_own_output(kind):
 def test_16_bits_find_the_boxes_of_32(kind, dtype):
     """By the precision of a run, and of a network that somebody has converted, which stays as it
     is."""
-    network, x_BCHW = of_torchvision(kind), images()
-    surest = TorchvisionDetector(network).detections(x_BCHW, 0.01)
+    network, x_BCHW = build_torchvision_detector(kind), images()
+    surest = TorchvisionDetector(network).detect(x_BCHW, 0.01)
     asked = [BoxQuestion(box_4=one.box_P4[0], label=int(one.label_P[0])) for one in surest]
     ours = TorchvisionDetector(copy.deepcopy(network)).to(dtype)
     theirs = copy.deepcopy(network).to(dtype)
@@ -123,14 +123,17 @@ def test_pictures_have_the_size_that_a_network_reads(settings, size):
     resizing = GeneralizedRCNNTransform(
         **settings, image_mean=[0.0] * 3, image_std=[1.0] * 3, size_divisible=1
     ).eval()
-    assert of_detector(SimpleNamespace(transform=resizing))["input_size"] == (3, *size)
+    assert read_detector_preprocessing(SimpleNamespace(transform=resizing))["input_size"] == (
+        3,
+        *size,
+    )
     read, _ = resizing([torch.zeros(3, *size)])
     assert read.tensors.shape[2:] == size
 
 
 @pytest.mark.parametrize("kind", ["faster_rcnn", "ssd", "retinanet", "fcos"])
 def test_an_image_in_which_nothing_is_found_gives_0(kind):
-    network = of_torchvision(kind, least=0.05)
+    network = build_torchvision_detector(kind, least=0.05)
     head = network.roi_heads.box_predictor if kind == "faster_rcnn" else network.head
     background = 30.0 if kind in ("faster_rcnn", "ssd") else -30.0  # class 0 is one there
 
@@ -143,7 +146,7 @@ def test_an_image_in_which_nothing_is_found_gives_0(kind):
     head.register_forward_hook(unsure)
     detector, x_BCHW = TorchvisionDetector(network), images(2)
     with torch.no_grad():
-        assert all(len(found.p_P) == 0 for found in detector.detections(x_BCHW, 0.01))
+        assert all(len(found.p_P) == 0 for found in detector.detect(x_BCHW, 0.01))
         question = BoxQuestion(box_4=torch.tensor([0.0, 0.0, 90.0, 90.0]), label=1)
         assert detector.values(x_BCHW, [question, question]).tolist() == [0, 0]
     x_BCHW.requires_grad_(True)
@@ -155,7 +158,11 @@ def test_an_image_in_which_nothing_is_found_gives_0(kind):
 @pytest.mark.parametrize("kind", ["retinanet", "Yolos"])
 def test_curves_of_several_images_are_those_of_each(kind):
     """Their rows share batches; the module is the user's own."""
-    network = of_torchvision(kind, 0.05) if kind in TORCHVISION else of_transformers(kind)
+    network = (
+        build_torchvision_detector(kind, 0.05)
+        if kind in TORCHVISION
+        else build_transformers_detector(kind)
+    )
     x_BCHW = images()
     settings: dict[str, Any] = {"method": "moxi_insertion", "grid": 2, "answer": Box(least=0.1)}
     together = explain(network, x_BCHW, **settings)
@@ -170,7 +177,7 @@ def test_curves_of_several_images_are_those_of_each(kind):
 @pytest.mark.thorough
 def test_gradient_methods_point_at_what_a_box_is_about():
     """One bright square, and an equally wide grey one that the detector does not report."""
-    network = of_bright_squares()
+    network = build_bright_square_detector()
     image_CHW = torch.zeros(3, SIZE, SIZE)
     image_CHW[:, 24:36, 60:72], image_CHW[:, 72:84, 12:24] = 0.9, 0.2
     for method in ["saliency", "integrated_gradients", "gradcam", "hirescam", "eigencam"]:
@@ -182,7 +189,7 @@ def test_gradient_methods_point_at_what_a_box_is_about():
 def test_a_box_is_given_by_its_corners():
     image_CHW = torch.zeros(3, SIZE, SIZE)
     image_CHW[:, 24:36, 60:72] = 0.9
-    network, drawn = of_bright_squares(), (56, 20, 76, 40)
+    network, drawn = build_bright_square_detector(), (56, 20, 76, 40)
     found = explain(network, image_CHW, box=drawn, method="moxi_insertion", grid=4)
     assert found.said[0]["box"] == pytest.approx(drawn) and found.order[0][0] == 1 * 4 + 2
     with pytest.raises(ValueError, match=r"finds nothing in this box; give the class"):
@@ -216,7 +223,7 @@ def test_a_detector_finds_what_it_is_told_to_look_for(tmp_path):
         projection_dim=32,
     )
     torch.manual_seed(0)
-    network = spread(transformers.OwlViTForObjectDetection(config))
+    network = randomise_weights(transformers.OwlViTForObjectDetection(config))
     tokenizer = transformers.CLIPTokenizer(
         vocab={word: i for i, word in enumerate(words)}, merges=[], model_max_length=16
     )
@@ -258,7 +265,7 @@ def test_a_detector_reads_all_phrases_as_one_text(tmp_path):
         max_text_len=32,
     )
     torch.manual_seed(0)
-    network = spread(transformers.GroundingDinoForObjectDetection(config))
+    network = randomise_weights(transformers.GroundingDinoForObjectDetection(config))
     size = {"height": 128, "width": 128}
     for part in (network, tokenizer, transformers.GroundingDinoImageProcessor(size=size)):
         part.save_pretrained(tmp_path)

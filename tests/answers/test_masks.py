@@ -17,11 +17,11 @@ from torchvision.models.segmentation.fcn import FCNHead
 from jobs import evaluate
 from pipeline.api import explain
 from pipeline.engine import Engine
-from pipeline.evaluation.build import build
+from pipeline.evaluation.build import build_curves_work
 from pipeline.models import Model
-from pipeline.models.segmenters import Segmenter, maps_in
+from pipeline.models.segmenters import Segmenter, extract_logit_maps
 from tests.support.files import encode, write_tar
-from tests.support.small_detectors import CHANNELS, Backbone, spread
+from tests.support.small_detectors import CHANNELS, Backbone, randomise_weights
 
 SIZE, CLASSES = 64, 4
 
@@ -60,10 +60,10 @@ def segmenter(kind: str) -> Any:
     else:
         config = getattr(transformers, f"{kind}Config")(**TRANSFORMERS[kind], num_labels=CLASSES)
         made = getattr(transformers, f"{kind}ForSemanticSegmentation")(config)
-    spread(made)
+    randomise_weights(made)
     *_, bias_K = (one for one in made.parameters() if one.shape == (CLASSES,))
     with torch.no_grad():
-        bias_K -= maps_in(made(images())).mean((0, 2, 3))
+        bias_K -= extract_logit_maps(made(images())).mean((0, 2, 3))
     return made
 
 
@@ -139,10 +139,13 @@ def test_rows_of_a_labelled_region(tmp_path):
     data = ["dataset.name=x", f"dataset.shards={tmp_path}/s.tar", "out=run", "target=label"]
     asked = ["players=patch7", "players.grid=4", "methods=[moxi_insertion]", "answer=mask"]
     settings = evaluate.main.settings([*data, *asked])
-    work = build(settings, model=model)
-    work.check()
+    work = build_curves_work(settings, model=model)
+    work.check_settings()
     refs = work.data.index()
-    tasks = [work.explain(work.read(ref, work.wanted, {}), work.wanted, {}) for ref in refs]
+    tasks = [
+        work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})
+        for ref in refs
+    ]
     found = [row for rows in Engine(model).run(tasks, in_flight=2) for row in rows]
     row, failed = sorted(found, key=lambda one: one["key"])
     assert row["status"] == "ok", row["error"]

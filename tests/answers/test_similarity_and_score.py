@@ -10,7 +10,7 @@ from pipeline.answers.similarity import Similarity
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.models.clip import Clip
-from tests.support.small_clip import SIZE, saved
+from tests.support.small_clip import SIZE, save_small_models
 
 SETTINGS = {"method": "moxi_insertion", "grid": 2}
 
@@ -19,7 +19,7 @@ SETTINGS = {"method": "moxi_insertion", "grid": 2}
 def clip(tmp_path_factory):
     """transformers' own module, and the folder in which it is."""
     folder = tmp_path_factory.mktemp("clip")
-    return saved(folder)["clip"], folder / "clip"
+    return save_small_models(folder)["clip"], folder / "clip"
 
 
 def picture(seed: int = 0) -> Image.Image:

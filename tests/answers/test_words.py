@@ -16,17 +16,17 @@ from tokenizers.models import BPE
 from tokenizers.pre_tokenizers import ByteLevel
 from transformers import PreTrainedTokenizerFast
 
-from pipeline.answers import Whole
-from pipeline.answers.words import Words, ends_of, spoken
+from pipeline.answers import AnswerInput
+from pipeline.answers.words import Words, compute_token_offsets, find_phrase_tokens
 from pipeline.api import explain
 from pipeline.data import Sample
-from pipeline.data.text import GAP, marked, place
+from pipeline.data.labels import PHRASE_SEPARATOR, find_phrase_span, split_at_phrase
 from pipeline.errors import UsageError
 from pipeline.models import Model, language_inputs
 from pipeline.models.language import LanguageModel
 from pipeline.models.transformers import TransformersModel
-from pipeline.reproductions.digits.pictures import PROMPT
-from tests.support.tiny_language_models import KINDS, made
+from pipeline.reproductions.digits.images import PROMPT
+from tests.support.tiny_language_models import KINDS, build_language_model
 
 ROOT = Path(__file__).parents[2]
 ASKED = "what is it ?"
@@ -35,8 +35,8 @@ SAID = "a cat on the mat"
 
 def model(kind: str = "llava") -> Model:
     """Of images that are small for a model of any size."""
-    network, processor = made(kind)
-    known = language_inputs.preprocessing(processor)
+    network, processor = build_language_model(kind)
+    known = language_inputs.translate_language_processor(processor)
     if known["input_size"][1] > 96:
         known["input_size"] = (3, 32, 32)
     return Model(module=LanguageModel(network, processor), preprocessing=known, name=kind)
@@ -53,7 +53,7 @@ def picture(asked: Model, seed: int = 0) -> Image.Image:
 
 
 def questions(asked: Model, image: torch.Tensor, *answers: Words) -> list[Any]:
-    return [one.question(asked, Whole(image, None, "prediction")) for one in answers]
+    return [one.question(asked, AnswerInput(image, None, "prediction")) for one in answers]
 
 
 def by_hand(asked: Model, image: Image.Image, prompt: str, reply: str) -> torch.Tensor:
@@ -163,8 +163,8 @@ def test_a_character_may_be_several_tokens(phrase, tokens):
     inputs = language_inputs.LanguageInputs(SimpleNamespace(tokenizer=words))
     said = "a cat \u00e9 \U0001f408 on"
     first, last = tokens
-    ends = ends_of(inputs, words(said)["input_ids"])
-    assert spoken(said, ends, phrase) == range(first, last + 1)
+    ends = compute_token_offsets(inputs, words(said)["input_ids"])
+    assert find_phrase_tokens(said, ends, phrase) == range(first, last + 1)
 
 
 def test_words_that_do_not_need_the_image_are_left_out():
@@ -183,7 +183,7 @@ def test_words_that_do_not_need_the_image_are_left_out():
     kept = sorted(order[:2])
     assert kept[1] - kept[0] > 1  # with a gap, or there is less to tell
     assert posed.columns["span"] == [kept[0], kept[0], kept[1], kept[1]]
-    assert posed.columns["phrase"] == GAP.join(SAID.split()[at] for at in kept)
+    assert posed.columns["phrase"] == PHRASE_SEPARATOR.join(SAID.split()[at] for at in kept)
     value = network.values(x_CHW[None], [posed])
     torch.testing.assert_close(value[0], p_BT[0, kept].mean(), atol=1e-6, rtol=0)
     with pytest.raises(ValueError, match=r"no word gains more than answer\.gain=0\.99"):
@@ -192,9 +192,19 @@ def test_words_that_do_not_need_the_image_are_left_out():
 
 def test_parts_of_a_reply_are_marked_in_their_order():
     said = "a cat on a mat, a mat"
-    assert marked(said, f"cat{GAP}mat") == ["a ", "cat", " on a ", "mat", ", a mat"]
-    assert marked(said, said) == ["", said, ""]
-    assert marked(f"a{GAP}b", f"a{GAP}b") == ["", f"a{GAP}b", ""]
+    assert split_at_phrase(said, f"cat{PHRASE_SEPARATOR}mat") == [
+        "a ",
+        "cat",
+        " on a ",
+        "mat",
+        ", a mat",
+    ]
+    assert split_at_phrase(said, said) == ["", said, ""]
+    assert split_at_phrase(f"a{PHRASE_SEPARATOR}b", f"a{PHRASE_SEPARATOR}b") == [
+        "",
+        f"a{PHRASE_SEPARATOR}b",
+        "",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -212,7 +222,7 @@ def test_parts_of_a_reply_are_marked_in_their_order():
     ],
 )
 def test_a_phrase_is_found_as_a_person_finds_it(phrase, said, there):
-    found = place(said, phrase)
+    found = find_phrase_span(said, phrase)
     marked = found and f"{said[: found[0]]}[{said[slice(*found)]}]{said[found[1] :]}"
     assert marked == there
 
@@ -225,7 +235,7 @@ def sample(**said: Any) -> Sample:
 def test_a_data_set_says_what_is_explained():
     asked = model("idefics3")
     x_CHW = asked.transform(picture(asked))
-    whole = Whole(x_CHW, sample(prompt=ASKED, answer=SAID, phrase="cat"), "label")
+    whole = AnswerInput(x_CHW, sample(prompt=ASKED, answer=SAID, phrase="cat"), "label")
     assert Words().question(asked, whole).columns["span"] == [1, 1]
     assert Words(phrase="mat").question(asked, whole).columns["span"] == [4, 4]
     with pytest.raises(ValueError, match="k: its json holds no text 'answer'"):
@@ -237,7 +247,7 @@ def test_a_data_set_says_what_is_explained():
 @pytest.mark.thorough
 def test_a_folder_is_explained_in_a_line(tmp_path):
     """By its name and as a module; the order is that of the values, found by hand."""
-    network, processor = made("llava")
+    network, processor = build_language_model("llava")
     network.save_pretrained(tmp_path / "reader")
     processor.save_pretrained(tmp_path / "reader")
     asked = TransformersModel(name=str(tmp_path / "reader")).load()
@@ -251,7 +261,7 @@ def test_a_folder_is_explained_in_a_line(tmp_path):
     given = explain(network, image, grid=2, phrase="seven", transform=processor, **said)
     np.testing.assert_allclose(given.curves[0]["insertion"].probability, curve.probability)
     with pytest.raises(UsageError, match="transform=<its processor>"):
-        explain(made("llava")[0], image)
+        explain(build_language_model("llava")[0], image)
     with pytest.raises(UsageError, match=r"dtype=torch\.bfloat16"):
         explain(network.half(), image, transform=processor)
 
@@ -262,7 +272,7 @@ def test_the_example_of_the_readme_runs(tmp_path, monkeypatch):
     (code,) = re.findall(
         r"```python\n([^`]*phrase=[^`]*)```", (ROOT / "docs" / "models.md").read_text()
     )
-    network, processor = made("llava")
+    network, processor = build_language_model("llava")
     network.save_pretrained(tmp_path / "llava")
     processor.save_pretrained(tmp_path / "llava")
     picture(model()).save(tmp_path / "photo.jpg")
@@ -294,7 +304,7 @@ def test_cam_methods_read_the_image_where_each_prompt_has_it(kind):
     most = max(map(len, ids))
     place_BLD = torch.arange(most).expand(2, -1)[..., None]
     with network.about(posed):
-        place_Bhw = found.layout.maps(place_BLD)[:, 0]
+        place_Bhw = found.layout.to_maps(place_BLD)[:, 0]
     wanted = [[at for at, one in enumerate(row) if one in network.marks] for row in ids]
     assert place_Bhw.flatten(1).tolist() == wanted
     assert wanted[0][0] < wanted[1][0] and place_Bhw.shape[1] == place_Bhw.shape[2]

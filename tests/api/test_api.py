@@ -19,7 +19,7 @@ from pipeline.methods.random import Random
 from pipeline.methods.subset import Subset
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
-from pipeline.players import assigned_values, both_ways
+from pipeline.players import compute_assigned_values, compute_two_sided_values
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
 from tests.support.processes import ROOT
@@ -150,7 +150,7 @@ def test_every_pixel_of_a_map_has_a_value(tiny_model):
     assert set(np.unique(rank_BHW)) == {1, 2, 3, 4}
     for i, order in enumerate(found.order):
         values_G = found.curve[i].probability
-        expected = assigned_values(order, values_G, 4)
+        expected = compute_assigned_values(order, values_G, 4)
         assert [assigned_BHW[i][found.regions[i] == p][0] for p in range(4)] == list(expected)
     few = Subset(score=Target(), search=Greedy(), stop="budget", budget=2)
     stopped = explain(tiny_model, x_BCHW, method=few, grid=2, masking="black")
@@ -166,8 +166,10 @@ def test_a_map_looks_both_ways_where_one_order_serves_both_objectives(tiny_model
     x_CHW = torch.randn(3, 160, 160, generator=torch.Generator().manual_seed(0))
     found = explain(tiny_model, x_CHW, method=Random(seed=1), grid=2)
     curves = found.curves[0]
-    values_G = both_ways(curves["insertion"].probability, curves["deletion"].probability)
-    expected_N = assigned_values(found.order[0], values_G, 4)
+    values_G = compute_two_sided_values(
+        curves["insertion"].probability, curves["deletion"].probability
+    )
+    expected_N = compute_assigned_values(found.order[0], values_G, 4)
     assert found.maps("assigned")[0] == pytest.approx(expected_N[found.regions[0]])
 
 

@@ -8,8 +8,8 @@ import torch
 from PIL import Image
 from torch.utils.data import DataLoader, TensorDataset
 
-from pipeline.api import explain, judge, playing, value_function
-from pipeline.api.playing import Blocks
+from pipeline.api import explain, judge, runner, value_function
+from pipeline.api.runner import ArrayBlocks
 from pipeline.errors import UsageError
 from tests.api.test_inputs import PIXELS, READ, X_CHW, network
 
@@ -79,7 +79,7 @@ def test_a_file_that_is_missing_is_told_before_any_is_explained():
 
 @pytest.mark.parametrize("form", [list, iter])
 def test_images_are_read_when_their_turn_comes_and_released(form, tmp_path, monkeypatch):
-    monkeypatch.setitem(playing.IN_FLIGHT, "cpu", 4)
+    monkeypatch.setitem(runner.MAX_IN_FLIGHT_BY_DEVICE, "cpu", 4)
     Image.fromarray(PIXELS).save(tmp_path / "x.png")
     read: list[weakref.ref] = []
     alive = []
@@ -98,18 +98,18 @@ def test_images_are_read_when_their_turn_comes_and_released(form, tmp_path, monk
 
 
 def test_arrays_are_kept_side_by_side():
-    blocks = Blocks(2)
+    blocks = ArrayBlocks(2)
     given = [np.full((2, 3), i, kind) for i in range(5) for kind in (np.uint8, np.int64)]
-    kept = [blocks.keep(one) for one in given]
+    kept = [blocks.store(one) for one in given]
     assert all(
         np.array_equal(a, b) and a.dtype == b.dtype for a, b in zip(kept, given, strict=True)
     )
     assert kept[0].base is kept[2].base and kept[4].base is not kept[0].base
-    assert np.shares_memory(blocks.keep(kept[-1], shared=True), kept[-1])
-    assert not np.shares_memory(blocks.keep(kept[-1]), kept[-1])
+    assert np.shares_memory(blocks.store(kept[-1], shared=True), kept[-1])
+    assert not np.shares_memory(blocks.store(kept[-1]), kept[-1])
 
 
 def test_nothing_is_drawn_where_no_terminal_is(capfd, monkeypatch):
-    monkeypatch.setattr(playing, "QUIET", 0)
+    monkeypatch.setattr(runner, "PROGRESS_DELAY_S", 0)
     explain(network(), X_BCHW, **GIVEN)
     assert capfd.readouterr() == ("", "")

@@ -12,7 +12,7 @@ import torch
 
 from benchmarks import gpu, host, turns
 from pipeline.engine import Engine
-from pipeline.run.settings import ENVIRONMENT
+from pipeline.run.settings import WORKER_ENVIRONMENT
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_a_benchmark_starts_itself_anew_as_workers_are_started(monkeypatch):
     turns.as_workers()
     (program, command, environment), _ = begun.call_args
     assert [program, *command] == [sys.executable, sys.executable, *sys.orig_argv[1:]]
-    assert environment == os.environ | ENVIRONMENT | {"MALLOC_ARENA_MAX": "2"}
+    assert environment == os.environ | WORKER_ENVIRONMENT | {"MALLOC_ARENA_MAX": "2"}
     monkeypatch.setattr(turns.os, "environ", environment)
     turns.as_workers()
     begun.assert_called_once()

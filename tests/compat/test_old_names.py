@@ -74,4 +74,4 @@ def test_other_names_are_still_unknown():
         importlib.import_module("pipeline.nothing")
     module = importlib.import_module("pipeline.models.weights")
     with pytest.raises(AttributeError, match="nothing"):
-        _ = module.nothing
+        _ = module.build_empty

@@ -10,10 +10,10 @@ import torch
 import yaml
 
 from jobs import aggregate, decide, evaluate, undesirable
-from pipeline.components import component
-from pipeline.config import CONF
+from pipeline.components import build_component
+from pipeline.config import CONF_DIR
 from pipeline.errors import UsageError
-from pipeline.evaluation.build import build
+from pipeline.evaluation.build import build_curves_work
 from pipeline.methods import play
 from pipeline.methods.shapley import ShapleyPermutation
 from pipeline.methods.subset import Subset
@@ -100,13 +100,15 @@ JOBS = (
 @pytest.mark.parametrize("path", CLASSES)
 def test_a_yaml_of_an_earlier_release_still_makes_its_component(path):
     given = (one.partition("=") for one in CLASSES[path].split())
-    made = component({"_target_": path} | {key: yaml.safe_load(value) for key, _, value in given})
+    made = build_component(
+        {"_target_": path} | {key: yaml.safe_load(value) for key, _, value in given}
+    )
     assert type(made).__name__ in (path.rpartition(".")[2], "Subset")
 
 
 def test_groups_and_jobs_keep_their_names():
     for group, names in CHOICES.items():
-        assert {path.stem for path in (CONF / group).glob("*.yaml")} >= set(names.split())
+        assert {path.stem for path in (CONF_DIR / group).glob("*.yaml")} >= set(names.split())
     for name in JOBS.split():
         assert importlib.import_module(f"jobs.{name}").main.name == name
 
@@ -119,7 +121,7 @@ def test_what_was_renamed_does_the_same():
     assert Moxi(objective="deletion") == Subset(score=DELETION, search=Greedy())
     assert UndesirableGreedy(stop="gain") == Subset(score=UNDESIRABLE, search=Greedy(), gain=True)
     few = ShapleyPermutation(permutations=4)
-    assert few.orders(99) == 4 and few.most_forwards(99) == 4 * 98
+    assert few.count_orders(99) == 4 and few.most_forwards(99) == 4 * 98
     for method in (Moxi(objective="insertion", stop="budget", budget=2), MoxiMinus(), few):
         found = play(method, lambda c_CN: c_CN.float() @ torch.tensor([1.0, 4, 2]), 3)
         assert found["insertion"].order[:2] == [1, 2]
@@ -136,7 +138,7 @@ def test_what_was_renamed_does_the_same():
 def test_options_of_earlier_commands_are_taken(method, option, expected):
     given = ["dataset=demo", f"methods=[{method}]", f"methods.{method}.{option}"]
     settings = evaluate.main.settings(given)
-    assert component(settings["methods"][method]) == expected
+    assert build_component(settings["methods"][method]) == expected
 
 
 def test_odd_numbers_of_antithetic_orders_are_refused():
@@ -167,7 +169,7 @@ def test_a_setting_may_be_called_like_a_group_of_choices():
 def test_an_experiment_may_be_run_with_fewer_methods_than_its_table(experiment, more):
     given = [f"experiment={experiment}", *more, "model.name=none"]
     with pytest.raises(UsageError, match=r"model\.name='none'"):  # which is looked at last
-        build(evaluate.main.settings(given))
+        build_curves_work(evaluate.main.settings(given))
 
 
 def test_masks_have_their_settings_still():

@@ -8,13 +8,13 @@ import pytest
 
 from jobs import aggregate
 from pipeline import studies
-from pipeline.comparison.matching import matched
+from pipeline.comparison.matching import match_rows
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.evaluation.rows import CURVES
-from pipeline.storage import Committed, RunDir, Writer
-from pipeline.storage.rewrite import Size, compact
-from pipeline.storage.writer import recover, register
+from pipeline.storage import CommittedIndex, RunDir, Writer
+from pipeline.storage.rewrite import PartSizeLimit, compact_parts
+from pipeline.storage.writer import recover_staging, register_writer
 from pipeline.undesirable.rows import MASKS
 from tests.support.processes import ROOT
 
@@ -40,11 +40,13 @@ def test_an_old_run_directory_is_aggregated(old, capsys):
 def today(demo_shards, resnet18):
     """Rows that today's code makes for the settings of the old run, on its first image."""
     held = RunDir(str(ROOT / "tests" / "fixtures" / "old_run"), CURVES)
-    made = held.metadata()[0]
-    work = studies.build("curves", made["config"])
+    made = held.read_all_metadata()[0]
+    work = studies.build_work("curves", made["config"])
     first = held.read().to_pylist()[0]["key"]
     ref = next(r for r in Shards(name="demo", shards=demo_shards).index() if r.key == first)
-    task = work.explain(work.read(ref, work.wanted, {}), work.wanted, {})
+    task = work.compute_rows(
+        work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {}
+    )
     (rows,) = Engine(work.model).run([task], in_flight=1)
     return work, rows, made
 
@@ -72,16 +74,18 @@ def test_a_run_that_was_continued_holds_each_row_once(old, today):
     work, rows, made = today
     run = RunDir(str(old), CURVES)
     before = run.read().num_rows
-    writer = Writer(run, register(run), made)
+    writer = Writer(run, register_writer(run), made)
     writer.stage(rows)
     writer.close()
     assert run.read().num_rows == before
-    found = Committed.read(run, [(work.fingerprints["gradcam"], "insertion")])
-    assert found.of(rows[0]["shard"], [rows[0]["key"]]).rows_nW.tolist() == [[1]]
+    found = CommittedIndex.read(run, [(work.fingerprints["gradcam"], "insertion")])
+    assert found.get_shard_status(rows[0]["shard"], [rows[0]["key"]]).row_counts_nW.tolist() == [
+        [1]
+    ]
     other = RunDir(str(ROOT / "tests" / "fixtures" / "old_run"), CURVES)
-    assert len(matched(run, other).here_P) == before  # an upgrade can be checked
-    list(compact(run, Size(100)))
-    assert sum(len(pq.read_table(old / "results" / name)) for name in run.sealed()) == before
+    assert len(match_rows(run, other).indices_P) == before  # an upgrade can be checked
+    list(compact_parts(run, PartSizeLimit(100)))
+    assert sum(len(pq.read_table(old / "results" / name)) for name in run.list_parts()) == before
 
 
 def test_images_that_an_old_run_left_in_staging_are_taken_over(old):
@@ -90,5 +94,5 @@ def test_images_that_an_old_run_left_in_staging_are_taken_over(old):
     before = run.read().num_rows
     (old / "staging" / "masks").mkdir(parents=True)
     part.rename(old / "staging" / "masks" / f"{'0' * 24}.parquet")
-    recover(run)
-    assert run.read().num_rows == before and run.names("staging", "masks") == []
+    recover_staging(run)
+    assert run.read().num_rows == before and run.list_names("staging", "masks") == []

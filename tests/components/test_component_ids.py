@@ -7,7 +7,7 @@ from importlib import import_module
 
 import pytest
 
-from pipeline.components import content, fingerprint, get_component_id
+from pipeline.components import compute_fingerprint, describe_component, get_component_id
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
 from pipeline.masking import PixelMasking
@@ -39,7 +39,7 @@ def classes():
 
 def fingerprint_defaults(component_class):
     try:
-        return fingerprint(content(component_class()))
+        return compute_fingerprint(describe_component(component_class()))
     except (TypeError, UsageError):
         return None
 
@@ -65,4 +65,4 @@ def test_moving_and_renaming_a_class_keeps_its_fingerprint():
 
 def test_a_subclass_does_not_inherit_the_id():
     plugin_class = type("OwnBlur", (Blur,), {"__module__": "mypkg.parts"})
-    assert content(plugin_class())["class"] == "mypkg.parts.OwnBlur"
+    assert describe_component(plugin_class())["class"] == "mypkg.parts.OwnBlur"

@@ -8,9 +8,9 @@ from hydra.utils import get_class
 
 from jobs.aggregate import main as aggregate
 from jobs.evaluate import main as evaluate
-from pipeline.api.presets import settings
-from pipeline.components import check_plugins, component
-from pipeline.config import CONF
+from pipeline.api.presets import load_preset_settings
+from pipeline.components import build_component, check_plugins
+from pipeline.config import CONF_DIR
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES, SCHEMA
 from pipeline.masking.blur import Blur
@@ -19,7 +19,7 @@ from pipeline.players.patch_grid import PatchGrid
 from pipeline.storage import RunDir, parts
 from pipeline.studies import work
 
-FILES = [path for path in sorted(CONF.glob("*/*.yaml")) if path.parent.name != "experiment"]
+FILES = [path for path in sorted(CONF_DIR.glob("*/*.yaml")) if path.parent.name != "experiment"]
 GRID = {"_target_": "pipeline.players.patch_grid.PatchGrid", "grid": 2}
 
 
@@ -45,12 +45,12 @@ def evil(marker):
 
 def components(path):
     """Those of a file; not composed where tests are collected, which each tester does."""
-    content = settings(path.parent.name, path.stem)
+    content = load_preset_settings(path.parent.name, path.stem)
     nodes = [content, *[value for value in content.values() if isinstance(value, dict)]]
     return [node for node in nodes if "_target_" in node]
 
 
-@pytest.mark.parametrize("path", FILES, ids=lambda path: str(path.relative_to(CONF)))
+@pytest.mark.parametrize("path", FILES, ids=lambda path: str(path.relative_to(CONF_DIR)))
 def test_yaml_keys_are_the_constructors_arguments(path):
     for node in components(path):
         target = get_class(node["_target_"])
@@ -68,7 +68,7 @@ def test_every_component_folder_is_covered():
 def test_nothing_but_classes_of_allowed_packages_is_named(way, tmp_path):
     marker = tmp_path / "marker"
     with pytest.raises(UsageError) as caught:
-        component(evil(marker)[way], "players")
+        build_component(evil(marker)[way], "players")
     assert "players" in str(caught.value) and "\n" not in str(caught.value)
     assert not marker.exists() and "this" not in sys.modules
 
@@ -78,7 +78,7 @@ def test_nothing_is_imported_before_the_whole_tree_is_checked():
     sys.modules.pop(module, None)
     node = {"_target_": f"{module}.Digits", "x": {"_target_": "builtins.print"}}
     with pytest.raises(UsageError, match=r"x\._target_: builtins\.print is not part of pipeline"):
-        component(node)
+        build_component(node)
     assert module not in sys.modules
 
 
@@ -109,7 +109,7 @@ def part(out, config, folder=None):
     metadata = {"config": config, "fingerprints": {"random_0": "f"}, "weights_hash": "w"}
     metadata |= {"preprocessing": preprocessing, "schema_version": 1}
     run = RunDir(str(out), CURVES)
-    content = parts.to_bytes(parts.to_table([row], metadata, SCHEMA))
+    content = parts.serialize_table(parts.build_table([row], metadata, SCHEMA))
     run.write(run.path("results", "x-0.parquet"), content)
 
 
@@ -150,7 +150,7 @@ def test_plugins_that_are_not_there_are_named(tmp_path, monkeypatch):
 def test_nested_components_are_built():
     blur = {"_target_": "pipeline.masking.blur.Blur", "sigma": 2, "kernel": 3}
     node = {"_target_": "pipeline.methods.Attribution", "order": [1], "evaluations": 0}
-    found = component(node | {"details": {"a": [blur], "b": {"c": 1}}})
+    found = build_component(node | {"details": {"a": [blur], "b": {"c": 1}}})
     assert found.details == {"a": [Blur(sigma=2, kernel=3)], "b": {"c": 1}}
 
 
@@ -171,7 +171,7 @@ def test_nested_components_are_built():
 def test_arguments_fail_with_the_key(settings, said):
     node = {"_target_": "pipeline.data.shards.Shards", "name": "x", "shards": "y"}
     with pytest.raises(UsageError) as caught:
-        component(node | settings, "dataset")
+        build_component(node | settings, "dataset")
     assert said in str(caught.value)
 
 
@@ -186,18 +186,18 @@ def test_arguments_fail_with_the_key(settings, said):
 )
 def test_targets_that_lead_nowhere_are_named(target, said):
     with pytest.raises(UsageError) as caught:
-        component({"_target_": target}, "masking")
+        build_component({"_target_": target}, "masking")
     assert "masking._target_" in str(caught.value) and said in str(caught.value)
 
 
 def test_missing_arguments_and_targets_are_named():
     with pytest.raises(UsageError, match=r"dataset\.shards is not set: Shards needs it"):
-        component({"_target_": "pipeline.data.shards.Shards", "name": "x"}, "dataset")
+        build_component({"_target_": "pipeline.data.shards.Shards", "name": "x"}, "dataset")
     with pytest.raises(UsageError, match=r"methods\.x: no _target_"):
-        component({"grid": 2}, "methods.x")
+        build_component({"grid": 2}, "methods.x")
     wrong = {"_target_": "pipeline.methods.random.Random", "seed": "a"}
     with pytest.raises(UsageError, match=r"methods\.random_0\.seed='a': give a whole number"):
-        work.methods({"methods": {"random_0": wrong}})
+        work.build_methods({"methods": {"random_0": wrong}})
 
 
 def test_paths_in_files_written_before_are_kept():

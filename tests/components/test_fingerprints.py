@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 import pytest
 
 from jobs import evaluate
-from pipeline.api.presets import settings
-from pipeline.components import content, fingerprint, name_of
-from pipeline.config import CONF
-from pipeline.evaluation.build import build
+from pipeline.api.presets import load_preset_settings
+from pipeline.components import compute_fingerprint, describe_component, get_component_name
+from pipeline.config import CONF_DIR
+from pipeline.evaluation.build import build_curves_work
 from pipeline.masking.adversarial import Adversarial
 from pipeline.masking.blur import Blur
 from pipeline.masking.corruption import Corruption
@@ -53,23 +53,23 @@ class Cut:
     ],
 )
 def test_names_say_what_differs_from_the_defaults(component, name):
-    assert name_of(component) == name
+    assert get_component_name(component) == name
 
 
 def test_content_is_class_version_and_settings_of_all_that_is_nested(monkeypatch):
     search = Subset(score=Target(), search=Greedy())
-    before = content(search)
+    before = describe_component(search)
     assert before["class"] == "pipeline.methods.subset.Subset" and before["version"] == 1
     assert before["score"]["read"] == "log_odds" and "grid" not in before
-    assert content(Subset(score=Target(), search=Greedy(), stop="flip")) != before
+    assert describe_component(Subset(score=Target(), search=Greedy(), stop="flip")) != before
     monkeypatch.setattr(Greedy, "version", 2)
-    assert content(search)["search"]["version"] == 2
-    assert fingerprint(content(search)) != fingerprint(before)
+    assert describe_component(search)["search"]["version"] == 2
+    assert compute_fingerprint(describe_component(search)) != compute_fingerprint(before)
 
 
 def addresses(*overrides: str, **changes) -> tuple[dict, dict]:
     """Of orders and of rows, by method."""
-    work = build(evaluate.main.settings([*GIVEN, *overrides]) | changes)
+    work = build_curves_work(evaluate.main.settings([*GIVEN, *overrides]) | changes)
     return dict(work.order_fingerprints), dict(work.fingerprints)
 
 
@@ -141,8 +141,8 @@ def test_a_version_makes_anew_what_it_is_the_version_of_and_nothing_else(usual, 
 
 
 def test_presets_are_the_callers_own():
-    settings("methods", "occlusion")["occlusion"]["patch"] = 1
-    assert settings("methods", "occlusion")["occlusion"]["patch"] != 1
+    load_preset_settings("methods", "occlusion")["occlusion"]["patch"] = 1
+    assert load_preset_settings("methods", "occlusion")["occlusion"]["patch"] != 1
 
 
 def test_what_was_made_is_found_again():
@@ -153,5 +153,5 @@ def test_what_was_made_is_found_again():
     }
     assert {place: preset(place) for place in kept} == kept
     assert {
-        f"{path.parent.name}/{path.stem}" for g in GROUPS for path in (CONF / g).iterdir()
+        f"{path.parent.name}/{path.stem}" for g in GROUPS for path in (CONF_DIR / g).iterdir()
     } == set(kept)

@@ -41,13 +41,14 @@ from jobs import (
 )
 from jobs.__main__ import main as pixel_quorum
 from pipeline import config
-from pipeline.api.presets import model_called
-from pipeline.config import CONF, Command, _exit, help, record
-from pipeline.config.mistakes import jobs_of
+from pipeline.api.presets import build_model_component
+from pipeline.config import CONF_DIR, Command, _exit, help_text, record_command
+from pipeline.config.error_messages import read_experiment_jobs
 from pipeline.config.schema import ClusterConfig
 from pipeline.errors import UsageError
 from pipeline.run.settings import ClusterSettings
-from pipeline.studies import build
+from pipeline.studies import build_work
+from tests.support import preset_fingerprints
 from tests.support.processes import ROOT
 
 JOBS = [
@@ -58,7 +59,7 @@ JOBS = [
         *(submit, sync, undesirable, verify),
     )
 ]
-EXPERIMENTS = sorted((CONF / "experiment").glob("*.yaml"))
+EXPERIMENTS = sorted((CONF_DIR / "experiment").glob("*.yaml"))
 GIVEN = {"dataset.name": "x", "dataset.shards": "x.tar", "out": "run"}
 
 
@@ -142,8 +143,8 @@ def test_a_misspelt_setting_is_told_before_the_one_that_is_missing():
 def test_bad_components_are_told_before_anything_is_computed(overrides, said):
     small = ("players=patch2", "model=timm", "model.weights=random", "model.name=test_resnet")
     with pytest.raises(UsageError) as caught:  # noqa: PT012
-        work = build("curves", settings(*small, *overrides))
-        work.check()
+        work = build_work("curves", settings(*small, *overrides))
+        work.check_settings()
         list(work.data.index())
     assert "\n" not in str(caught.value)
     for words in said:
@@ -167,10 +168,12 @@ def test_what_timm_takes_can_be_added():
 @pytest.mark.parametrize("path", EXPERIMENTS, ids=lambda p: p.stem)
 def test_experiments_compose_for_the_jobs_that_they_name(path):
     commands = {command.name: command for command in JOBS}
-    assert jobs_of(path)
-    found = [commands[name].settings([f"experiment={path.stem}"]) for name in jobs_of(path)]
-    kept = json.loads(addresses.KEPT.read_text())[f"experiment/{path.stem}"]
-    assert addresses.experiment(found[0]) == kept
+    assert read_experiment_jobs(path)
+    found = [
+        commands[name].settings([f"experiment={path.stem}"]) for name in read_experiment_jobs(path)
+    ]
+    kept = json.loads(preset_fingerprints.KEPT.read_text())[f"experiment/{path.stem}"]
+    assert preset_fingerprints.experiment(found[0]) == kept
 
 
 def test_a_plan_is_of_what_an_experiment_evaluates():
@@ -182,17 +185,17 @@ def test_a_plan_is_of_what_an_experiment_evaluates():
 
 @pytest.mark.parametrize("command", JOBS, ids=lambda c: c.name)
 def test_help_says_what_every_setting_means(command):
-    said = help.text(command.name, "What it does.", [])
+    said = help_text.format_help(command.name, "What it does.", [])
     assert said.startswith("What it does.") and "hydra:" not in said and "_target_" not in said
     for field in dataclasses.fields(command.schema):
         assert field.name in said
     offered = said.split("Change settings")[0].partition("  experiment  ")[2]
     for path in EXPERIMENTS:
-        assert (path.stem in offered) == (command.name in jobs_of(path))
+        assert (path.stem in offered) == (command.name in read_experiment_jobs(path))
 
 
 def test_help_holds_the_comments_and_follows_the_choices():
-    said = help.text("evaluate", "", ["model=timm"])
+    said = help_text.format_help("evaluate", "", ["model=timm"])
     for words in (
         "# the class explained: prediction | label | a class index or name",
         "# the member or column with the class index, or json.<field>",
@@ -207,10 +210,10 @@ def test_help_holds_the_comments_and_follows_the_choices():
 def test_a_run_directory_keeps_settings_and_commands(tmp_path, monkeypatch):
     overrides = ["dataset.name=x", "dataset.shards=a b.tar", f"out={tmp_path}", "players=patch7"]
     found = evaluate.main.settings(overrides)
-    monkeypatch.setattr(config, "COMMAND", ["pixel-quorum", "evaluate", *overrides])
-    record([found])
-    record([found])
-    record([found], again=True)
+    monkeypatch.setattr(config, "CURRENT_COMMAND", ["pixel-quorum", "evaluate", *overrides])
+    record_command([found])
+    record_command([found])
+    record_command([found], is_repeat=True)
     assert yaml.safe_load((tmp_path / "config.yaml").read_text()) == found
     lines = (tmp_path / "command.txt").read_text().splitlines()
     assert [shlex.split(line)[1:] for line in lines] == 2 * [
@@ -257,7 +260,7 @@ def test_a_run_goes_on_with_the_defaults_with_which_it_was_begun(tmp_path, monke
 def test_a_model_is_called_as_people_call_it(name, choice, known):
     found = settings(f"model={name}")["model"]
     assert found["_target_"] == f"pipeline.models.{choice}" and found["name"] == (known or name)
-    assert type(model_called(name)).__name__ == choice.partition(".")[2]
+    assert type(build_model_component(name)).__name__ == choice.partition(".")[2]
     assert settings(f"model={name}", "model.name=other")["model"]["name"] == "other"
 
 
@@ -350,7 +353,7 @@ def test_the_wheel_holds_all_settings_and_templates(tmp_path):
 
 
 def test_help_shows_a_choice_that_changes_another_as_one():
-    said = help.text("evaluate", "", ["cluster=ray", "methods=[smdl_lima]"])
+    said = help_text.format_help("evaluate", "", ["cluster=ray", "methods=[smdl_lima]"])
     assert "\n# cluster=ray\n" in said and "address: auto\n" in said
     assert said.count("  tries: 3") == 1 and "An embedded Ray" not in said
     assert "methods.smdl_lima.score:\n  terms:" in said
@@ -359,7 +362,7 @@ def test_help_shows_a_choice_that_changes_another_as_one():
 @pytest.mark.parametrize("command", JOBS, ids=lambda c: c.name)
 def test_a_default_is_the_same_in_the_schema_and_in_the_file(command):
     """The file's counts; a program may make the schema's class."""
-    own = yaml.safe_load((CONF / f"{command.name}.yaml").read_text())
+    own = yaml.safe_load((CONF_DIR / f"{command.name}.yaml").read_text())
     for field in dataclasses.fields(command.schema):
         value = own.get(field.name)
         if field.name not in vars(command.schema)["__annotations__"]:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from jobs import aggregate, compact, demo, evaluate, undesirable, verify
 from pipeline.errors import UsageError
-from tests.support.fuzzing import tries
+from tests.support.fuzzing import fuzz_settings
 
 JOBS = (aggregate, compact, demo, evaluate, undesirable, verify)
 KEYS = """
@@ -37,7 +37,7 @@ def elsewhere(tmp_path, monkeypatch):
 
 
 @pytest.mark.thorough
-@tries(30)
+@fuzz_settings(30)
 @given(st.sampled_from(JOBS), st.lists(st.tuples(st.sampled_from(KEYS), VALUES), max_size=4))
 def test_a_command_line_is_settings_or_one_line(job, given_):
     try:

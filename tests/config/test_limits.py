@@ -60,12 +60,12 @@ def composed(tmp_path_factory):
 def test_a_value_out_of_range_is_refused_by_name(command, override, composed):
     name, _, value = override.partition("=")
     settings = copy.deepcopy(composed[command])
-    limits.check(settings, schema=command.schema)
+    limits.check_limits(settings, schema=command.schema)
     *path, last = name.split(".")
     node = functools.reduce(dict.__getitem__, path, settings)
     node[last] = yaml.safe_load(value)
     with pytest.raises(UsageError, match=rf"^{name}=\S+: give ") as caught:
-        limits.check(settings, schema=command.schema)
+        limits.check_limits(settings, schema=command.schema)
     assert "\n" not in str(caught.value)
 
 

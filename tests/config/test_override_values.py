@@ -3,8 +3,8 @@
 import pytest
 
 from jobs import evaluate, show
-from pipeline.config.sweeps import parsed
-from pipeline.config.typed import SettingKind, meant
+from pipeline.config.override_values import SettingKind, parse_override_value
+from pipeline.config.sweeps import parse_sweep
 from pipeline.errors import UsageError
 
 NAMES = """
@@ -27,8 +27,8 @@ def test_names_are_taken_as_they_are_typed():
     for name in NAMES.split("|"):
         for kind in (SettingKind(text=True), SettingKind(text=True, many=True)):
             several = kind.many and name.startswith("[") and name.endswith("]")
-            assert meant(name, kind) == ([name[1:-1]] if several else name)
-            assert meant(f"/data/{name}", kind) == f"/data/{name}"
+            assert parse_override_value(name, kind) == ([name[1:-1]] if several else name)
+            assert parse_override_value(f"/data/{name}", kind) == f"/data/{name}"
     given = [f"{key}=Anna's (1), é" for key in ("out", "target", "model.weights", "dataset.shards")]
     settings = evaluate.main.settings([*TIMM, *given])
     assert settings["out"] == settings["target"] == settings["model"]["weights"] == "Anna's (1), é"
@@ -86,7 +86,7 @@ def test_home_is_found_in_every_path(monkeypatch, tmp_path):
 def test_a_sweep_is_split_where_somebody_means_several():
     given = ["masking=zero,blur", "out=a,b (1)", "model.label=1.10,2", "players.grid=7,14"]
     given += ["dataset.seed=range(1,3)", "target='a,b'", "dataset.keys=a (1)"]
-    found = parsed(given, lambda given: {"given": given})
+    found = parse_sweep(given, lambda given: {"given": given})
     assert {axis.option: list(axis.values) for axis in found.axes} == {
         "masking": ["zero", "blur"],
         "out": ["a", "b (1)"],

@@ -12,9 +12,9 @@ import pytest
 import yaml
 from hydra.utils import get_class
 
-from pipeline.config import CONF
-from pipeline.config.files import Files, filled
-from pipeline.config.typed import NONE, stated
+from pipeline.config import CONF_DIR
+from pipeline.config.class_fields import NO_DEFAULT, read_dataclass_fields
+from pipeline.config.yaml_files import Files, fill_in_defaults
 from pipeline.errors import UsageError
 
 GOOD = """# Café
@@ -78,9 +78,9 @@ def test_a_code_page_is_named(tmp_path):
 
 
 def test_defaults_are_read_from_the_source_as_python_has_them():
-    named = "\n".join(path.read_text() for path in CONF.rglob("*.yaml"))
+    named = "\n".join(path.read_text() for path in CONF_DIR.rglob("*.yaml"))
     for target in sorted(set(re.findall(r"_target_: (\S+)", named))):
-        found = {name: one.default for name, one in (stated(target) or {}).items()}
+        found = {name: one.default for name, one in (read_dataclass_fields(target) or {}).items()}
         fields = [field for field in dataclasses.fields(get_class(target)) if field.init]
         assert list(found) == [field.name for field in fields], target
         for field in fields:
@@ -89,7 +89,7 @@ def test_defaults_are_read_from_the_source_as_python_has_them():
             try:
                 json.dumps(default)
             except TypeError:  # none, or a component: those stand in files
-                default = NONE
+                default = NO_DEFAULT
             assert found[field.name] == default, f"{target}.{field.name}"
 
 
@@ -104,11 +104,13 @@ def components(node: object) -> Iterator[dict]:
 
 @pytest.mark.thorough
 def test_a_file_says_what_differs_and_is_read_as_if_it_said_all():
-    for path in CONF.rglob("*.yaml"):
+    for path in CONF_DIR.rglob("*.yaml"):
         for node in components(yaml.safe_load(path.read_text())):
-            known = stated(node["_target_"]) or {}
+            known = read_dataclass_fields(node["_target_"]) or {}
             for name, value in node.items():
                 assert name == "_target_" or known[name].default != value, f"{path}: {name}"
-        for node in components(yaml.safe_load(filled(path.read_text()))):
-            known = stated(node["_target_"]) or {}
-            assert {name for name, one in known.items() if one.default is not NONE} <= set(node)
+        for node in components(yaml.safe_load(fill_in_defaults(path.read_text()))):
+            known = read_dataclass_fields(node["_target_"]) or {}
+            assert {name for name, one in known.items() if one.default is not NO_DEFAULT} <= set(
+                node
+            )

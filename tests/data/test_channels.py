@@ -8,16 +8,16 @@ import torch
 from PIL import Image
 
 from pipeline.api import explain
-from pipeline.data import addressed
-from pipeline.data.images import decode, of_sample, read, size
+from pipeline.data import get_dataset_fingerprint_settings
+from pipeline.data.images import decode_image, read_image, read_image_size, read_sample_image
 from pipeline.data.packers.folder import Folder
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.masking.corruption import Corruption
-from pipeline.models import transform
+from pipeline.models import ImagePreprocessor
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
-from pipeline.players.label_maps import follow
+from pipeline.players.label_maps import transform_regions
 from tests.support.files import encode, write_tar
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -61,10 +61,10 @@ def test_a_window_shows_the_same_of_every_file(channels):
         (tiff(shifted, compression="zlib", byteorder=">"), 1064),
     ]
     for encoded, level in files:
-        found = np.asarray(read(encoded, channels=channels, window=[level, 400]))
+        found = np.asarray(read_image(encoded, channels=channels, window=[level, 400]))
         assert found.shape == (20, 30, channels)
         assert np.abs(found - SHOWN_HW[..., None]).max() < 1e-6
-    within = read(encode(Image.fromarray(PIXELS), "PNG"), channels=3, window=[128, 64])
+    within = read_image(encode(Image.fromarray(PIXELS), "PNG"), channels=3, window=[128, 64])
     assert np.abs(within - np.interp(PIXELS, [96, 160], [0, 1])).max() < 1e-6
 
 
@@ -75,14 +75,16 @@ def test_as_many_channels_as_the_model_has_are_read_in_either_order():
     files += [tiff(first, photometric="minisblack", planarconfig="separate")]
     files += [tiff(first, photometric="minisblack")]  # a page a band
     for encoded in files:
-        assert np.abs(read(encoded, channels=5) - expected).max() < 1e-6
-        assert size(encoded, channels=5) == (20, 30)
+        assert np.abs(read_image(encoded, channels=5) - expected).max() < 1e-6
+        assert read_image_size(encoded, channels=5) == (20, 30)
     few_HWC = BANDS_HWC[:4, :4]  # more bands than pixels a side
-    assert np.abs(read(npy(few_HWC), channels=5) - few_HWC / 65535).max() < 1e-6
+    assert np.abs(read_image(npy(few_HWC), channels=5) - few_HWC / 65535).max() < 1e-6
     clear = np.dstack([PIXELS, PIXELS[..., 0]])
     encoded = encode(Image.fromarray(clear), "PNG")
-    assert np.abs(read(encoded, channels=4) - clear / 255).max() < 1e-6
-    assert np.array_equal(np.asarray(read(encoded, channels=3)), np.asarray(decode(encoded)))
+    assert np.abs(read_image(encoded, channels=4) - clear / 255).max() < 1e-6
+    assert np.array_equal(
+        np.asarray(read_image(encoded, channels=3)), np.asarray(decode_image(encoded))
+    )
 
 
 @pytest.mark.parametrize(
@@ -102,7 +104,7 @@ def test_as_many_channels_as_the_model_has_are_read_in_either_order():
 )
 def test_what_cannot_be_read_says_why(encoded, channels, said):
     with pytest.raises(ValueError, match=said) as caught:
-        read(encoded, channels=channels)
+        read_image(encoded, channels=channels)
     assert "\n" not in str(caught.value)
 
 
@@ -110,7 +112,7 @@ def test_a_window_is_refused_where_a_file_is_read_in_8_bits():
     levels = np.round(np.linspace(0, 4095, 600)).astype(">u2")
     content = b"P5 30 20 4095\n" + levels.tobytes()
     with pytest.raises(ValueError, match=r"PPM of this depth.*dataset.window"):
-        read(content, channels=1, window=[2000, 100])
+        read_image(content, channels=1, window=[2000, 100])
     for wrong in ([40], [40, 0], [40, -1], ["a", 2], [40, float("nan")]):
         with pytest.raises(UsageError, match=r"dataset.window=.*\[level,width\]"):
             Shards(name="x", shards="x.tar", window=wrong)
@@ -122,7 +124,7 @@ def test_arrays_are_resized_like_photographs():
     for mode in ("center", "squash", "border"):
         known = plain(3, input_size=(3, 32, 32), interpolation="bilinear", crop_mode=mode)
         known |= {"mean": (0.4, 0.5, 0.6), "crop_pct": 0.9}
-        seen = transform(known)
+        seen = ImagePreprocessor(known)
         assert (seen(photo) - seen(np.asarray(photo) / 255)).abs().max() < 2 / 255
 
 
@@ -133,21 +135,25 @@ def test_from_a_tar_to_what_is_shown(tmp_path, monkeypatch):
     data = Shards(name="x", shards=shards, window=[40, 400])
     a, b = (data.read(ref) for ref in data.index())
     assert b.encoded == members["b.png"]  # beside a photograph an array is none
-    x_CHW = transform(plain(1))(of_sample(a, 1))
+    x_CHW = ImagePreprocessor(plain(1))(read_sample_image(a, 1))
     shown = np.round(SHOWN_HW * 255)
     pixels_HWC = View(x_CHW, plain(1), a).pixels_HWC
     assert np.abs(pixels_HWC - shown[..., None]).max() <= 1 and pixels_HWC.shape == (20, 30, 3)
-    many = transform(plain(5))(read(npy(BANDS_HWC), channels=5))
+    many = ImagePreprocessor(plain(5))(read_image(npy(BANDS_HWC), channels=5))
     first = np.round(BANDS_HWC[..., :3] / 65535 * 255)
     assert np.abs(View(many, plain(5)).pixels_HWC - first).max() <= 1
-    found = follow(torch.arange(600).reshape(20, 30), plain(1))  # label maps of grey images
+    found = transform_regions(
+        torch.arange(600).reshape(20, 30), plain(1)
+    )  # label maps of grey images
     assert torch.equal(found, torch.arange(600).reshape(20, 30))
 
 
 def test_only_a_window_that_is_set_is_part_of_addresses():
     node = {"name": "x", "label": "cls", "exif": None}
-    assert addressed(node | {"window": None}) == addressed(node)
-    assert addressed(node | {"window": [40, 400]})["window"] == [40, 400]
+    assert get_dataset_fingerprint_settings(
+        node | {"window": None}
+    ) == get_dataset_fingerprint_settings(node)
+    assert get_dataset_fingerprint_settings(node | {"window": [40, 400]})["window"] == [40, 400]
 
 
 def test_folders_of_arrays_are_images_where_there_are_no_photographs(tmp_path):

@@ -12,14 +12,14 @@ from PIL import Image
 from timm.data import ImageNetInfo
 
 from pipeline.data import Sample
-from pipeline.data.class_numbers import renumbered
+from pipeline.data.class_matching import remap_sample_label
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.masking.zero import Zero
 from pipeline.models import Model
-from pipeline.preflight import check
-from pipeline.studies.work import classes_of, explained, provenance
-from pipeline.undesirable.image import MasksWork
+from pipeline.preflight import check_model_and_data
+from pipeline.studies.work import build_provenance, match_classes, open_dataset_for_model
+from pipeline.undesirable.build import MasksWork
 from tests.support.files import encode, write_tar
 
 INFO = ImageNetInfo()
@@ -46,7 +46,7 @@ def seen_by(named):
 
     def made(names, count, known=()):
         model = SimpleNamespace(class_names=known, n_classes=count, output="softmax")
-        return classes_of(named(names), cast(Model, model))
+        return match_classes(named(names), cast(Model, model))
 
     return made
 
@@ -66,7 +66,7 @@ def seen_by(named):
     ],
 )
 def test_classes_that_count_alike(names, count, seen_by):
-    assert seen_by(names, count).places is None and not seen_by(names, count).doubt
+    assert seen_by(names, count).places is None and not seen_by(names, count).warning
 
 
 @pytest.mark.parametrize(
@@ -84,26 +84,28 @@ def test_classes_that_count_alike(names, count, seen_by):
 def test_names_say_which_of_imagenets_classes_is_meant(names, places, said, seen_by):
     found = seen_by(names, 1000)
     assert [(*found.places[i], None)[0] for i in range(len(names))] == places
-    assert re.search(said, found.doubt) and bool(found.doubt) == bool(said)
+    assert re.search(said, found.warning) and bool(found.warning) == bool(said)
 
 
 def test_names_say_which_of_a_models_own_classes_is_meant(seen_by):
     known = ["fox", "cat, house cat", "dog"]
     assert seen_by(["cat", "dog", "fox"], 3, known).places == {0: (1,), 1: (2,), 2: (0,)}
     found = seen_by(["dog", "House Cat", "wolf"], 3, known)
-    assert found.places == {0: (2,), 1: (1,), 2: ()} and "images of wolf count" in found.doubt
+    assert found.places == {0: (2,), 1: (1,), 2: ()} and "images of wolf count" in found.warning
     found = seen_by(["Kätzchen", "12", "3.5"], 3, ["1.2", "35", "katzchen"])
     assert found.places == {0: (2,), 1: (), 2: ()}  # no point is lost between digits
     assert seen_by(["2", "3"], 3, ["1", "2", "3"]).places == {0: (1,), 1: (2,)}
     assert seen_by(["cat", "dog"], 2, ["0", "1"]).places is None  # which names nothing
     found = seen_by(["cat", "dog", "owl"], 5)
-    assert found.places is None and "dataset.class_names=<file> lists" in found.doubt
+    assert found.places is None and "dataset.class_names=<file> lists" in found.warning
 
 
 def test_of_two_classes_of_one_name_the_predicted_one_is_right(seen_by):
     places = seen_by(["crane", "kite"], 1000).places
-    sample = renumbered(Sample(shard="x", key="a", encoded=b"", label=0, content="1"), places)
-    assert [sample.label_beside(i) for i in (134, 517, 3)] == [134, 517, 134]
+    sample = remap_sample_label(
+        Sample(shard="x", key="a", encoded=b"", label=0, content="1"), places
+    )
+    assert [sample.resolve_label(i) for i in (134, 517, 3)] == [134, 517, 134]
     assert sample.content != "1"
 
 
@@ -120,24 +122,24 @@ def model() -> Model:
 def test_imagenet_s_names_are_noted_where_only_the_release_says_so(named, model, name, noted):
     data, model = replace(named([]), class_names=None), replace(model, name=name)
     parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {}}
-    work = MasksWork(data=data, model=model, classes=classes_of(data, model), **parts)
-    assert provenance({}, work)["class_names"] == noted
+    work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
+    assert build_provenance({}, work)["class_names"] == noted
 
 
 def test_a_run_says_so_before_its_first_image(named, model, caplog):
     data = named(["cat", "spoon"])
     parts = {"variants": {}, "greedy_grid": 4, "fingerprints": {}}
-    work = MasksWork(data=data, model=model, classes=classes_of(data, model), **parts)
+    work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
     refs = list(data.index())
     work.check_labels(refs)
     assert "labels: none of the data set's 2 classes is one of the model's 1,000" in caplog.text
-    assert work.sample(refs[0]).label is None
+    assert work.read_sample(refs[0]).label is None
     with pytest.raises(UsageError, match=r"^target=label: none of the data set's 2 classes"):
         replace(work, target="label").check_labels(refs)
     data = named(["kuvasz", "spoon"])
-    work = replace(work, target="label", data=data, classes=classes_of(data, model))
+    work = replace(work, target="label", data=data, classes=match_classes(data, model))
     work.check_labels(refs)
-    assert work.sample(refs[0]).label == 222
+    assert work.read_sample(refs[0]).label == 222
 
 
 def test_a_class_to_explain_is_the_models(named, model):
@@ -149,15 +151,15 @@ def test_a_class_to_explain_is_the_models(named, model):
         "model": {"_target_": "x"},
         "engine": {"precision": "fp32"},
     }
-    assert explained(settings | {"target": "Kuvasz"}, model)[2]["target"] == 222
+    assert open_dataset_for_model(settings | {"target": "Kuvasz"}, model)[2]["target"] == 222
     for name, said in {"spoon": "close: wooden spoon", "crane": "classes 134 and 517"}.items():
         with pytest.raises(UsageError, match=said):
-            explained(settings | {"target": name}, model)
+            open_dataset_for_model(settings | {"target": name}, model)
 
 
 def test_the_check_warns_and_takes_no_channels_for_it(named, model):
     data = named(["cat", "spoon"])
-    found = check(model, data, data.index(), maskings=[Zero()], images=1)
+    found = check_model_and_data(model, data, data.index(), maskings=[Zero()], images=1)
     assert any("none of the data set's 2 classes" in said for said in found.warnings)
     assert "p of prediction" in found.tables[-1]
 
@@ -173,5 +175,5 @@ def test_labels_may_be_names_that_only_the_model_knows(tmp_path, model):
         "engine": {"precision": "fp32"},
         "target": "label",
     }
-    data, *_ = explained(settings, replace(model, class_names=["cat", "dog"]))
+    data, *_ = open_dataset_for_model(settings, replace(model, class_names=["cat", "dog"]))
     assert [data.read(ref).label for ref in data.index()] == [1]

@@ -13,16 +13,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from PIL import Image
 
-from pipeline.data.images import decode
-from pipeline.data.index import found as scanned
-from pipeline.data.index import load, loaded
-from pipeline.data.members import Ranges
-from pipeline.data.selection import ListedSamples
-from pipeline.data.text import parse_label
-from pipeline.data.urls import braces, read_text
+from pipeline.data.images import decode_image
+from pipeline.data.labels import parse_label
+from pipeline.data.members import RangeReader
+from pipeline.data.selection import KeyList
+from pipeline.data.shard_listing import expand_braces, read_required_text
+from pipeline.data.tar_index import deserialize_index, load_tar_index
+from pipeline.data.tar_index import scan_index_content as scanned
 from pipeline.errors import UsageError
 from tests.support.files import encode
-from tests.support.fuzzing import tries
+from tests.support.fuzzing import fuzz_settings
 
 KEYS = st.lists(
     st.sampled_from(["a", "b", "./c", "001.x/d", "é", "n" * 96, "m" * 90 + "/" + "o" * 90]),
@@ -61,7 +61,7 @@ def packed(keys, sizes, form) -> tuple[bytes, dict[str, dict[str, tuple[int, int
 
 
 def found(content: bytes) -> dict[str, tuple[dict, str | None]]:
-    file = Ranges(len(content), "s", lambda start, end: content[start:end], 4096)
+    file = RangeReader(len(content), "s", lambda start, end: content[start:end], 4096)
     batch, meta = scanned("x.tar", file)
     words = meta["extensions"]
     return {
@@ -78,7 +78,7 @@ def found(content: bytes) -> dict[str, tuple[dict, str | None]]:
     }
 
 
-@tries(150)
+@fuzz_settings(150)
 @given(KEYS, st.lists(st.integers(0, 2000), min_size=7, max_size=7), FORMS, st.data())
 def test_samples_beside_damage_are_found_with_their_bytes(keys, sizes, form, data):
     content, spans = packed(keys, sizes, form)
@@ -102,14 +102,14 @@ def test_samples_beside_damage_are_found_with_their_bytes(keys, sizes, form, dat
         assert samples[key] == (members, None)
 
 
-@tries(100)
+@fuzz_settings(100)
 @given(st.binary(max_size=3000))
 def test_random_bytes_are_no_tar_or_a_damaged_one(content):
     with refusals():
         found(content)
 
 
-@tries(150)
+@fuzz_settings(150)
 @given(KEYS, FORMS, st.lists(st.tuples(st.integers(0, 5000), st.integers(0, 255)), max_size=6))
 def test_any_bytes_may_be_wrong(keys, form, changes):
     content = bytearray(packed(keys, [600] * 7, form)[0])
@@ -122,7 +122,7 @@ def test_any_bytes_may_be_wrong(keys, form, changes):
         found(bytes(content))
 
 
-@tries(150)
+@fuzz_settings(150)
 @given(st.binary(max_size=40) | st.integers().map(lambda i: str(i).encode()))
 def test_labels_are_integers_or_say_why(raw):
     for where in ("cls", "json.y"):
@@ -136,7 +136,7 @@ ENCODED = [encode(PICTURE), encode(PICTURE, "PNG"), encode(PICTURE, "WEBP"), enc
 ENCODED += [encode(PICTURE.convert("CMYK")), encode(PICTURE, "TIFF"), encode(PICTURE, "BMP")]
 
 
-@tries(200)
+@fuzz_settings(200)
 @given(
     st.sampled_from(ENCODED),
     st.lists(st.tuples(st.integers(0, 2000), st.integers(0, 255)), max_size=5),
@@ -147,29 +147,29 @@ def test_damaged_images_are_rgb_or_say_why(encoded, changes, end):
     for place, byte in changes:
         content[place % len(content)] = byte
     with refusals():
-        assert decode(bytes(content[: max(end, 1)]), exif=True).mode == "RGB"
+        assert decode_image(bytes(content[: max(end, 1)]), exif=True).mode == "RGB"
 
 
-@tries(50)
+@fuzz_settings(50)
 @given(st.binary(max_size=60))
 def test_key_files_are_read_or_refused(content):
     with tempfile.NamedTemporaryFile() as file:
         file.write(content)
         file.flush()
         with refusals():
-            text = read_text("dataset.keys", file.name, "")
-            ListedSamples(text, ["x.tar"], file.name)
+            text = read_required_text("dataset.keys", file.name, "")
+            KeyList(text, ["x.tar"], file.name)
 
 
-@tries(100)
+@fuzz_settings(100)
 @given(st.text("{},.019a", max_size=24))
 def test_patterns_expand_or_are_refused(pattern):
     with refusals():
-        assert all(isinstance(part, str) for part in braces(pattern))
+        assert all(isinstance(part, str) for part in expand_braces(pattern))
 
 
 @pytest.mark.thorough
-@tries(60)
+@fuzz_settings(60)
 @given(st.binary(max_size=60), st.integers(0, 4000))
 def test_a_cache_file_of_any_bytes_is_passed_over(content, place):
     with tempfile.TemporaryDirectory() as folder:
@@ -177,13 +177,13 @@ def test_a_cache_file_of_any_bytes_is_passed_over(content, place):
         try:
             tar = Path(folder) / "x.tar"
             tar.write_bytes(packed(["a"], [9], tarfile.GNU_FORMAT)[0])
-            first = load(str(tar), "x.tar")
+            first = load_tar_index(str(tar), "x.tar")
             (kept,) = (Path(folder) / "index").iterdir()
             whole = kept.read_bytes()
             kept.write_bytes(whole[:place] + content + whole[place + len(content) :])
-            assert load(str(tar), "x.tar").samples.equals(first.samples)
+            assert load_tar_index(str(tar), "x.tar").samples.equals(first.samples)
             kept.write_bytes(content)
-            assert loaded(content) is None
+            assert deserialize_index(content) is None
         finally:
             del os.environ["PIXEL_QUORUM_CACHE"]
             if before is not None:

@@ -11,15 +11,15 @@ import numpy as np
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
-from pipeline.data import Unreadable, members
-from pipeline.data import index as indexing
-from pipeline.data.index import load
+from pipeline.data import StorageUnavailableError, members
+from pipeline.data import tar_index as indexing
+from pipeline.data.labels import parse_label
+from pipeline.data.shard_listing import derive_shard_names
 from pipeline.data.shards import Shards
-from pipeline.data.tars import printable
-from pipeline.data.text import parse_label
-from pipeline.data.urls import shard_names
+from pipeline.data.tar_index import load_tar_index
+from pipeline.data.tar_scan import escape_member_name
 from pipeline.errors import UsageError
-from pipeline.system import failures
+from pipeline.system import retry
 from tests.support.files import write_tar
 
 SAMPLES = [f"{k}.{e}" for k in "abcde" for e in ("jpg", "cls")]
@@ -28,7 +28,7 @@ SAMPLES = [f"{k}.{e}" for k in "abcde" for e in ("jpg", "cls")]
 @pytest.fixture(autouse=True)
 def _own_cache(tmp_path_factory, monkeypatch):
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path_factory.mktemp("cache")))
-    monkeypatch.setattr(members, "PAUSES_S", (0.0, 0.0))
+    monkeypatch.setattr(members, "RETRY_DELAYS_S", (0.0, 0.0))
 
 
 @pytest.fixture
@@ -37,8 +37,8 @@ def tar(tmp_path):
 
 
 def refs(path) -> dict:
-    index = load(str(path), "x.tar")
-    return {ref.key: ref for ref in index.refs(np.arange(len(index)))}
+    index = load_tar_index(str(path), "x.tar")
+    return {ref.key: ref for ref in index.iter_refs(np.arange(len(index)))}
 
 
 def test_no_sample_after_a_corrupt_header_is_lost(tar):
@@ -46,11 +46,11 @@ def test_no_sample_after_a_corrupt_header_is_lost(tar):
     place = refs(tar)["c"].members["jpg"][0] - 512
     content[place + 130] ^= 1
     tar.write_bytes(content)
-    index = load(str(tar), "x.tar")
+    index = load_tar_index(str(tar), "x.tar")
     assert index.keys.to_pylist() == list("abcde")
     assert "damaged at byte" in index.problems[0] and str(place) in index.problems[0]
     assert [key for key, ref in refs(tar).items() if ref.error] == ["c"]
-    assert "has no jpg" in index.ref(2).error
+    assert "has no jpg" in index.get_ref(2).error
 
 
 def test_a_tar_cut_behind_an_image_does_not_lose_the_label_silently(tar):
@@ -65,8 +65,8 @@ def test_a_tar_cut_behind_an_image_does_not_lose_the_label_silently(tar):
 def test_whole_members_need_no_end_of_archive(tar):
     offset, size = refs(tar)["e"].members["cls"]
     tar.write_bytes(tar.read_bytes()[: offset + size])
-    index = load(str(tar), "x.tar")
-    assert index.problems == () and len(index) == 5 and not index.ref(4).error
+    index = load_tar_index(str(tar), "x.tar")
+    assert index.problems == () and len(index) == 5 and not index.get_ref(4).error
 
 
 def test_a_sample_of_one_lost_link_is_none_where_the_tar_is_cut(tmp_path):
@@ -74,7 +74,7 @@ def test_a_sample_of_one_lost_link_is_none_where_the_tar_is_cut(tmp_path):
     link = tarfile.TarInfo("b.cls")
     link.type, link.linkname = tarfile.SYMTYPE, "gone.cls"
     place.write_bytes(place.read_bytes()[:2048] + link.tobuf() + b"cut")
-    index = load(str(place), "x.tar")
+    index = load_tar_index(str(place), "x.tar")
     assert index.keys.to_pylist() == ["a"] and "cut off" in index.problems[0]
 
 
@@ -82,7 +82,9 @@ def test_an_empty_file_says_so_each_time(tmp_path, caplog):
     (tmp_path / "x.tar").write_bytes(b"")
     with caplog.at_level(logging.WARNING):
         for _ in range(2):
-            assert load(str(tmp_path / "x.tar"), "x.tar").problems == ("empty: a file of 0 bytes",)
+            assert load_tar_index(str(tmp_path / "x.tar"), "x.tar").problems == (
+                "empty: a file of 0 bytes",
+            )
     assert len(caplog.records) == 2
 
 
@@ -101,7 +103,7 @@ def test_every_dialect_is_read(tmp_path, form):
     found = refs(tmp_path / "x.tar")
     assert list(found) == ["001.Black_footed/a", long.removesuffix(".jpg")]
     for ref in found.values():
-        assert members.read_members(ref.url, list(ref.members.values())) == [b"abc"]
+        assert members.read_tar_members(ref.url, list(ref.members.values())) == [b"abc"]
 
 
 def test_sparse_members_are_called_sparse(tmp_path):
@@ -115,44 +117,44 @@ def test_sparse_members_are_called_sparse(tmp_path):
 def test_a_fifo_is_refused_at_once(tmp_path):
     os.mkfifo(tmp_path / "x.tar")
     with pytest.raises(UsageError, match="no regular file"):
-        load(str(tmp_path / "x.tar"), "x.tar")
+        load_tar_index(str(tmp_path / "x.tar"), "x.tar")
 
 
 def test_names_are_printable_and_stay_different():
     names = [b"\xff", rb"\xff", rb"\\xff", b"\\\xff", b"a\nb", rb"a\nb", b"a\\x0ab", "é".encode()]
-    assert len({printable(name) for name in names}) == len(names)
-    assert printable(b"\xff.jpg") == r"\xff.jpg" and printable(rb"a\b") == r"a\b"
+    assert len({escape_member_name(name) for name in names}) == len(names)
+    assert escape_member_name(b"\xff.jpg") == r"\xff.jpg" and escape_member_name(rb"a\b") == r"a\b"
     for name in names:
-        printable(name).encode()
+        escape_member_name(name).encode()
 
 
 def test_the_cache_is_used_and_rebuilt(tar, tmp_path, monkeypatch):
-    first = load(str(tar), "x.tar")
-    (kept,) = indexing.cache_folder("index").iterdir()
+    first = load_tar_index(str(tar), "x.tar")
+    (kept,) = indexing.get_cache_directory("index").iterdir()
     walks = Counter()
-    scanned = indexing.scanned
-    monkeypatch.setattr(indexing, "scanned", lambda url, f: walks.update("w") or scanned(url, f))
-    assert load(str(tar), "x.tar").samples.equals(first.samples) and not walks
+    scanned = indexing.scan_tar
+    monkeypatch.setattr(indexing, "is_scanned", lambda url, f: walks.update("w") or scanned(url, f))
+    assert load_tar_index(str(tar), "x.tar").samples.equals(first.samples) and not walks
     whole = kept.read_bytes()
     for damaged in (b"", whole[:-9], whole[:50] + b"\x99" + whole[51:], b"\x80\x04."):
         kept.write_bytes(damaged)
-        assert load(str(tar), "x.tar").samples.equals(first.samples)
+        assert load_tar_index(str(tar), "x.tar").samples.equals(first.samples)
         assert kept.read_bytes() == whole
     assert walks["w"] == 4
     os.utime(tar, ns=(1, 1))
-    assert load(str(tar), "x.tar").stamp != first.stamp and walks["w"] == 5
+    assert load_tar_index(str(tar), "x.tar").stamp != first.stamp and walks["w"] == 5
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tar))  # a file: nothing can be kept there
-    assert len(load(str(tar), "x.tar")) == 5
+    assert len(load_tar_index(str(tar), "x.tar")) == 5
 
 
 def test_shards_of_one_name_get_the_folders_that_differ():
-    assert shard_names(["/d/train/000.tar", "/d/val/000.tar", "/d/val/1.tar"]) == [
+    assert derive_shard_names(["/d/train/000.tar", "/d/val/000.tar", "/d/val/1.tar"]) == [
         "train/000.tar",
         "val/000.tar",
         "1.tar",
     ]
     with pytest.raises(UsageError, match="named twice"):
-        shard_names(["x.tar", "./x.tar"])
+        derive_shard_names(["x.tar", "./x.tar"])
 
 
 def test_places_follow_keys_limit_and_seed(tmp_path):
@@ -161,7 +163,7 @@ def test_places_follow_keys_limit_and_seed(tmp_path):
     every = [f"{tmp_path}/p/0.tar", f"{tmp_path}/q/0.tar"]
 
     def places(**options):
-        found = Shards(name="x", shards=every, **options).indexed()
+        found = Shards(name="x", shards=every, **options).select_samples()
         return {index.shard: chosen.tolist() for index, chosen in found}
 
     assert places() == {"p/0.tar": [0, 1, 2, 3, 4], "q/0.tar": [0, 1, 2, 3, 4]}
@@ -213,9 +215,11 @@ def test_a_shard_that_is_away_for_a_moment_is_waited_for(tar, monkeypatch):
     data = Shards(name="x", shards=str(tar))
     ref = next(data.index())
     away = tar.rename(tar.with_suffix(".away"))
-    with pytest.raises(Unreadable, match=r"x\.tar cannot be read now: FileNotFoundError"):
+    with pytest.raises(
+        StorageUnavailableError, match=r"x\.tar cannot be read now: FileNotFoundError"
+    ):
         data.read(ref)
-    monkeypatch.setattr(failures.time, "sleep", lambda pause: away.rename(tar))
+    monkeypatch.setattr(retry.time, "sleep", lambda pause: away.rename(tar))
     with pytest.raises(ValueError, match="no class index"):  # the labels here are text
         data.read(ref)
 
@@ -266,8 +270,8 @@ def test_a_store_is_asked_once_a_sample_and_for_headers_only(tmp_path, monkeypat
     held = {f"{k}.{e}": c for k in range(50) for e, c in (("jpg", b"x" * 9000), ("cls", b"3"))}
     content = write_tar(tmp_path / "x.tar", held).read_bytes()
     fsspec.filesystem("headers").pipe_file("/x.tar", content)
-    assert len(load("headers://x.tar", "x.tar")) == 50
-    assert len(asked) <= 53 and max(asked[:51]) == members.AHEAD
+    assert len(load_tar_index("headers://x.tar", "x.tar")) == 50
+    assert len(asked) <= 53 and max(asked[:51]) == members.READ_AHEAD_BYTES
     asked.clear()
-    load("headers://x.tar", "x.tar")
+    load_tar_index("headers://x.tar", "x.tar")
     assert not asked

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pipeline.data.index import load
 from pipeline.data.shards import Shards
+from pipeline.data.tar_index import load_tar_index
 from tests.support.files import encode, write_tar
 
 PHOTO, MASK = (Image.new("RGB", (24, 16), colour) for colour in ("red", "black"))
@@ -47,11 +47,15 @@ def test_the_photograph_is_the_image_wherever_its_mask_stands(tmp_path, order, c
 
 @pytest.mark.parametrize("kind", ["GIF", "AVIF", "JPEG2000", "PPM", "BMP", "WEBP", "TIFF"])
 def test_images_of_every_format_are_found_by_their_extension(tmp_path, kind):
-    from pipeline.data import FORMATS
+    from pipeline.data import EXTENSIONS_BY_FORMAT
 
     content = encode(PHOTO, kind)
-    data = opened(tmp_path, {f"{i}.{e.upper()}": content for i, e in enumerate(FORMATS[kind])})
-    assert [data.read(ref).encoded for ref in data.index()] == [content] * len(FORMATS[kind])
+    data = opened(
+        tmp_path, {f"{i}.{e.upper()}": content for i, e in enumerate(EXTENSIONS_BY_FORMAT[kind])}
+    )
+    assert [data.read(ref).encoded for ref in data.index()] == [content] * len(
+        EXTENSIONS_BY_FORMAT[kind]
+    )
 
 
 def test_links_lead_to_their_files(tmp_path):
@@ -119,10 +123,9 @@ def on_its_side(turn: int, kind: str = "JPEG") -> bytes:
 
 @pytest.mark.parametrize("kind", ["JPEG", "PNG", "WEBP", "AVIF"])
 def test_photographs_are_upright_and_what_belongs_to_them_turns_with_them(tmp_path, kind):
-    from pipeline.data.images import decode, size
-    from pipeline.metrics.boxes import visible
+    from pipeline.data.images import decode_image, read_image_size
     from pipeline.players import View
-    from pipeline.players.label_maps import LabelMaps
+    from pipeline.players.label_maps import LabelMaps, rasterise_boxes
 
     shape = {"input_size": (3, 32, 16), "crop_pct": 1.0, "mean": (0,) * 3, "std": (1,) * 3}
     shape |= {"interpolation": "bilinear", "crop_mode": "squash"}
@@ -135,18 +138,18 @@ def test_photographs_are_upright_and_what_belongs_to_them_turns_with_them(tmp_pa
         members = {"a.jpg": content, "a.seg.png": encode(Image.fromarray(red_HW), "PNG")}
         data = opened(tmp_path / f"{turn}", members)
         sample = data.read(next(data.index()), ("seg.png",))
-        image = decode(sample.encoded, exif=sample.exif)
-        assert image.size == (16, 32) == size(sample.encoded, exif=sample.exif)[::-1]
+        image = decode_image(sample.encoded, exif=sample.exif)
+        assert image.size == (16, 32) == read_image_size(sample.encoded, exif=sample.exif)[::-1]
         red, _, blue = np.asarray(image).astype(int)[[4, 28], 8].T
         assert red[0] > 200 > 50 > red[1] and blue[1] > 200 > 50 > blue[0]
         upper_HW = np.arange(32)[:, None] < np.full((1, 16), 16)
-        assert (visible([box], "xyxy", sample, shape).numpy() == upper_HW).all()
+        assert (rasterise_boxes([box], "xyxy", sample, shape).numpy() == upper_HW).all()
         view = View(np.zeros((3, 32, 16)), shape, sample)  # type: ignore[arg-type]
         assert (LabelMaps(member="seg.png")(view).numpy() == upper_HW).all()
 
 
 def test_boxes_that_fit_the_upright_photograph_alone_are_refused(tmp_path):
-    from pipeline.metrics.boxes import visible
+    from pipeline.players.label_maps import rasterise_boxes
 
     shape = {"input_size": (3, 32, 16), "crop_pct": 1.0, "crop_mode": "squash"}
     members = {"a.jpg": on_its_side(6)}
@@ -154,10 +157,10 @@ def test_boxes_that_fit_the_upright_photograph_alone_are_refused(tmp_path):
         data = opened(tmp_path, members, exif=exif)
         sample = data.read(next(data.index()))
         if fits:
-            assert visible([[0, 16, 16, 32]], "xyxy", sample, shape)[20:].all()
+            assert rasterise_boxes([[0, 16, 16, 32]], "xyxy", sample, shape)[20:].all()
         else:
             with pytest.raises(ValueError, match=r"on its side; .* say dataset.exif=true"):
-                visible([[0, 16, 16, 32]], "xyxy", sample, shape)
+                rasterise_boxes([[0, 16, 16, 32]], "xyxy", sample, shape)
 
 
 def test_content_tells_how_an_image_is_read_only_where_that_is_new(tmp_path):
@@ -172,5 +175,5 @@ def test_content_tells_how_an_image_is_read_only_where_that_is_new(tmp_path):
     first = hashlib.blake2b(len(members["a.jpg"]).to_bytes(8, "big"), digest_size=8)
     first.update(members["a.jpg"])
     assert found[None][0] == first.hexdigest()  # as ever
-    (stamp,) = (index.stamp for index, _ in opened(tmp_path, members).indexed())
-    assert stamp == f"{load(str(tmp_path / 'x.tar'), 'x.tar').stamp}+upright"
+    (stamp,) = (index.stamp for index, _ in opened(tmp_path, members).select_samples())
+    assert stamp == f"{load_tar_index(str(tmp_path / 'x.tar'), 'x.tar').stamp}+upright"

@@ -16,13 +16,13 @@ import fsspec
 import pytest
 
 from jobs.pack import main as pack
-from pipeline.data import index as indexing
-from pipeline.data.packers import key_of
+from pipeline.data import tar_index as indexing
+from pipeline.data.packers import derive_key
 from pipeline.data.packers.celeba import CelebA
 from pipeline.data.packers.cub import Cub
 from pipeline.data.packers.imagenet import ImageNet
 from pipeline.data.packers.vggface2 import VggFace2
-from pipeline.data.packing import planned
+from pipeline.data.packing import plan_packing
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from tests.support import layouts
@@ -76,13 +76,15 @@ def test_cub(tmp_path):
 
 
 def test_packed_boxes_are_what_judges_read(tmp_path):
-    from pipeline.metrics.boxes import boxes_of, visible
+    from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
 
     packed(layouts.cub(tmp_path / "CUB"), tmp_path / "out", "dataset=cub")
     data = Shards(name="x", shards=f"{tmp_path}/out", split="train")
     sample = data.read(next(data.index()), ("json",))
     size = {"input_size": (3, 40, 48), "crop_pct": 1.0, "interpolation": "bilinear"}
-    seen_HW = visible(boxes_of(sample, "boxes"), "xyxy", sample, size | {"crop_mode": "squash"})
+    seen_HW = rasterise_boxes(
+        read_sample_boxes(sample, "boxes"), "xyxy", sample, size | {"crop_mode": "squash"}
+    )
     rows, columns = seen_HW.nonzero().T
     assert (int(columns.min()), int(rows.min())) == (1, 2)
     assert (int(columns.max()) + 1, int(rows.max()) + 1) == (22, 12)  # 21.5 is rounded
@@ -260,7 +262,7 @@ def test_a_malformed_line_is_told_with_file_and_number(tmp_path, layout, file, l
     (root / file).write_text("\n".join(lines) + "\n")
     options = {"truth": file, "synsets": "meta.mat"} if layout == "imagenet" else {}
     with pytest.raises(UsageError) as caught:
-        planned(reader(root=str(root), **options), name="x")
+        plan_packing(reader(root=str(root), **options), name="x")
     said = str(caught.value)
     assert f"{root / file}:{line}: {bad!r}: expected" in said
     assert expected in said and "\n" not in said
@@ -282,22 +284,22 @@ def test_what_is_missing_or_in_the_way_is_named(tmp_path):
     (root / "bounding_boxes.txt").unlink()
     with pytest.raises(UsageError, match=r"bounding_boxes.txt: No such file"):
         packed(root, tmp_path / "out", "dataset=cub")
-    flat = layouts.written(tmp_path / "flat", {"a.jpg": b"1", "a.png": b"2"})
+    flat = layouts.write_files(tmp_path / "flat", {"a.jpg": b"1", "a.png": b"2"})
     with pytest.raises(UsageError, match=r"a.png: the key 'a' is that of .*a.jpg' too"):
         packed(flat, tmp_path / "out")
     with pytest.raises(UsageError, match=r"images: .*/nowhere is no folder"):
         packed(tmp_path / "nowhere", tmp_path / "out")
     os.rename(flat / "a.png", flat / "b.png")
-    layouts.written(tmp_path / "out", {"other.tar": b""})
+    layouts.write_files(tmp_path / "out", {"other.tar": b""})
     with pytest.raises(UsageError, match=r"other.tar .* is no part of this packing"):
         packed(flat, tmp_path / "out")
 
 
 def test_what_is_no_image_or_cannot_be_read_is_counted_and_named(tmp_path, capsys):
-    photo = layouts.photograph(1)
+    photo = layouts.make_jpeg(1)
     names = ("a.JFIF", "cat.0.jpg", "cat.1.jpg", "Thumbs.db", "clip.mov", "._a.jpg", ".cache/b.jpg")
     files = dict.fromkeys((*names, "__MACOSX/a.jpg"), photo)
-    root = layouts.written(
+    root = layouts.write_files(
         tmp_path / "in", files | {"empty.gif": b"", "web.png": b"<!DOCTYPE html>"}
     )
     for _ in range(2):  # what is there already is told again
@@ -308,12 +310,12 @@ def test_what_is_no_image_or_cannot_be_read_is_counted_and_named(tmp_path, capsy
         assert "1 files packed, but cannot be read:" in said
         assert f"{root}/empty.gif: an empty file" in said and f"{root}/web.png: a web page" in said
     assert {"a", "cat_0", "cat_1"} < set(samples(tmp_path / "out"))
-    split = layouts.written(tmp_path / "classes", {"__MACOSX/x.jpg": photo, "dog/a.jpg": photo})
+    split = layouts.write_files(tmp_path / "classes", {"__MACOSX/x.jpg": photo, "dog/a.jpg": photo})
     assert counts(packed(split, tmp_path / "dogs", "source=image_folder")) == {"": {"0": 1}}
 
 
 def test_keys_are_paths_without_dots():
-    assert key_of("001.Black/a.b.JPG") == "001.Black/a_b"
+    assert derive_key("001.Black/a.b.JPG") == "001.Black/a_b"
 
 
 def test_checksums_bytes_and_index_are_those_of_the_tars(tmp_path, monkeypatch):
@@ -331,8 +333,8 @@ def test_checksums_bytes_and_index_are_those_of_the_tars(tmp_path, monkeypatch):
         assert [m.name for m in members[:3]] == [f"{key}.{e}" for e in ("jpg", "cls", "json")]
         assert {(m.mtime, m.uid, m.uname, m.mode) for m in members} == {(0, 0, "", 0o644)}
     walks = []
-    scanned = indexing.scanned
-    monkeypatch.setattr(indexing, "scanned", lambda url, f: walks.append(url) or scanned(url, f))
+    scanned = indexing.scan_tar
+    monkeypatch.setattr(indexing, "is_scanned", lambda url, f: walks.append(url) or scanned(url, f))
     found = samples(tmp_path / "out")
     assert len(found) == 6 and not walks
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
@@ -356,14 +358,14 @@ def test_only_what_changed_is_packed_again(tmp_path):
     packed(root, tmp_path / "out", *options)
     changed = {name for name, inode in stamps().items() if first[name] != inode}
     assert changed == {"cub-test-000001.tar", "cub-train-000000.tar"}
-    key = key_of(f"{image.parent.name}/{image.name}")
+    key = derive_key(f"{image.parent.name}/{image.name}")
     assert samples(tmp_path / "out")[key][0] == image.read_bytes()
 
 
 @pytest.mark.thorough
 def test_a_killed_packer_leaves_whole_tars_and_the_next_one_does_the_rest(tmp_path):
-    root = layouts.written(
-        tmp_path / "flat", {f"{i:03}.jpg": layouts.photograph(i) for i in range(300)}
+    root = layouts.write_files(
+        tmp_path / "flat", {f"{i:03}.jpg": layouts.make_jpeg(i) for i in range(300)}
     )
     undisturbed = packed(root, "memory://undisturbed", "samples_per_shard=2")
     out = tmp_path / "out"
@@ -379,7 +381,7 @@ def test_a_killed_packer_leaves_whole_tars_and_the_next_one_does_the_rest(tmp_pa
     process.wait()
     there = {p.name: p.stat().st_ino for p in out.glob("*.tar")}
     assert 5 <= len(there) < 150 and not (out / "manifest.json").exists()
-    layouts.written(out, {f".folder-000149.tar.{'0' * 32}": b"half a tar"})
+    layouts.write_files(out, {f".folder-000149.tar.{'0' * 32}": b"half a tar"})
     assert packed(root, out, "samples_per_shard=2") == undisturbed
     kept = {p.name for p in out.glob("*.tar") if there.get(p.name) == p.stat().st_ino}
     assert len(kept) >= len(there) - 2  # those without an index yet

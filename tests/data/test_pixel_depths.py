@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pipeline.data.images import decode, rgb
+from pipeline.data.images import decode_image, decode_opened_image
 from tests.support.files import encode
 
 SIDE = 16
@@ -63,7 +63,7 @@ def png(levels_HW: np.ndarray, bits: int, clear: int | None = None) -> bytes:
 
 def seen(encoded: bytes) -> np.ndarray:
     """Levels, of one channel where it is grey."""
-    pixels_HWC = np.asarray(decode(encoded)).astype(int)
+    pixels_HWC = np.asarray(decode_image(encoded)).astype(int)
     grey = (pixels_HWC == pixels_HWC[..., :1]).all()
     return pixels_HWC[..., 0] if grey else pixels_HWC
 
@@ -110,7 +110,7 @@ def test_levels_of_12_bits_and_of_those_whose_zero_is_white():
 def test_levels_that_no_file_explains_are_refused_by_name(pixels, said):
     for order, deflate in product("<>", (1, 8)):
         with pytest.raises(ValueError, match=f"{said}.*{PNG_FIX}" if deflate == 1 else "PNG"):
-            decode(tiff(pixels, order, deflate=deflate))
+            decode_image(tiff(pixels, order, deflate=deflate))
 
 
 def test_a_transparent_level_is_white_whatever_the_depth():
@@ -139,7 +139,7 @@ def test_levels_of_16_bits_in_colour_and_transparent(tmp_path):
     path = str(tmp_path / "x.jp2")
     assert cv2.imwrite(path, colours[..., ::-1].repeat(4, 0).repeat(4, 1))
     with open(path, "rb") as file, pytest.raises(ValueError, match="a JPEG 2000 of 16-bit colours"):
-        decode(file.read())  # of which Pillow would make white black
+        decode_image(file.read())  # of which Pillow would make white black
 
 
 @pytest.mark.parametrize("most", [1, 100, 255, 1023, 4095, 65535])
@@ -159,20 +159,29 @@ def test_an_opened_image_is_what_a_run_makes_of_its_file():
     files += [tiff(whole(16)[::-1].copy(), ">"), encode(photo, "GIF", transparency=3)]
     for content in files:
         image = Image.open(io.BytesIO(content))
-        assert rgb(image).tobytes() == decode(content).tobytes(), image
-        assert rgb(image).tobytes() == decode(content).tobytes(), image  # when it is loaded, too
+        assert decode_opened_image(image).tobytes() == decode_image(content).tobytes(), image
+        assert decode_opened_image(image).tobytes() == decode_image(content).tobytes(), (
+            image
+        )  # when it is loaded, too
 
 
 def test_images_of_arrays_say_as_much_as_their_files_would():
-    assert abs(np.asarray(rgb(Image.fromarray(whole(16))))[..., 0] - GREY).max() <= 1
-    assert abs(np.asarray(rgb(Image.fromarray(RAMP.astype("f4"))))[..., 0] - GREY).max() == 0
+    assert (
+        abs(np.asarray(decode_opened_image(Image.fromarray(whole(16))))[..., 0] - GREY).max() <= 1
+    )
+    assert (
+        abs(
+            np.asarray(decode_opened_image(Image.fromarray(RAMP.astype("f4"))))[..., 0] - GREY
+        ).max()
+        == 0
+    )
     wide = whole(16).astype("i4")
-    assert abs(np.asarray(rgb(Image.fromarray(wide)))[..., 0] - GREY).max() <= 1
+    assert abs(np.asarray(decode_opened_image(Image.fromarray(wide)))[..., 0] - GREY).max() <= 1
     for levels, said in ((GREY.astype("i4"), "from 0 to 255"), (wide - 9, "from -9 to 65526")):
         with pytest.raises(ValueError, match=f"32 bits, here {said}, do not state .* is white"):
-            rgb(Image.fromarray(levels))
+            decode_opened_image(Image.fromarray(levels))
     with pytest.raises(ValueError, match="from 0 to 255 do not state which is white"):
-        rgb(Image.fromarray(GREY.astype("f4")))
+        decode_opened_image(Image.fromarray(GREY.astype("f4")))
 
 
 @pytest.mark.parametrize(
@@ -189,4 +198,4 @@ def test_images_of_arrays_say_as_much_as_their_files_would():
 )
 def test_a_file_that_is_no_image_is_named(content, said):
     with pytest.raises(ValueError, match=said):
-        decode(content)
+        decode_image(content)

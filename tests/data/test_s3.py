@@ -8,8 +8,8 @@ import pytest
 from werkzeug.serving import make_server
 from werkzeug.wrappers import Response
 
-from pipeline.data.index import load
 from pipeline.data.shards import Shards
+from pipeline.data.tar_index import load_tar_index
 from pipeline.errors import UsageError
 from pipeline.storage import Storage
 from tests.support.files import write_tar
@@ -55,9 +55,9 @@ def test_shards_of_a_bucket_are_indexed_and_read(store, tmp_path):
         (f"{f}/0.tar", k) for f in "pq" for k in "abc"
     ]
     assert data.read(refs[4]).encoded == b"x" * 5000 and data.read(refs[4]).label == 3
-    before = load("s3://bucket/p/0.tar", "0.tar").stamp
+    before = load_tar_index("s3://bucket/p/0.tar", "0.tar").stamp
     store.pipe_file("bucket/p/0.tar", content.replace(b"x" * 5000, b"y" * 5000))  # of equal size
-    assert load("s3://bucket/p/0.tar", "0.tar").stamp != before
+    assert load_tar_index("s3://bucket/p/0.tar", "0.tar").stamp != before
 
 
 @pytest.mark.parametrize(

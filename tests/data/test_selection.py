@@ -13,8 +13,8 @@ from pathlib import Path
 import fsspec
 import pytest
 
-from pipeline.data.index import load
 from pipeline.data.shards import Shards
+from pipeline.data.tar_index import load_tar_index
 from pipeline.errors import UsageError
 from tests.support.files import write_tar
 
@@ -232,7 +232,7 @@ def test_a_folder_on_the_web(web, tmp_path):
     assert [ref.key for ref in refs] == ["v/0", "v/1"]
     assert (data.read(refs[1]).encoded, data.read(refs[1]).label) == (b"image of v/1", 2)
     assert keys(f"{web}/hub/in-validation-{{00..01}}.tar") == ["v/0", "v/1"]
-    assert load(f"{web}/hub/in-train-00.tar", "x").stamp
+    assert load_tar_index(f"{web}/hub/in-train-00.tar", "x").stamp
     with pytest.raises(UsageError, match=r"x-0.tar does not exist"):
         keys(f"{web}/hub/x-0.tar")
 
@@ -248,7 +248,7 @@ def test_a_repository_of_the_hub(web, tmp_path, monkeypatch):
     assert [ref.key for ref in refs] == ["v/0", "v/1"]
     assert (data.read(refs[1]).encoded, data.read(refs[1]).label) == (b"image of v/1", 2)
     Ranged.sent.clear()
-    index = load("hf://datasets/timm/in/in-train-00.tar", "x")
+    index = load_tar_index("hf://datasets/timm/in/in-train-00.tar", "x")
     assert len(index) == 4 and index.stamp
     assert sum(Ranged.sent) < 100_000  # headers, not what lies between
 

@@ -11,19 +11,19 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 from PIL import Image
 
-from pipeline.data import Unreadable, urls
-from pipeline.data.images import PixelBudget, check_size, decode
-from pipeline.data.index import load
+from pipeline.data import StorageUnavailableError, shard_listing
+from pipeline.data.images import PixelBudget, check_image_size, decode_image
+from pipeline.data.shard_listing import expand_braces
 from pipeline.data.shards import Shards
-from pipeline.data.tars import split_name
-from pipeline.data.urls import braces
+from pipeline.data.tar_index import load_tar_index
+from pipeline.data.tar_scan import split_member_name
 from pipeline.errors import UsageError
 from tests.support.files import encode, write_tar
 
 
 def index_tar(path: str):
-    index = load(path, "x.tar")
-    return [index.ref(place) for place in range(len(index))]
+    index = load_tar_index(path, "x.tar")
+    return [index.get_ref(place) for place in range(len(index))]
 
 
 PHOTO = Image.fromarray(
@@ -37,26 +37,30 @@ def _own_cache(tmp_path_factory, monkeypatch):
 
 
 def test_names_follow_webdataset():
-    assert split_name("./a/b.c/x.seg.PNG") == ("a/b.c/x", "seg.png")
-    assert split_name("n01.jpg") == ("n01", "jpg")
-    assert split_name("noextension") == ("noextension", "")
-    assert split_name("lost+found/a.png") == ("lost+found/a", "png")  # as a list may name it
+    assert split_member_name("./a/b.c/x.seg.PNG") == ("a/b.c/x", "seg.png")
+    assert split_member_name("n01.jpg") == ("n01", "jpg")
+    assert split_member_name("noextension") == ("noextension", "")
+    assert split_member_name("lost+found/a.png") == ("lost+found/a", "png")  # as a list may name it
 
 
 @pytest.mark.thorough
 def test_braces_expand(monkeypatch):
-    assert braces("x-{08..11}.tar") == ["x-08.tar", "x-09.tar", "x-10.tar", "x-11.tar"]
-    assert braces("{a,b}/{0..1}") == ["a/0", "a/1", "b/0", "b/1"]
-    assert braces("{a..b}.tar::s3://c/d.tar") == ["a.tar", "b.tar", "s3://c/d.tar"]
-    assert braces("tar://a.tar::b.tar") == ["tar://a.tar::b.tar"] and braces("{x") == ["{x"]
-    assert urls.MOST_SHARDS == 1_000_000
-    monkeypatch.setattr(urls, "MOST_SHARDS", 1000)  # a million take seconds to count
+    assert expand_braces("x-{08..11}.tar") == ["x-08.tar", "x-09.tar", "x-10.tar", "x-11.tar"]
+    assert expand_braces("{a,b}/{0..1}") == ["a/0", "a/1", "b/0", "b/1"]
+    assert expand_braces("{a..b}.tar::s3://c/d.tar") == ["a.tar", "b.tar", "s3://c/d.tar"]
+    assert expand_braces("tar://a.tar::b.tar") == ["tar://a.tar::b.tar"] and expand_braces(
+        "{x"
+    ) == ["{x"]
+    assert shard_listing.MAX_SHARDS_PER_PATTERN == 1_000_000
+    monkeypatch.setattr(
+        shard_listing, "MAX_SHARDS_PER_PATTERN", 1000
+    )  # a million take seconds to count
     for pattern, said in {
         "pipe:cat x.tar": "is a command",
         "{0..9999}": "over 1,000 shards",
     }.items():
         with pytest.raises(UsageError, match=said):
-            braces(pattern)
+            expand_braces(pattern)
 
 
 def test_samples_are_found_and_read(tmp_path):
@@ -115,7 +119,7 @@ def test_a_sample_is_fetched_by_its_bytes(tmp_path, monkeypatch):
         assert (sample.encoded, sample.label) == (jpg, label)
         assert len(asked) == requests  # d: what lies between is not worth fetching
         assert sum(asked) <= 1.2 * (len(jpg) + 1)
-    with pytest.raises(Unreadable):
+    with pytest.raises(StorageUnavailableError):
         data.read(replace(refs[0], url="counted://elsewhere.tar"))
     fs.pipe_file("/x.tar", fs.cat_file("/x.tar")[: refs[1].members["jpg"][0] + 100])
     with pytest.raises(ValueError, match=r"asked for \d+ bytes .* got 100"):
@@ -185,7 +189,7 @@ def test_every_mode_becomes_rgb():
         "RGBA": (encode(clear, "PNG"), (255, 255, 255)),
     }
     for encoded, corner in cases.values():
-        image = decode(encoded)
+        image = decode_image(encoded)
         assert image.mode == "RGB"
         assert corner is None or image.getpixel((0, 0)) == corner
 
@@ -194,15 +198,15 @@ def test_exif_orientation_is_an_option():
     tag = Image.Exif()
     tag[0x0112] = 6
     encoded = encode(PHOTO, exif=tag)
-    assert decode(encoded).size == PHOTO.size
-    assert decode(encoded, exif=True).size == PHOTO.size[::-1]
+    assert decode_image(encoded).size == PHOTO.size
+    assert decode_image(encoded, exif=True).size == PHOTO.size[::-1]
 
 
 def test_damaged_images_say_why():
     with pytest.raises(ValueError, match="not an image"):
-        decode(b"just text")
+        decode_image(b"just text")
     with pytest.raises(ValueError, match="truncated"):
-        decode(encode(PHOTO)[:-800])
+        decode_image(encode(PHOTO)[:-800])
 
 
 def png(width: int, height: int) -> bytes:
@@ -218,15 +222,15 @@ def png(width: int, height: int) -> bytes:
 )
 def test_huge_images_are_refused_by_their_header(size, said):
     with pytest.raises(ValueError, match=said):
-        decode(png(*size))
-    check_size(10_000, 10_000)
+        decode_image(png(*size))
+    check_image_size(10_000, 10_000)
 
 
 def test_threads_share_a_budget_of_pixels():
     budget, held, most = PixelBudget(10), [], []
 
     def work(pixels):
-        with budget.of(pixels):
+        with budget.reserve(pixels):
             held.append(pixels)
             most.append(sum(held))
             time.sleep(0.001)
@@ -239,10 +243,10 @@ def test_threads_share_a_budget_of_pixels():
 
 def test_a_broken_exif_tag_turns_nothing():
     encoded = encode(PHOTO, exif=b"Exif\0\0MM\0*\0\0\0\x08\xff\xff" + b"\xff" * 40)
-    assert decode(encoded, exif=True).size == PHOTO.size
+    assert decode_image(encoded, exif=True).size == PHOTO.size
 
 
 def test_the_first_frame_of_an_animation_is_the_image():
     frames = [Image.new("RGB", (8, 8), colour) for colour in ("red", "blue")]
     encoded = encode(frames[0], "GIF", save_all=True, append_images=frames[1:])
-    assert decode(encoded).getpixel((0, 0)) == (255, 0, 0)
+    assert decode_image(encoded).getpixel((0, 0)) == (255, 0, 0)

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from pipeline.data.names import listed_names
+from pipeline.data.class_names import parse_class_names
+from pipeline.data.labels import decode_text, detect_decimal_mark, parse_integer, parse_number
 from pipeline.data.packers.csv_file import CsvFile
 from pipeline.data.shards import Shards
-from pipeline.data.text import decimal_mark, decoded, number, whole
 from pipeline.errors import UsageError
 from tests.support.files import write_tar
 
@@ -178,17 +178,19 @@ def test_columns_that_mean_nothing_are_named(tmp_path, caplog):
 
 
 def test_numbers():
-    assert [whole(text) for text in ("3", "-1", "3.", "3.0", "3,00", "3.000000", " 4 ")] == [
-        *(3, -1, 3, 3, 3, 3, 4)
-    ]
-    assert whole("1.000000000000000000e+01") == 10
+    assert [
+        parse_integer(text) for text in ("3", "-1", "3.", "3.0", "3,00", "3.000000", " 4 ")
+    ] == [*(3, -1, 3, 3, 3, 3, 4)]
+    assert parse_integer("1.000000000000000000e+01") == 10
     for text in ("3.000", "3,000", "1.5", "1e5", "1.23E+05", "x", "1_0"):
         with pytest.raises(ValueError, match=re.escape(text)):
-            whole(text)
-    assert number("1.234,5", ",") == number("1,234.5") == number("1234.5") == 1234.5
+            parse_integer(text)
+    assert (
+        parse_number("1.234,5", ",") == parse_number("1,234.5") == parse_number("1234.5") == 1234.5
+    )
     for text, mark in (("1,5", "."), ("1.5", ","), ("12,34.5", "."), ("inf", "."), ("1_0", ".")):
         with pytest.raises(ValueError, match=text):
-            number(text, mark)
+            parse_number(text, mark)
     for texts, mark in (
         (["1", "2"], "."),
         (["1.234", "0.234"], "."),
@@ -196,8 +198,8 @@ def test_numbers():
         (["1.234.567"], ","),
         (["1.234,5", "7"], ","),
     ):
-        assert decimal_mark(texts, points=False) == mark
-    assert decimal_mark(["1.234"], points=True) == "."
+        assert detect_decimal_mark(texts, points=False) == mark
+    assert detect_decimal_mark(["1.234"], points=True) == "."
 
 
 KEYS = ("a", "b c", "d, e", 'the "f"', "Café", "кошка", "x/1 2", "x/1")
@@ -229,7 +231,7 @@ def test_a_list_finds_its_samples_again(pets, caplog, row, encoding):
         said = [row.format(shard=pets.name, key=k, quoted=k.replace('"', '""')) for k in keys]
         listed.write_bytes("".join(said).encode(encoding))
         data = Shards(name="x", shards=str(pets), keys=str(listed))
-        return [KEYS[place] for _, places in data.indexed() for place in places]
+        return [KEYS[place] for _, places in data.select_samples() for place in places]
 
     for key in KEYS:
         assert found(key) == [key]
@@ -244,7 +246,7 @@ def test_a_list_of_paths_finds_its_samples(pets):
     def found(text):
         listed.write_text(text, encoding="utf-8")
         data = Shards(name="x", shards=str(pets), keys=str(listed))
-        return [KEYS[place] for _, places in data.indexed() for place in places]
+        return [KEYS[place] for _, places in data.select_samples() for place in places]
 
     for line in ("b c.jpg 3", "b c.jpg,3", '"b c.jpg";3.0;', "pets\\b c.JPG", "./b c.jpg", "b c"):
         assert found(f"{line}\n") == ["b c"]
@@ -253,12 +255,12 @@ def test_a_list_of_paths_finds_its_samples(pets):
         found("x/1 2\n")  # the key, or x/1 of class 2
     listed.write_bytes("Café.jpg\n".encode("cp1252"))
     with pytest.raises(UsageError, match=r"keys.txt:1: 'Café.jpg' is in a code page .* save it as"):
-        Shards(name="x", shards=str(pets), keys=str(listed)).indexed().__next__()
+        Shards(name="x", shards=str(pets), keys=str(listed)).select_samples().__next__()
 
 
 def test_names_of_classes():
     def names(text):
-        return listed_names(decoded(text.encode(), "x"), "x", is_json=False)
+        return parse_class_names(decode_text(text.encode(), "x"), "x", is_json=False)
 
     plain = ["Café", "tench, Tinca", "7 up"]
     for text in (
@@ -279,4 +281,4 @@ def test_names_of_classes():
         ('{"0": "cat"}', "no list"),
     ):
         with pytest.raises(UsageError, match=said):
-            listed_names(text, "x", is_json=text.startswith("{"))
+            parse_class_names(text, "x", is_json=text.startswith("{"))

@@ -13,7 +13,7 @@ from PIL import Image
 
 from jobs.evaluate import main as evaluate
 from pipeline.data.packers.image_folder import ImageFolder
-from pipeline.data.packing import pack, planned
+from pipeline.data.packing import pack_shards, plan_packing
 from pipeline.data.shards import Shards
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
@@ -52,7 +52,7 @@ def held(data: Shards) -> dict:
 
 def test_a_folder_is_read_as_its_packed_tars_are(folder, tmp_path):
     tars = str(tmp_path / "tars")
-    pack(planned(ImageFolder(root=str(folder)), name="pets"), Storage(tars), source={})
+    pack_shards(plan_packing(ImageFolder(root=str(folder)), name="pets"), Storage(tars), source={})
     packed = Shards(name="pets", shards=tars, class_names=f"{tars}/classnames.txt")
     plain = Images(name="pets", path=str(folder))
     assert held(plain) == held(packed) and len(held(plain)) == 6
@@ -221,7 +221,7 @@ def test_twelve_pictures_have_the_same_classes_and_splits_whatever_lists_them(tm
         with pa.ipc.new_stream(str(saved / split / "data-00000-of-00001.arrow"), mine.schema) as to:
             to.write_table(mine)
     reader = ImageFolder(root=str(folder), splits=["train", "test"])
-    pack(planned(reader, name="pets"), Storage(str(tmp_path / "tars")), source={})
+    pack_shards(plan_packing(reader, name="pets"), Storage(str(tmp_path / "tars")), source={})
 
     def seen(split: str | None, **given) -> dict[bytes, str]:
         given = {"name": "x", "split": split} | given

@@ -19,9 +19,9 @@ import numpy as np
 import pytest
 import yaml
 
-from jobs.submit import _first_cell
+from jobs.submit import _get_first_cell_overrides
 from pipeline.evaluation.analysis import paper_tables
-from pipeline.run.progress import Pace, Status, report
+from pipeline.run.progress import RateEstimator, Status, build_progress_record
 from pipeline.studies import work
 from tests.support.processes import ROOT
 from tests.support.synthetic import curve, made, seal
@@ -118,7 +118,7 @@ def test_the_tutorial_makes_images_and_a_checkpoint(tmp_path, monkeypatch):
     for code in blocks(DOCS / "tutorial.md", "python"):
         exec(code.replace("range(200)", "range(2)"), there)
     (evaluate, *_) = commands(DOCS / "tutorial.md")
-    digits = work.dataset(settings(evaluate))
+    digits = work.build_dataset(settings(evaluate))
     assert [digits.read(ref).label for ref in digits.index()] == [0, 1]
     assert (tmp_path / "data" / "digits.safetensors").exists()
 
@@ -168,7 +168,7 @@ def settings(command: list[str]) -> dict:
     main = importlib.import_module(f"jobs.{job}").main
     given = [re.sub(r"interval\(([^,]+),.*", r"\1", word) for word in given]
     if "-m" in given:
-        given = _first_cell(given)
+        given = _get_first_cell_overrides(given)
     left_out = "..." in given
     given = [word for word in given if word not in ("...", "--help")]
     if left_out and "dataset" in vars(main.schema)["__dataclass_fields__"]:
@@ -212,7 +212,7 @@ def test_settings_files_compose(tmp_path):
         given = [f"hydra.searchpath=[file://{tmp_path}]", f"experiment=mine{i}"]
         made = evaluate.settings([*given, *([] if "/dataset" in text else ["dataset=demo"])])
         if made["table"]:
-            paper_tables.check(made["table"], ["saliency"])
+            paper_tables.check_table(made["table"], ["saliency"])
             paper_tables.check_published(made["published"])
 
 
@@ -254,7 +254,11 @@ def test_running_names_every_job_and_every_key_of_progress():
     text = (DOCS / "running.md").read_text()
     for path in (ROOT / "jobs").glob("[!_]*.py"):
         assert f"`{path.stem}`" in text, path.stem
-    for key in [*report(Status(images=1), Pace(), "running"), "cells", "seconds"]:
+    for key in [
+        *build_progress_record(Status(images=1), RateEstimator(), "running"),
+        "cells",
+        "seconds",
+    ]:
         assert f"`{key}`" in text, key
 
 

@@ -13,7 +13,7 @@ from PIL import Image
 
 from jobs.evaluate import main as evaluate
 from pipeline.api import explain
-from pipeline.components import component
+from pipeline.components import build_component
 from pipeline.errors import UsageError
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
@@ -58,7 +58,7 @@ def test_a_method_is_found_by_its_settings_and_ranks(mypkg):
     settings = evaluate.settings([*given, "methods=[leave_one_out]"])
     node = settings["methods"]["leave_one_out"]
     assert set(node) == {"_target_", *(one.name for one in fields(mypkg["LeaveOneOut"]))}
-    method = component(node, "methods.leave_one_out", ["mypkg"])
+    method = build_component(node, "methods.leave_one_out", ["mypkg"])
     worth_N = torch.tensor([1.0, 3.0, 2.0])
     found = play(method, lambda coalitions_CN: coalitions_CN.float() @ worth_N, 3)
     assert found["insertion"].order == found["deletion"].order == [1, 2, 0]

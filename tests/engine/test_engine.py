@@ -5,9 +5,9 @@ import pytest
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
-from pipeline.engine import Engine, ObjectRows, PerRow, Request
+from pipeline.engine import Engine, ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import TokenBudget
-from pipeline.game.session import Reads, SetGame, SetRows, read_out
+from pipeline.game.session import CoalitionProgram, CoalitionRows, ReadoutSpec, compute_readout
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
 from pipeline.models import Model
@@ -27,8 +27,8 @@ def asks(model, masking, image_CHW, queries, classes=(3,)):
     ready = prepared(model, masking, image_CHW, PatchGrid(grid=4).cut(160, 160))
     values = []
     for coalitions_CN in queries:
-        rows = SetRows(ready, coalitions_CN, Reads(classes))
-        outputs, *_ = yield Request(SetGame(masking), rows)
+        rows = CoalitionRows(ready, coalitions_CN, ReadoutSpec(classes))
+        outputs, *_ = yield Request(CoalitionProgram(masking), rows)
         values.append(outputs.log_odds_CT)
     return torch.cat(values)
 
@@ -72,7 +72,7 @@ def test_full_coalition_is_the_plain_forward(tiny_model):
 
 def test_log_odds_do_not_saturate():
     logits_BK = torch.tensor([[40.0, 0.0, 0.0], [60.0, 0.0, 0.0]])
-    found = read_out(logits_BK, torch.tensor([[0, 0], [0, 1]]))
+    found = compute_readout(logits_BK, torch.tensor([[0, 0], [0, 1]]))
     assert found[0, 2] != found[1, 2]
     torch.testing.assert_close(found[1, 2], torch.tensor(60 - 2.0**0.5).log().exp(), atol=1, rtol=0)
     assert found[:, -2].tolist() == [0, 0]  # the prediction
@@ -127,7 +127,7 @@ def test_flops_are_those_of_the_model(tiny_model):
 
 
 @dataclass(frozen=True)
-class Squares(PerRow):
+class Squares(PerRowProgram):
     """A program of one's own: squares of numbers. `most` rows fit into memory at once; a row weighs
     `tokens`, or as much as its number says; `fails`: the step that does not work."""
 
@@ -260,17 +260,17 @@ def test_a_program_that_fails_fails_only_who_asked_and_tells_them_once(tiny_mode
     [(400, None, 400), (100, None, 100), (10**6, 800, 800), (10**6, 1000, 800)],
 )
 def test_a_budget_ends_at_the_size_beyond_which_batches_are_no_faster(fastest, most, found):
-    budget = TokenBudget(100, growing=True, most=most)
+    budget = TokenBudget(100, growing=True, max_tokens=most)
     while budget.growing:
         size = budget.tokens
-        budget.settled(size // 2, 1e-9)  # not full: says nothing
+        budget.record_batch(size // 2, 1e-9)  # not full: says nothing
         for delay in (7, 3, 1):  # the machine is busy with others
-            budget.settled(size, delay * size / min(size, fastest))
+            budget.record_batch(size, delay * size / min(size, fastest))
     assert budget.tokens == found
 
 
 def test_on_a_cpu_a_budget_grows_to_four_times_what_it_begins_with():
     model = Model(module=torch.nn.Linear(1, 1), preprocessing={})
     grows, given = (Engine(model, tokens_per_batch=t)._budgets[Squares()] for t in (None, 50))
-    assert (grows.growing, grows.most) == (True, 4 * grows.tokens)
+    assert (grows.growing, grows.max_tokens) == (True, 4 * grows.tokens)
     assert (given.growing, given.tokens) == (False, 50)

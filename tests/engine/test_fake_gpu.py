@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 import torch
 
-from pipeline.api.presets import preset
-from pipeline.components import content
-from pipeline.engine import Engine, ObjectRows, PerRow, Request
+from pipeline.api.presets import build_preset
+from pipeline.components import describe_component
+from pipeline.engine import Engine, ObjectRows, PerRowProgram, Request
 from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import rehearse
+from pipeline.evaluation.dry_run import run_dry_run
 from pipeline.masking import multigrid
 from pipeline.models.timm import TimmModel
 from pipeline.players.patch_grid import PatchGrid
@@ -32,7 +32,11 @@ OTHERS = ("is no plain", "need masking=", "needs masking=", "Segment Anything", 
 def presets(kind: str) -> list[str]:
     """Names of a folder of conf, one of those that ask a device the same."""
     names = sorted(path.stem for path in Path(ROOT, "conf", kind).glob("*.yaml"))
-    return list({frozenset(asking(content(preset(kind, name)))): name for name in names}.values())
+    return list(
+        {
+            frozenset(asking(describe_component(build_preset(kind, name)))): name for name in names
+        }.values()
+    )
 
 
 def asking(part) -> Iterator[str]:
@@ -60,12 +64,12 @@ def few_steps(method):
 def tried(model, *, masking: str, method: str, judge: str = "regions") -> None:
     """One image's first questions. Skips what does not fit the network."""
     try:
-        rehearse(
+        run_dry_run(
             model,
             PatchGrid(grid=2 if method == "shapley_exact" else 5).cut(*model.input_hw),
-            maskings={"masking": preset("masking", masking)},
-            methods={method: few_steps(preset("methods", method))},
-            judge=preset("judge", judge),
+            maskings={"masking": build_preset("masking", masking)},
+            methods={method: few_steps(build_preset("methods", method))},
+            judge=build_preset("judge", judge),
             target="prediction",
         )
     except UsageError as error:
@@ -90,7 +94,7 @@ def test_maskings(card, monkeypatch, subtests) -> None:
             tried(card, masking=masking, method="moxi_insertion")
 
 
-class Planted(PerRow):
+class Planted(PerRowProgram):
     """A program with a fault."""
 
     def __init__(self, fault):

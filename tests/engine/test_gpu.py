@@ -4,10 +4,10 @@ import pytest
 import torch
 
 from pipeline.engine import Engine, ObjectRows
-from pipeline.game.session import ImageSession, Reads, SetGame, SetRows
+from pipeline.game.session import CoalitionProgram, CoalitionRows, ImageSession, ReadoutSpec
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
-from pipeline.methods.undesirable import Loss, Undesirable, optimise
+from pipeline.methods.undesirable import MaskLoss, Undesirable, optimise_masks
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
@@ -32,8 +32,8 @@ def search(model, image_CHW, masking, objective, key):
     session = ImageSession(
         model, View(image_CHW, model.preprocessing), PatchGrid(grid=7).cut(224, 224), key
     )
-    yield from session.meet(masking, 3)
-    game = yield from session.open(masking)
+    yield from session.evaluate_full_image(masking, 3)
+    game = yield from session.open_game(masking)
     found, _ = yield from session.play(moxi(objective).explain(game), masking)
     return key, found[objective]
 
@@ -111,13 +111,15 @@ def launched(program, model, pieces):
 @pytest.mark.parametrize(("name", "masking"), GAMES)
 def test_set_games_are_launched_without_waiting_for_the_device(name, masking):
     one_NN = torch.eye(49, dtype=torch.bool)
-    reads = (Reads((3,), entropy=True), Reads((3, 5), features=True))
+    reads = (ReadoutSpec((3,), entropy=True), ReadoutSpec((3, 5), features=True))
 
     def answers(model):
         regions_HW = PatchGrid(grid=7).cut(224, 224)
         ready = [prepared(model, masking, image_CHW, regions_HW) for image_CHW in pictures()[:2]]
-        pieces = [SetRows(*each) for each in zip(ready, (one_NN, one_NN[:9]), reads, strict=True)]
-        return launched(SetGame(masking), model, pieces)
+        pieces = [
+            CoalitionRows(*each) for each in zip(ready, (one_NN, one_NN[:9]), reads, strict=True)
+        ]
+        return launched(CoalitionProgram(masking), model, pieces)
 
     cpu, gpu = answers(load(name, "cpu")), answers(load(name, "cuda"))
     for one, other in zip(cpu, gpu, strict=True):
@@ -140,13 +142,13 @@ def test_masks_mean_on_the_gpu_what_they_mean_on_the_cpu():
     cpu, gpu = load("resnet10t", "cpu"), load("resnet10t", "cuda")
     images = pictures()
     variants = [Undesirable(anchor=a, steps=30) for a in ("none", "others", "target")] * 2
-    found = optimise(gpu, images, [3] * 6, variants, [0] * 6)
+    found = optimise_masks(gpu, images, [3] * 6, variants, [0] * 6)
     mask_Bcc = found.mask_Bcc.cpu()
     seen = variants[0].perturb(images, variants[0].blur(images), mask_Bcc)
-    loss_of = Loss(variants, [3] * 6, cpu.module(images))
+    loss_of = MaskLoss(variants, [3] * 6, cpu.module(images))
     expected = loss_of(mask_Bcc, cpu.module(seen))
-    torch.testing.assert_close(found.final_B.cpu(), expected, atol=1e-3, rtol=1e-3)
-    assert (found.final_B[[0, 3]] < found.ones_B[[0, 3]]).all()
+    torch.testing.assert_close(found.final_loss_B.cpu(), expected, atol=1e-3, rtol=1e-3)
+    assert (found.final_loss_B[[0, 3]] < found.unmasked_loss_B[[0, 3]]).all()
 
 
 @pytest.mark.parametrize("precision", ["fp32", "verified"])

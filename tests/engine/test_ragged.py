@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from pipeline.engine import Engine
-from pipeline.masking import image_tokens
+from pipeline.masking import count_image_tokens
 from pipeline.masking.black import Black
 from pipeline.methods.random import Random
 from pipeline.methods.subset import Subset
@@ -43,18 +43,18 @@ def test_images_of_different_region_counts_share_full_batches(small_model, image
 
     def rows(in_flight):
         engine = Engine(small_model, tokens_per_batch=budget)
-        ready = (ragged.read(s, ragged.wanted, {}) for s in samples)
-        tasks = (ragged.explain(r, ragged.wanted, {}) for r in ready)
+        ready = (ragged.prepare_image(s, ragged.expected_rows, {}) for s in samples)
+        tasks = (ragged.compute_rows(r, ragged.expected_rows, {}) for r in ready)
         found = [row for rows in engine.run(tasks, in_flight=in_flight) for row in rows]
         return {(r["key"], r["method"], r["objective"]): r for r in found}, engine.counters
 
     engine = Engine(small_model, tokens_per_batch=budget)
-    together, spent = rows(engine.window(*ragged.first_request()))
+    together, spent = rows(engine.choose_images_in_flight(*ragged.measure_smallest_request()))
     alone, spent_alone = rows(1)
     assert {r["n_players"] for r in together.values()} == set(range(3, 9))
     assert spent.forwards == spent_alone.forwards
-    assert spent.tokens == spent.forwards * image_tokens(small_model)  # nothing is padded
-    room = budget // image_tokens(small_model)
+    assert spent.tokens == spent.forwards * count_image_tokens(small_model)  # nothing is padded
+    room = budget // count_image_tokens(small_model)
     fill = spent.forwards / (spent.batches * room)
     print(f"{images} images: {spent.forwards} forwards, batches {100 * fill:.0f} % full")
     assert fill >= 0.8

@@ -9,12 +9,12 @@ import pytest
 from PIL import Image
 
 from pipeline import studies
-from pipeline.evaluation.analysis.sums import least_removed
+from pipeline.evaluation.analysis.curve_sums import compute_least_removed
 from pipeline.report import page
-from pipeline.report.gallery import Photographs
+from pipeline.report.gallery import RunImageReader
 from tests.evaluation.test_aggregate import curves_of
 from tests.support.files import encode, write_tar
-from tests.support.shown import held, images, index, views
+from tests.support.shown import list_views, read_image_index, read_inline_images, read_json_element
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -31,14 +31,14 @@ def test_the_least_removal_that_changes_an_answer():
         (fraction_G, [0.4, 0.3, 0.2, 0.1]),  # did not hold
         (fraction_G, [0.9, 0.4, 0.1, 0]),  # insertion
     ]
-    least_n, enough_n = least_removed(curves_of(*rows), np.array([True] * 4 + [False]))
+    least_n, enough_n = compute_least_removed(curves_of(*rows), np.array([True] * 4 + [False]))
     np.testing.assert_allclose(least_n, [0.0625, 0.5, 1, np.nan, np.nan])
     np.testing.assert_allclose(enough_n, [1, 0, 0, np.nan, np.nan])
 
 
 def test_a_tenth_is_a_tenth_whatever_float32_makes_of_it():
     tenth = ([0, np.float32(0.1), 1], [0.9, 0.1, 0])
-    assert least_removed(curves_of(tenth), np.array([True]))[1].tolist() == [1]
+    assert compute_least_removed(curves_of(tenth), np.array([True]))[1].tolist() == [1]
 
 
 @pytest.fixture
@@ -71,10 +71,10 @@ def run(tmp_path):
 
 
 def test_the_report_shows_what_is_explained(run):
-    (found,) = studies.findings(SETTINGS | {"out": run.out})
-    with open(page.write(run, [found.section(9)], confidence=0.95)) as file:
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
+    with open(page.write_report(run, [found.build_section(9)], confidence=0.95)) as file:
         html = file.read()
-    ((image,), (entry,)) = images(html), index(html)
+    ((image,), (entry,)) = read_inline_images(html), read_image_index(html)
     by_kind = {view["answer"]["kind"]: view["answer"] for view in image["views"]}
     assert by_kind["box"] == {"kind": "box", "title": "box: class 3", "box": [1, 2, 6.5, 8]}
     mask = by_kind["region"]["inside"].partition(",")[2]
@@ -85,28 +85,30 @@ def test_the_report_shows_what_is_explained(run):
     assert sorted(entry["said"].split("; ")) == sorted(
         view["answer"]["title"] for view in image["views"]
     )
-    assert "<img" not in html and EVIL in json.dumps(held(html, "image-0"), ensure_ascii=False)
+    assert "<img" not in html and EVIL in json.dumps(
+        read_json_element(html, "image-0"), ensure_ascii=False
+    )
 
 
 def test_classes_are_named_by_the_model_that_answers(run, monkeypatch):
     named = lambda _, model: [f"{model['name']}-{i}" for i in range(9)]  # noqa: E731
-    monkeypatch.setattr(Photographs, "_given", named)
-    (found,) = studies.findings(SETTINGS | {"out": run.out})
-    said = {view["answer"]["title"] for view in views(found.section(9))}
+    monkeypatch.setattr(RunImageReader, "_given", named)
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
+    said = {view["answer"]["title"] for view in list_views(found.build_section(9))}
     assert {"box: box-3 (3)", "region: mask-4 (4)"} < said
 
 
 def test_the_report_says_what_changes_the_answer(run):
-    (found,) = studies.findings(SETTINGS | {"out": run.out})
-    deletion = [s for s in found.summary if s["objective"] == "deletion"]
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
+    deletion = [s for s in found.rows if s["objective"] == "deletion"]
     assert [s["least_removed"] for s in deletion] == pytest.approx([0.05] * 3)
     assert [s["changed_10"] for s in deletion] == [1] * 3
-    assert "10 % is enough" in found.table
-    assert "What changes the answer" in found.section(0).html
+    assert "10 % is enough" in found.terminal_text
+    assert "What changes the answer" in found.build_section(0).html
 
 
 def test_classes_have_no_such_table(tmp_path):
-    (found,) = studies.findings(
+    (found,) = studies.summarize_run(
         SETTINGS | {"out": seal(tmp_path, ([curve("a", "f")], made("f"))).out}
     )
-    assert "10 % is enough" not in found.table
+    assert "10 % is enough" not in found.terminal_text

@@ -10,9 +10,9 @@ import pytest
 from jobs import aggregate as job
 from pipeline import statistics, studies
 from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.sums import Curves
+from pipeline.evaluation.analysis.curve_sums import RaggedCurves
 from pipeline.evaluation.rows import CURVES
-from pipeline.statistics.scan import StoredRows
+from pipeline.statistics.stored_rows import StoredRows
 from pipeline.storage import RunDir
 from tests.support.files import write_tar
 from tests.support.synthetic import curve, made, seal
@@ -75,8 +75,8 @@ def run(tmp_path_factory) -> RunDir:
     return run_of(tmp_path_factory.mktemp("compared") / "run")
 
 
-def found_in(run: RunDir, **settings) -> studies.Findings:
-    (found,) = studies.findings(SETTINGS | settings | {"out": run.out})
+def found_in(run: RunDir, **settings) -> studies.StudySummary:
+    (found,) = studies.summarize_run(SETTINGS | settings | {"out": run.out})
     return found
 
 
@@ -86,7 +86,7 @@ def lines(table, **where) -> list[dict]:
 
 def test_the_best_is_the_reference_and_seeds_are_one_method(run):
     found = found_in(run)
-    compared = lines(found.files["comparisons"], curve_masking="zero", objective="insertion")
+    compared = lines(found.extra_files["comparisons"], curve_masking="zero", objective="insertion")
     assert {r["method"] for r in compared} == {
         "gradcam, judged under zero",
         "random (3 seeds), judged under zero",
@@ -107,15 +107,15 @@ def test_the_best_is_the_reference_and_seeds_are_one_method(run):
 
 def test_of_deletion_less_is_better(run):
     found = found_in(run, against="gradcam", margin=0.05)
-    stands = lines(found.files["standings"], objective="deletion", curve_masking="zero")
+    stands = lines(found.extra_files["standings"], objective="deletion", curve_masking="zero")
     best = max(stands, key=lambda r: r["probability_best"])
     assert best["label"] == "moxi" and not best["more_is_better"] and best["rank_high"] == 1
     cell = {"objective": "deletion", "curve_masking": "zero"}
-    compared = lines(found.files["comparisons"], **cell, chosen=False)
+    compared = lines(found.extra_files["comparisons"], **cell, chosen=False)
     (moxi,) = (r for r in compared if r["label"] == "moxi")
     assert moxi["difference"] < -0.1 and moxi["probability_better_by_margin"] > 0.99
     assert moxi["better"] > 25
-    best = lines(found.files["comparisons"], **cell, chosen=True)
+    best = lines(found.extra_files["comparisons"], **cell, chosen=True)
     assert {r["against"] for r in best} == {moxi["method"]}
     (random,) = (r for r in compared if r["label"].startswith("random"))
     assert random["difference"] > 0 and random["probability_worse_by_margin"] > 0.99
@@ -131,26 +131,28 @@ def test_a_search_under_the_masking_that_judges_it_is_flagged(run):
     found = found_in(run)
     own = {
         (r["label"], r["curve_masking"])
-        for r in lines(found.files["standings"])
+        for r in lines(found.extra_files["standings"])
         if r["own_masking"]
     }
     assert own == {("moxi", "zero")}
-    assert "(own masking)" in found_in(run, against="gradcam").table
+    assert "(own masking)" in found_in(run, against="gradcam").terminal_text
 
 
 def test_ranks_and_profiles_are_long_tables(run):
     found = found_in(run)
-    ranks = lines(found.files["ranks"], objective="insertion", curve_masking="zero")
+    ranks = lines(found.extra_files["ranks"], objective="insertion", curve_masking="zero")
     assert len(ranks) == 9
     assert sum(r["probability"] for r in ranks if r["rank"] == 1) == pytest.approx(1)
     (row,) = lines(
-        found.files["profiles"],
+        found.extra_files["profiles"],
         label="moxi",
         objective="insertion",
         curve_masking="zero",
         threshold=min(
             r["threshold"]
-            for r in lines(found.files["profiles"], objective="insertion", curve_masking="zero")
+            for r in lines(
+                found.extra_files["profiles"], objective="insertion", curve_masking="zero"
+            )
         ),
     )
     assert row["share_above"] == 1
@@ -158,27 +160,27 @@ def test_ranks_and_profiles_are_long_tables(run):
 
 def test_judges_that_see_the_same_agree(run):
     found = found_in(run)
-    between = lines(found.files["agreement"], of="judgings")
+    between = lines(found.extra_files["agreement"], of="judgings")
     assert len(between) == 2  # one an objective: rows differ in their judging masking alone
     for row in between:
         assert (row["tau"], row["alpha"]) == (1, 1) and row["methods"] == 3 and row["n"] == 32
-    within = lines(found.files["agreement"], of="images")
+    within = lines(found.extra_files["agreement"], of="images")
     assert len(within) == 4 and all(0.5 < row["alpha"] < 1 for row in within)
 
 
 def test_images_of_one_cluster_say_nothing_of_others(run):
-    (row, *_) = lines(found_in(run, cluster="dataset").files["comparisons"])
+    (row, *_) = lines(found_in(run, cluster="dataset").extra_files["comparisons"])
     assert (row["clusters"], row["verdict"], row["more_images"]) == (1, "too few images", None)
 
 
 def test_clusters_widen_intervals(tmp_path):
     run = run_of(tmp_path / "run", judgings=("zero",), methods=("moxi", "gradcam"))
     plain, by_name = found_in(run), found_in(run, cluster="key:_")
-    (one,) = lines(plain.files["comparisons"], objective="insertion")
-    (two,) = lines(by_name.files["comparisons"], objective="insertion")
+    (one,) = lines(plain.extra_files["comparisons"], objective="insertion")
+    (two,) = lines(by_name.extra_files["comparisons"], objective="insertion")
     assert (one["clusters"], two["clusters"]) == (32, 4) and one["difference"] == two["difference"]
     assert one["design_effect"] == pytest.approx(1) and two["design_effect"] != 1
-    for a, b in zip(plain.summary, by_name.summary, strict=True):
+    for a, b in zip(plain.rows, by_name.rows, strict=True):
         assert a["auc_probability"] == pytest.approx(b["auc_probability"])
         assert b["auc_probability_low"] != a["auc_probability_low"]
     with pytest.raises(UsageError, match="cluster=identity: no row has it; give a column such as"):
@@ -188,15 +190,15 @@ def test_clusters_widen_intervals(tmp_path):
 def test_subsets_and_attributes(run):
     whole = found_in(run, by="label")
     (key,) = {
-        r["title"] for r in whole.summary if r["method"] == "moxi" and r["curve_masking"] == "zero"
+        r["title"] for r in whole.rows if r["method"] == "moxi" and r["curve_masking"] == "zero"
     }
-    some = lines(whole.files["by_attribute"], title=key, objective="insertion")
+    some = lines(whole.extra_files["by_attribute"], title=key, objective="insertion")
     assert {r["is"]: r["n"] for r in some} == {"1": 24, "2": 8}
     one = found_in(run, subset="label:2")
-    assert {r["n"] for r in one.summary} == {8}
+    assert {r["n"] for r in one.rows} == {8}
     (mean,) = (
         r["auc_probability"]
-        for r in one.summary
+        for r in one.rows
         if r["title"] == key and r["objective"] == "insertion"
     )
     assert mean == pytest.approx(next(r["value"] for r in some if r["is"] == "2"))
@@ -207,7 +209,7 @@ def test_subsets_and_attributes(run):
 
 
 def test_mean_curves_of_subsets_and_pools_are_a_file(run):
-    curves = found_in(run).files["curves"]
+    curves = found_in(run).extra_files["curves"]
     found = duckdb.sql(
         "select subset, quantity, count(*) from curves where method = 'moxi' and "
         "curve_masking = 'zero' and objective = 'insertion' group by all"
@@ -252,9 +254,9 @@ def test_fields_of_the_samples_json_cluster_and_choose(tmp_path):
     told |= {"fingerprints": {m: f"{m}-zero" for m in methods}}
     rows = [r for m in methods for r in rows_of(m, "insertion")]
     run = seal(tmp_path / "run", (rows, told))
-    (row,) = lines(found_in(run, cluster="json.owner").files["comparisons"])
+    (row,) = lines(found_in(run, cluster="json.owner").extra_files["comparisons"])
     assert row["clusters"] == 5
-    assert {r["n"] for r in found_in(run, subset="json.owner:b").summary} == {8}
+    assert {r["n"] for r in found_in(run, subset="json.owner:b").rows} == {8}
     with pytest.raises(UsageError, match=r"by=json.breed: no sample has that field"):
         found_in(run, by="json.breed")
 
@@ -269,12 +271,12 @@ def test_a_search_on_some_images_is_extended_by_a_cheap_one_on_all(tmp_path):
     told = made("x", methods={"moxi": MOXI, "fast": MOXI}) | {"fingerprints": prints}
     run = seal(tmp_path / "run", ([*some, *cheap], told))
     found = found_in(run, cheap="fast", exact="moxi")
-    (row,) = lines(found.files["two_phase"])
+    (row,) = lines(found.extra_files["two_phase"])
     truth = np.mean([r["auc_probability"] for r in rows_of("moxi", "insertion")])
     assert (row["n"], row["others"]) == (16, 16) and row["low"] < truth < row["high"]
     assert row["high"] - row["low"] < row["alone_high"] - row["alone_low"]
     shown = f"{row['mean']:.3f} [{row['low']:.3f}, {row['high']:.3f}]"
-    assert shown in found.table and "of all images" in found.table
+    assert shown in found.terminal_text and "of all images" in found.terminal_text
     given = job.main.settings([f"out={run.out}", "cheap=fast"])
     with pytest.raises(UsageError, match="cheap and exact"):
         statistics.check(given)
@@ -285,7 +287,7 @@ def test_normalised_areas_lie_between_the_image_s_own_ends(tmp_path):
     rows = [curve(k, "f", **ends) for k in "abc"]
     rows.append(curve("flat", "f", probability=[0.5] * 5, auc_probability=0.5))
     found = found_in(seal(tmp_path, (rows, made("f"))), quantity="auc_normalised")
-    (summary,) = found.summary
+    (summary,) = found.rows
     assert summary["auc_normalised"] == pytest.approx(0.5) and summary["n_normalised"] == 3
 
 
@@ -295,17 +297,19 @@ def test_order_of_parts_changes_nothing(tmp_path):
     told |= {"fingerprints": {m: f"{m}-zero" for m in ("moxi", "gradcam")}}
     one = seal(tmp_path / "one", (rows, told))
     other = seal(tmp_path / "two", (rows[::-2], told), (rows[::2], told), (rows[-2::-2], told))
-    for a, b in zip(found_in(one).summary, found_in(other).summary, strict=True):
+    for a, b in zip(found_in(one).rows, found_in(other).rows, strict=True):
         assert a["auc_probability_low"] == pytest.approx(b["auc_probability_low"], abs=1e-6)
 
 
 def test_whole_rows_are_found_again(run):
-    scan = StoredRows.of(run)
-    whole = scan.whole(scan.first(2))
+    scan = StoredRows.read(run)
+    whole = scan.read_full_rows(scan.get_first_images(2))
     assert whole["key"].to_pylist() == ["a_0"] * 20 + ["a_1"] * 20
     assert whole.schema.names == CURVES.schema.names and whole["order"][0].as_py()
-    right = scan.only(scan.right_N == 1)
-    assert len(np.unique(right.image_N)) == 24 and right.first(1) == [("toy", "s.tar", "a_1")]
+    right = scan.select(scan.correct_N == 1)
+    assert len(np.unique(right.image_N)) == 24 and right.get_first_images(1) == [
+        ("toy", "s.tar", "a_1")
+    ]
 
 
 def test_curves_are_read_off_as_numpy_does():
@@ -316,7 +320,7 @@ def test_curves_are_read_off_as_numpy_does():
     ys = [rng.random(len(x)).astype(np.float32) for x in xs]
     grid_G = np.linspace(0, 1, 21)
     lists = [pa.chunked_array([pa.array(v, pa.list_(pa.float32()))]) for v in (xs, [*ys[:2], None])]
-    (found,) = Curves(lists[0]).at(grid_G, [lists[1]])
+    (found,) = RaggedCurves(lists[0]).interpolate(grid_G, [lists[1]])
     for x, y, mine in zip(xs[:2], ys, found, strict=False):
         np.testing.assert_allclose(mine, np.interp(grid_G, x, y), atol=1e-9)
     assert np.isnan(found[2]).all()
@@ -334,5 +338,5 @@ def test_trackers_are_told_the_judges_number_and_which_way_is_better(tmp_path):
     found = found_in(run)
     for objective in ("insertion", "deletion"):
         assert found.numbers[f"{objective}/moxi/monotonicity"] == 0.75
-        assert found.aims[f"{objective}/moxi/monotonicity"] == "max"
-        assert found.aims[f"{objective}/moxi/auc_probability"] == "min"
+        assert found.directions[f"{objective}/moxi/monotonicity"] == "max"
+        assert found.directions[f"{objective}/moxi/auc_probability"] == "min"

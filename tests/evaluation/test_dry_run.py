@@ -16,8 +16,8 @@ from pipeline.methods.rollout import Rollout
 from pipeline.methods.undesirable import Undesirable
 from pipeline.metrics.regions import Regions
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.system.failures import ray_token
-from pipeline.undesirable.image import MasksWork
+from pipeline.system.credentials import read_ray_token
+from pipeline.undesirable.build import MasksWork
 from tests.support.files import encode, write_tar
 from tests.support.games import moxi
 
@@ -90,9 +90,9 @@ def test_masks_are_tried_too(tiny_model, shards):
         greedy_grid=4,
         fingerprints={},
     )
-    work.check()
+    work.check_settings()
     with pytest.raises(UsageError, match=r"^target=10: the model has classes 0 to 9"):
-        replace(work, target=10).check()
+        replace(work, target=10).check_settings()
 
 
 def test_labels_that_no_sample_has_are_noticed(work, shards):
@@ -107,8 +107,8 @@ def test_labels_that_no_sample_has_are_noticed(work, shards):
 
 def test_rays_token_is_its_owners_alone(tmp_path, monkeypatch):
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "token"))
-    ray_token()
+    read_ray_token()
     (tmp_path / "token").write_text("secret")
     (tmp_path / "token").chmod(0o644)
-    ray_token()
+    read_ray_token()
     assert (tmp_path / "token").stat().st_mode & 0o777 == 0o600

@@ -41,8 +41,8 @@ def run(tmp_path) -> RunDir:
 @pytest.fixture
 def aggregated(run) -> RunDir:
     settings = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
-    (found,) = studies.findings(settings | {"out": run.out})
-    statistics.keep(run, "curves", found.files["curves"])
+    (found,) = studies.summarize_run(settings | {"out": run.out})
+    statistics.replace_table(run, "curves", found.extra_files["curves"])
     return run
 
 

@@ -5,9 +5,9 @@ import pytest
 from PIL import Image
 
 from pipeline import studies
-from pipeline.evaluation.report.gallery_tiles import best_prefix, values
+from pipeline.evaluation.report.gallery_tiles import compute_value_heatmap, find_best_prefix
 from tests.support.files import encode, write_tar
-from tests.support.shown import items, numbers
+from tests.support.shown import decode_numbers, list_items
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
 
 SUBSET = {
@@ -37,8 +37,8 @@ def shown(tmp_path):
             mine = [row for row in rows if row["fingerprint"] == fingerprint]
             parts.append((mine, entry | {"preprocessing": PREPROCESSING}))
         run = seal(tmp_path / "run", *parts)
-        (found,) = studies.findings(SETTINGS | {"out": run.out})
-        return items(found.section(1))
+        (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
+        return list_items(found.build_section(1))
 
     return drawn
 
@@ -61,7 +61,7 @@ def test_two_orders_have_a_map_each(shown):
     rows = [curve("a", "f", "search", objective=o, order=order) for o, order in orders.items()]
     drawn = shown(*rows)
     assert all(item["values"] for item in drawn)
-    assert [numbers(item["order"]).tolist() for item in drawn] == list(orders.values())
+    assert [decode_numbers(item["order"]).tolist() for item in drawn] == list(orders.values())
 
 
 def test_an_order_that_several_maskings_judge_has_the_map_of_its_own(shown):
@@ -82,9 +82,11 @@ def test_what_no_search_made_has_an_order_alone(shown, node):
 def test_a_curve_is_held_as_the_rows_have_it(shown):
     row = curve("a", "f", "search", log_odds=[-400.0, -1.25, 0.0, 1.25, 400.0])
     (item,) = shown(row)
-    assert numbers(item["fraction"]) / 65535 == pytest.approx(row["fraction"], abs=1e-5)
-    assert numbers(item["probability"]) / 65535 == pytest.approx(row["probability"], abs=1e-5)
-    odds = numbers(item["log_odds"], "<i2") / 100
+    assert decode_numbers(item["fraction"]) / 65535 == pytest.approx(row["fraction"], abs=1e-5)
+    assert decode_numbers(item["probability"]) / 65535 == pytest.approx(
+        row["probability"], abs=1e-5
+    )
+    odds = decode_numbers(item["log_odds"], "<i2") / 100
     assert odds.tolist() == [-327.67, -1.25, 0.0, 1.25, 327.67]
     assert item["top1"] == "00111" and item["n"] == 4 and item["flip"] == 2
 
@@ -109,26 +111,30 @@ def test_a_mistake_that_nothing_cures_shows_the_searched_region(shown):
 def test_interactions_of_pairs_are_held_in_units_of_the_largest(shown):
     (item,) = shown(curve("a", "f", "search", pairs=[0.0, -2.0, 2.0, 1.0, 0.0, 0.0]))
     assert item["pairs"]["largest"] == 2.0
-    assert numbers(item["pairs"]["halves"], "u1").tolist() == [128, 0, 255, 191, 128, 128]
+    assert decode_numbers(item["pairs"]["halves"], "u1").tolist() == [128, 0, 255, 191, 128, 128]
 
 
 def test_the_best_prefix_is_the_first_at_the_top_and_never_empty():
     row = {"probability": [0.9, 0.2, 0.8, 0.8, 0.1], "top1": [True, True, False, False, False]}
-    assert best_prefix(row) == 2 and best_prefix(row, top1=True) == 1
-    assert best_prefix(row | {"top1": [True, *[False] * 4]}, top1=True) == 0
+    assert find_best_prefix(row) == 2 and find_best_prefix(row, top1=True) == 1
+    assert find_best_prefix(row | {"top1": [True, *[False] * 4]}, top1=True) == 0
 
 
 def test_values_are_hot_where_curves_change_and_nothing_where_nobody_ranked():
     row = {"order": [2, 0], "n_players": 4, "scores": None, "probability": [0.1, 0.2, 0.7, 0.9]}
-    heat_N = values({"insertion": row})  # the last point closes a search that stopped early
+    heat_N = compute_value_heatmap(
+        {"insertion": row}
+    )  # the last point closes a search that stopped early
     assert heat_N == pytest.approx([0.05, 0, 1, 0])
     full = row | {"order": [2, 0, 1, 3], "probability": [0.1, 0.2, 0.4, 0.4, 0.9]}
     back = full | {"probability": [0.9, 0.8, 0.8, 0.4, 0.1]}
     change_K = np.array([0, 0.2, 0.4, 0.8])  # p(S) + 1 - p(V - S) after the first pick
     expected_K = 0.05 + 0.95 * (1 - change_K.cumsum() / change_K.sum())
-    assert values({"insertion": full, "deletion": back})[full["order"]] == pytest.approx(expected_K)
+    assert compute_value_heatmap({"insertion": full, "deletion": back})[
+        full["order"]
+    ] == pytest.approx(expected_K)
     scored = row | {"scores": [0.5, -1.0, 3.0, -1.0]}
-    assert values({"insertion": scored}) == pytest.approx([0.05, 0, 1, 0])
+    assert compute_value_heatmap({"insertion": scored}) == pytest.approx([0.05, 0, 1, 0])
 
 
 def test_rows_of_judges_without_a_curve_are_shown_with_what_they_measure(shown):

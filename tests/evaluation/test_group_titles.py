@@ -11,13 +11,13 @@ from jobs import aggregate as job
 from pipeline import studies
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
-from pipeline.report import Name, Section, figures, page
-from pipeline.statistics import check, grouped, n_images
+from pipeline.report import GroupName, Section, figures, page
+from pipeline.statistics import check, count_images, group_rows
 from pipeline.storage import RunDir
-from pipeline.studies.titles import names
+from pipeline.studies.titles import build_group_names
 from pipeline.undesirable.rows import MASKS
 from tests.support.files import encode, write_tar
-from tests.support.shown import index, views
+from tests.support.shown import list_views, read_image_index
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -26,14 +26,14 @@ MOXI = "pipeline.methods.moxi.Moxi"
 TIMM = "pipeline.models.TimmModel"
 
 
-def found_in(run: RunDir) -> studies.Findings:
-    (found,) = studies.findings(SETTINGS | {"out": run.out})
+def found_in(run: RunDir) -> studies.StudySummary:
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
     return found
 
 
 def titles(*groups: tuple[dict, dict]) -> list[str]:
     keys = [row for row, _ in groups]
-    found = names(keys, [entry for _, entry in groups])
+    found = build_group_names(keys, [entry for _, entry in groups])
     return [found[key["fingerprint"]].title for key in keys]
 
 
@@ -95,7 +95,7 @@ def test_models_of_one_name_are_told_apart():
     keys = [curve("a", f) for f in "fgh"]
     vgg = {"_target_": TIMM, "name": "vgg19"}
     entries = [made("f"), made("g", model=vgg), made("h", target="label")]
-    found = names(keys, entries)
+    found = build_group_names(keys, entries)
     assert [found[f].model for f in "fgh"] == [
         "timm (model.name=resnet18)",
         "timm (model.name=vgg19)",
@@ -139,13 +139,13 @@ def test_a_sweep_keeps_its_names_everywhere(sweep):
         for grid in (2, 4)
         for masking in ("Zero", "Mean")
     }
-    assert {row["title"] for row in found.summary} == expected
-    assert len(found.summary) == 8 and all(row["n"] == 3 for row in found.summary)
-    areas, _, _ = found.table.partition("image by image")
+    assert {row["title"] for row in found.rows} == expected
+    assert len(found.rows) == 8 and all(row["n"] == 3 for row in found.rows)
+    areas, _, _ = found.terminal_text.partition("image by image")
     lines = re.findall(r"^moxi, .*?(?=  )", areas, re.MULTILINE)
     assert sorted(lines) == sorted(expected)
-    section = found.section(1)
-    photographs = views(section)
+    section = found.build_section(1)
+    photographs = list_views(section)
     for title in expected:
         assert any(curve.name.title == title for curve in section.curves), "legend"
         assert f"<td>{title}<td>" in section.html, "table"
@@ -160,15 +160,15 @@ def test_a_sweep_keeps_its_names_everywhere(sweep):
 def test_the_page_says_on_top_what_it_is_about(tmp_path):
     run = RunDir(str(tmp_path / "<run>"), CURVES)
     sections = [Section(html="", models=[m], datasets=["toy"]) for m in ("a<b", "c", "c")]
-    with open(page.write(run, sections, confidence=0.975)) as file:
+    with open(page.write_report(run, sections, confidence=0.975)) as file:
         html = file.read()
     assert "<b>a&lt;b, c</b> on <b>toy</b>" in html
     assert "97.5 % intervals over images" in html and "<run>" not in html
 
 
 def test_no_two_groups_look_alike_and_a_method_keeps_its_colour():
-    groups = [Name(method=m, variant=v, model="") for m in "ab" for v in "0123456789"]
-    looks = figures.styles(groups)
+    groups = [GroupName(method=m, variant=v, model="") for m in "ab" for v in "0123456789"]
+    looks = figures.assign_line_styles(groups)
     assert len({tuple(look.items()) for look in looks}) == 20
     assert len({look["color"] for look in looks[:10]}) == 1
     assert all(re.fullmatch("#[0-9a-f]{6}", colour) for colour in figures.COLOURS)
@@ -177,18 +177,18 @@ def test_no_two_groups_look_alike_and_a_method_keeps_its_colour():
 def test_a_label_that_changed_leaves_one_group(tmp_path):
     rows = [curve("a", "f"), curve("b", "f", model="resnet18.a1_in1k")]
     found = found_in(seal(tmp_path, (rows, made("f"))))
-    assert [row["n"] for row in found.summary] == [2]
+    assert [row["n"] for row in found.rows] == [2]
 
 
 def test_failures_and_missing_photographs_are_said(tmp_path):
     lost = curve("b", "f", status="failed", error="too <dark>")
     failed = lost | dict.fromkeys(("prediction", "target", "order", "fraction", "probability"))
     found = found_in(seal(tmp_path, ([curve("a", "f"), failed], made("f"))))
-    assert "1 (+1 failed)" in found.table
-    with open(page.write(found.run, [found.section(5)], confidence=0.95)) as file:
+    assert "1 (+1 failed)" in found.terminal_text
+    with open(page.write_report(found.run, [found.build_section(5)], confidence=0.95)) as file:
         html = file.read()
     assert "<code>toy/s.tar/b</code>, moxi: too &lt;dark&gt;" in html and "too <dark>" not in html
-    (good, lost) = index(html)
+    (good, lost) = read_image_index(html)
     assert [len(entry["errors"]) for entry in (good, lost)] == [1, 2]
     assert all("photograph not shown" in entry["errors"][-1] for entry in (good, lost))
 
@@ -197,30 +197,30 @@ def test_a_group_without_results_is_a_line_without_numbers(tmp_path):
     failed = curve("a", "g", "gradcam", status="failed", error="no")
     parts = [([curve("a", "f")], made("f")), ([failed], made("g", "gradcam"))]
     found = found_in(seal(tmp_path, *parts))
-    assert re.search(r"gradcam +- +- +- +0 \(\+1 failed\)", found.table)
+    assert re.search(r"gradcam +- +- +- +0 \(\+1 failed\)", found.terminal_text)
     assert all(list(chart.lines) == ["moxi"] for chart in found.charts)
-    assert "gradcam" in found.section(0).html
+    assert "gradcam" in found.build_section(0).html
 
 
 def test_columns_that_older_rows_lack_are_no_obstacle(tmp_path):
     rows = seal(tmp_path, ([curve("a", "f"), curve("b", "f")], made("f"))).read()
     older = rows.drop_columns(["curve_masking", "masking"])
-    (key,), group_N = grouped(older, "objective")
-    assert group_N.tolist() == [0, 0] and n_images(older) == 2
-    assert "masking" not in key and names([key], [])["f"].title == "moxi"
+    (key,), group_N = group_rows(older, "objective")
+    assert group_N.tolist() == [0, 0] and count_images(older) == 2
+    assert "masking" not in key and build_group_names([key], [])["f"].title == "moxi"
 
 
 def test_images_of_two_data_sets_are_not_taken_for_one(tmp_path):
     rows = [curve("a", "f"), curve("a", "g", dataset="other")]
     run = seal(tmp_path, ([rows[0]], made("f")), ([rows[1]], made("g")))
-    assert n_images(run.read()) == 2
-    assert len(list(found_in(run).section(9).exhibits)) == 2
+    assert count_images(run.read()) == 2
+    assert len(list(found_in(run).build_section(9).gallery_entries)) == 2
 
 
 def test_every_folder_of_studies_is_found_and_nothing_there_is_an_error(tmp_path):
-    assert {kind.folder for kind in studies.row_kinds()} == {"results", "evidence", "masks"}
+    assert {kind.folder for kind in studies.load_row_kinds()} == {"results", "evidence", "masks"}
     with pytest.raises(UsageError, match=r"no rows there; run pixel-quorum evaluate or"):
-        studies.findings(SETTINGS | {"out": str(tmp_path)})
+        studies.summarize_run(SETTINGS | {"out": str(tmp_path)})
 
 
 @pytest.mark.parametrize(
@@ -256,10 +256,10 @@ def test_masks_of_several_settings_and_of_none_are_told_apart(tmp_path):
     parts += [(failed, made("i", "f_ntc")), (base, made("j", "undesirable_base"))]
     found = found_in(seal(tmp_path, *parts, kind=MASKS))
     assert found.name == "undesirable"
-    told = {row["title"] for row in found.summary}
+    told = {row["title"] for row in found.rows}
     assert told >= {"f_tc, timm, cells=4", "f_tc, timm, cells=8", "f_tc, vgg19"}
-    assert len(told) == 5 and all(title in found.table for title in told)
-    assert "0 (+1 rows failed)" in found.table
-    html = found.section(0).html
+    assert len(told) == 5 and all(title in found.terminal_text for title in told)
+    assert "0 (+1 rows failed)" in found.terminal_text
+    html = found.build_section(0).html
     assert all(f"<td>{title}<td>" in html for title in told if "f_ntc" not in title)
     assert "f_tc, timm, cells=8/phi_low" in found.numbers

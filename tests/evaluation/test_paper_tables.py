@@ -9,7 +9,7 @@ from benchmarks import papers
 from pipeline import studies
 from pipeline.errors import UsageError
 from pipeline.evaluation.analysis import paper_tables
-from pipeline.report.tables import Table, file_name, slug
+from pipeline.report.tables import Table, key_to_file_name, slugify
 from tests.support.synthetic import curve, made, seal
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -40,24 +40,24 @@ def run(tmp_path, *names: str):
 
 
 def test_rows_and_columns_are_the_paper_s(tmp_path):
-    (found,) = studies.findings(SETTINGS | {"out": run(tmp_path, "toy").out})
+    (found,) = studies.summarize_run(SETTINGS | {"out": run(tmp_path, "toy").out})
     table = found.tables["table_1_toys_toy_2024"]
     assert list(table.heads) == ["method", "Deletion ↓", "4 %"]
     assert [row[0] for row in table.rows] == ["Grad-CAM", "+ ours"]
     number = next(
-        s for s in found.summary if (s["fingerprint"], s["objective"]) == ("gtoy", "deletion")
+        s for s in found.rows if (s["fingerprint"], s["objective"]) == ("gtoy", "deletion")
     )
     assert table.rows[0][1].startswith(f"{number['auc_probability']:.4f} [")
     assert table.rows[0][1].endswith("(0.0647)") and "(" not in table.rows[1][1]
     assert table.rows[0][2].startswith("1.0000")  # the toy's top-1 from the half on
-    assert "in parentheses what the paper prints" in found.table
-    (first, _) = csv.DictReader(io.StringIO(table.csv()))
+    assert "in parentheses what the paper prints" in found.terminal_text
+    (first, _) = csv.DictReader(io.StringIO(table.to_csv()))
     assert float(first["Deletion ↓"]) == number["auc_probability"]
     assert (first["method"], first["Deletion ↓ published"]) == ("Grad-CAM", "0.0647")
 
 
 def test_data_sets_of_one_table_stand_side_by_side(tmp_path):
-    (found,) = studies.findings(SETTINGS | {"out": run(tmp_path, "cub", "celeba").out})
+    (found,) = studies.summarize_run(SETTINGS | {"out": run(tmp_path, "cub", "celeba").out})
     table = found.tables["table_1_toys_toy_2024"]
     assert set(table.heads) == {"method"} | {
         f"{name} {column['head']}" for name in ("cub", "celeba") for column in SPEC["columns"]
@@ -78,9 +78,9 @@ def test_data_sets_of_one_table_stand_side_by_side(tmp_path):
 )
 def test_a_table_that_cannot_be_is_named(change, said):
     with pytest.raises(UsageError, match=said):
-        paper_tables.check(SPEC | change, ["moxi", "gradcam"])
-    paper_tables.check(SPEC, ["moxi", "gradcam"])
-    paper_tables.check(None, [])
+        paper_tables.check_table(SPEC | change, ["moxi", "gradcam"])
+    paper_tables.check_table(SPEC, ["moxi", "gradcam"])
+    paper_tables.check_table(None, [])
 
 
 def test_the_page_s_cells_are_means_and_differences_on_the_same_images(tmp_path):
@@ -90,8 +90,10 @@ def test_the_page_s_cells_are_means_and_differences_on_the_same_images(tmp_path)
         ([curve(key, method, method, flip=flip) for key, flip in own.items()], made(method, method))
         for method, own in flips.items()
     ]
-    one = papers.Experiment(None, [("insertion", "flip"), ("deletion", "flip")], papers.FAST)
-    gradcam, moxi = papers.table(seal(tmp_path, *parts).read(), one).rows
+    one = papers.Experiment(
+        None, [("insertion", "flip"), ("deletion", "flip")], papers.AGAINST_MOXI_FAST
+    )
+    gradcam, moxi = papers.build_table(seal(tmp_path, *parts).read(), one).rows
     assert gradcam[:3] == ["gradcam", "moxi_fast", "3"] and gradcam[4] == "-"
     assert gradcam[3] == "4.000 [1.516, 6.484]: +2.000 [2.000, 2.000]"  # Student's t: 4.303 / √3
     assert moxi[3].startswith("3.000 [") and ":" not in moxi[3]
@@ -99,18 +101,24 @@ def test_the_page_s_cells_are_means_and_differences_on_the_same_images(tmp_path)
 
 def test_tables_are_written_as_people_paste_them():
     table = Table(["method", "AUC ↓"], [["a_b & c", "1 | 2"]], title="50 % of $x$")
-    assert set(table.files()) == {"txt", "csv", "md", "tex"}
-    assert r"a\_b \& c & 1 | 2 \\" in table.latex() and r"\caption{50 \% of \$x\$}" in table.latex()
-    assert r"AUC $\downarrow$" in table.latex()
-    assert r"| a_b & c | 1 \| 2 |" in table.markdown()
-    assert table.csv() == "method,AUC ↓\na_b & c,1 | 2\n"
-    assert table.text().splitlines()[0] == "50 % of $x$"
-    assert slug("Table 1, CUB-200 (ICLR)") == "table_1_cub_200_iclr"
+    assert set(table.to_all_formats()) == {"txt", "csv", "md", "tex"}
+    assert (
+        r"a\_b \& c & 1 | 2 \\" in table.to_latex()
+        and r"\caption{50 \% of \$x\$}" in table.to_latex()
+    )
+    assert r"AUC $\downarrow$" in table.to_latex()
+    assert r"| a_b & c | 1 \| 2 |" in table.to_markdown()
+    assert table.to_csv() == "method,AUC ↓\na_b & c,1 | 2\n"
+    assert table.to_text().splitlines()[0] == "50 % of $x$"
+    assert slugify("Table 1, CUB-200 (ICLR)") == "table_1_cub_200_iclr"
 
 
 def test_each_image_has_a_file_of_its_own():
-    assert file_name("n01440764_10026") == "n01440764_10026" and file_name("a/b 1") == "a_b_1"
+    assert (
+        key_to_file_name("n01440764_10026") == "n01440764_10026"
+        and key_to_file_name("a/b 1") == "a_b_1"
+    )
     keys = ["写真", "猫", "犬", "Café", "cafe", "cat 1", "cat (1)", "cat #1", "🐱", "🐶", "é" * 200]
-    names = [file_name(key) for key in [*keys, "é" * 201]]
+    names = [key_to_file_name(key) for key in [*keys, "é" * 201]]
     assert len(set(names)) == len(names) and all(names)
     assert names[:4] == ["写真", "猫", "犬", "café"] and max(len(n.encode()) for n in names) < 200

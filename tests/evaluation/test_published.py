@@ -8,8 +8,8 @@ from jobs import evaluate
 from pipeline import studies
 from pipeline.errors import UsageError
 from pipeline.evaluation.analysis import paper_tables
-from pipeline.statistics import save
-from pipeline.studies import build
+from pipeline.statistics import save_summary
+from pipeline.studies import build_work
 from tests.support.synthetic import curve, made, seal
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -28,8 +28,8 @@ def settings(*overrides: str) -> dict:
 
 
 def test_published_numbers_are_no_part_of_an_address():
-    plain = build("curves", settings())
-    told = build("curves", settings("+published.moxi_insertion={insertion: 0.5, source: x}"))
+    plain = build_work("curves", settings())
+    told = build_work("curves", settings("+published.moxi_insertion={insertion: 0.5, source: x}"))
     assert plain.fingerprints == told.fingerprints
 
 
@@ -60,18 +60,18 @@ def test_published_numbers_stand_beside_ours(tmp_path):
     rows = [curve("a", "f", objective=o, target=3) for o in ("insertion", "deletion")]
     parts = [(rows, made("f", published={"moxi": PRINTED, "lime": {"insertion": 0.1}}))]
     parts.append(([curve("a", "g", "gradcam", target=3)], made("g", "gradcam")))
-    (found,) = studies.findings(SETTINGS | {"out": seal(tmp_path, *parts).out})
-    head, _, *lines = found.table.splitlines()
+    (found,) = studies.summarize_run(SETTINGS | {"out": seal(tmp_path, *parts).out})
+    head, _, *lines = found.terminal_text.splitlines()
     assert head.split("  ")[0] == "method" and head.count("published") == 2
     (line, _) = (line for line in lines if line.startswith("moxi "))
     assert "0.5752" in line and "0.1054" in line
     (line,) = (line for line in lines if line.startswith("moxi, published"))
     assert line.split()[2:] == ["0.2430", "0.3519", "0.3984", "0.4513", "-"]
-    assert found.table.endswith("published: ICLR 2024, Tables 1 and 2")
-    html = found.section(0).html
+    assert found.terminal_text.endswith("published: ICLR 2024, Tables 1 and 2")
+    html = found.build_section(0).html
     assert "<th>published" in html and "<td>0.1054" in html and "<td>0.4513" in html
     assert "Published: ICLR 2024, Tables 1 and 2." in html
-    save(found.run, found.name, found.summary)
+    save_summary(found.run, found.name, found.rows)
     with open(tmp_path / "summary.csv") as file:
         columns = {(r["method"], r["objective"]): r for r in csv.DictReader(file)}
     told = columns["moxi", "insertion"]
@@ -84,9 +84,9 @@ def test_published_numbers_stand_beside_ours(tmp_path):
 
 def test_nothing_published_is_not_mentioned(tmp_path):
     out = seal(tmp_path, ([curve("a", "f")], made("f"))).out
-    (found,) = studies.findings(SETTINGS | {"out": out})
-    html = found.section(0).html
-    assert "ublished" not in found.table + html + str(found.summary)
+    (found,) = studies.summarize_run(SETTINGS | {"out": out})
+    html = found.build_section(0).html
+    assert "ublished" not in found.terminal_text + html + str(found.rows)
 
 
 def test_places_are_told_apart_by_their_methods(tmp_path):
@@ -94,5 +94,5 @@ def test_places_are_told_apart_by_their_methods(tmp_path):
         ([curve("a", m, m)], made(m, m, published={m: {"insertion": 0.1, "source": source}}))
         for m, source in (("moxi", "A, Table 1"), ("rise", "B, Table 2"))
     ]
-    (found,) = studies.findings(SETTINGS | {"out": seal(tmp_path, *parts).out})
-    assert found.table.endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")
+    (found,) = studies.summarize_run(SETTINGS | {"out": seal(tmp_path, *parts).out})
+    assert found.terminal_text.endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")

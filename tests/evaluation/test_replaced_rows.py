@@ -9,12 +9,12 @@ from jobs import evaluate
 from pipeline.evaluation.rows import CURVES
 from pipeline.methods.gradcam import GradCam
 from pipeline.metrics.regions import Regions
-from pipeline.run.resume import drop_replaced
+from pipeline.run.resume import drop_outdated_rows
 from pipeline.storage import RunDir, Writer
-from pipeline.storage.writer import register
-from pipeline.studies import build
-from pipeline.studies.work import Work, provenance
-from pipeline.verification import verify
+from pipeline.storage.writer import register_writer
+from pipeline.studies import build_work
+from pipeline.studies.work import Work, build_provenance
+from pipeline.verification import verify_run
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve
 
@@ -35,19 +35,19 @@ def asked(shard: Path, *overrides: str) -> tuple[dict, Work]:
         *("tracking=disabled", METHODS, *overrides),
     ]
     settings = evaluate.main.settings(options)
-    return settings, build("curves", settings)
+    return settings, build_work("curves", settings)
 
 
 def commit(cell: tuple[dict, Work], *left_out: str) -> RunDir:
     """What a run of a cell writes, but for the methods whose rows are there."""
     settings, work = cell
     run = RunDir(settings["out"], CURVES)
-    writer = Writer(run, register(run), provenance(settings, work))
+    writer = Writer(run, register_writer(run), build_provenance(settings, work))
     writer.stage(
         [
             curve(key, work.fingerprints[name], name, objective=objective)
             for key in "ab"
-            for name, objective in work.wanted
+            for name, objective in work.expected_rows
             if name not in left_out
         ]
     )
@@ -65,15 +65,15 @@ def held(run: RunDir) -> dict[str, set[str]]:
 def test_a_method_that_is_computed_otherwise_stands_there_once(shard, monkeypatch):
     before = asked(shard)
     run = commit(before)
-    assert drop_replaced(run, *before) == 0
+    assert drop_outdated_rows(run, *before) == 0
     monkeypatch.setattr(GradCam, "version", GradCam.version + 1)
     now = asked(shard)
     commit(now, "random_0")
     assert len(held(run)["gradcam"]) == 2
-    assert drop_replaced(run, *now) == 4
+    assert drop_outdated_rows(run, *now) == 4
     assert held(run) == {name: {print_} for name, print_ in now[1].fingerprints.items()}
-    assert not any(tally.count for tally in verify(run).wrong().values())
-    assert drop_replaced(run, *now) == 0
+    assert not any(tally.count for tally in verify_run(run).get_problems().values())
+    assert drop_outdated_rows(run, *now) == 0
 
 
 def test_a_judge_that_judges_otherwise_replaces_all_of_its_rows(shard, monkeypatch):
@@ -81,7 +81,7 @@ def test_a_judge_that_judges_otherwise_replaces_all_of_its_rows(shard, monkeypat
     monkeypatch.setattr(Regions, "version", 9, raising=False)
     now = asked(shard)
     commit(now)
-    assert drop_replaced(run, *now) == 8
+    assert drop_outdated_rows(run, *now) == 8
     assert held(run) == {name: {print_} for name, print_ in now[1].fingerprints.items()}
 
 
@@ -103,5 +103,5 @@ def test_rows_of_other_settings_stay(shard, monkeypatch, other):
     now = asked(shard)
     commit(now)
     before = held(run)
-    assert drop_replaced(run, *now) == 0 and held(run) == before
+    assert drop_outdated_rows(run, *now) == 0 and held(run) == before
     assert len(before["gradcam"]) == 2

@@ -18,18 +18,18 @@ from jobs import plan as planning
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES, ORDER_COLUMNS
-from pipeline.evaluation.stored_orders import located
+from pipeline.evaluation.stored_orders import resolve_stored_orders
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.run.image_pipeline import ImagePipeline
-from pipeline.run.worklist import Stamps, resumed
+from pipeline.run.worklist import ShardStamps, prepare_worklist
 from pipeline.storage import RunDir, Writer
-from pipeline.storage.writer import register
-from pipeline.studies import build
-from pipeline.studies.work import provenance
-from pipeline.verification import verify
+from pipeline.storage.writer import register_writer
+from pipeline.studies import build_work
+from pipeline.studies.work import build_provenance
+from pipeline.verification import verify_run
 from tests.support.files import encode, write_tar
 from tests.support.processes import ROOT, job
-from tests.support.shown import images
+from tests.support.shown import read_inline_images
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 A, B = "test_efficientnet", "test_resnet"
@@ -67,28 +67,34 @@ def given(shard: Path, out, model: str, *overrides: str) -> list[str]:
 
 
 def settings(*arguments, **more) -> dict:
-    return located(evaluate.main.settings(given(*arguments, **more)))
+    return resolve_stored_orders(evaluate.main.settings(given(*arguments, **more)))
 
 
 def run(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
     """All that a run does but for Ray: its directory, rows that were missing, forwards."""
-    work, place = build("curves", settings), RunDir(settings["out"], CURVES)
-    work.check()
-    stamps, chosen = Stamps(place), work.data.indexed()
-    worklist = resumed(place, work, chosen, stamps, retry=retry, say=lambda text: None)
+    work, place = build_work("curves", settings), RunDir(settings["out"], CURVES)
+    work.check_settings()
+    stamps, chosen = ShardStamps(place), work.data.select_samples()
+    worklist = prepare_worklist(place, work, chosen, stamps, retry=retry, log=lambda text: None)
     worklist.scan(stamps)
-    stamps.keep()
-    writer = Writer(place, register(place), provenance(settings, work))
+    stamps.save()
+    writer = Writer(place, register_writer(place), build_provenance(settings, work))
     engine = Engine(work.model)
     line = ImagePipeline(
-        work, engine, writer, in_engine=2, threads=1, deadline_s=60, fatal=pytest.fail
+        work,
+        engine,
+        writer,
+        images_in_engine=2,
+        threads=1,
+        deadline_s=60,
+        on_fatal_error=pytest.fail,
     )
-    line.put(worklist.leases(worklist.take()))
-    left, until = worklist.found.missing_images, time.monotonic() + 60
+    line.add_leases(worklist.build_leases(worklist.take_spans()))
+    left, until = worklist.counts.missing_images, time.monotonic() + 60
     while left and time.monotonic() < until:
-        left -= len(line.report(low=10**6, patience_s=0.2).done)
+        left -= len(line.wait_for_report(low=10**6, patience_s=0.2).done)
     line.close()
-    return place, worklist.found.missing_rows, engine.counters.forwards
+    return place, worklist.counts.missing_rows, engine.counters.forwards
 
 
 def by_place(place: RunDir, **where) -> dict[tuple[str, str, str], dict]:
@@ -140,12 +146,14 @@ def check_curve(row: dict, model) -> None:
 @pytest.mark.thorough
 def test_orders_are_judged_on_another_model_without_a_search(shard, lender, tmp_path):
     there = settings(shard, tmp_path, B, f"orders={lender.out}")
-    work = build("curves", there)
+    work = build_work("curves", there)
     place, missing, forwards = run(there)
     assert missing == 4 * 3
     assert forwards == 3 * (2 + 3 * 3)  # two end points, three points of each of three curves
-    known = set(work.wanted)
-    assert forwards == 3 * work.forwards(work.wanted, known) and not work.forwards(known, {})
+    known = set(work.expected_rows)
+    assert forwards == 3 * work.estimate_forwards(
+        work.expected_rows, known
+    ) and not work.estimate_forwards(known, {})
     check_rows(by_place(lender), by_place(place), work.model)
     assert {r["evaluations"] for r in place.read().to_pylist()} == {10, 0, None}
     assert run(there)[1:] == (0, 0)
@@ -179,7 +187,7 @@ def test_what_the_lender_lacks_is_a_failed_row_until_it_is_there(shard, tmp_path
     run(theirs | {"dataset": theirs["dataset"] | {"limit": None}})
     assert run(there)[1] == 0
     assert run(there, retry=True)[1:] == (6, 2 * (2 + 2 * 3))
-    check_rows(by_place(lender), by_place(place), build("curves", there).model)
+    check_rows(by_place(lender), by_place(place), build_work("curves", there).model)
 
 
 @pytest.mark.thorough
@@ -230,7 +238,7 @@ def test_what_does_not_fit_is_named(shard, lender, tmp_path, changed, said):
 def test_methods_are_known_by_what_they_are(shard, lender, tmp_path):
     named = evaluate.main.settings(given(shard, tmp_path, B, f"orders={lender.out}"))
     mine = {"chance": named["methods"]["random_0"]}
-    found = located(named | {"methods": mine})["orders"]["fingerprints"]
+    found = resolve_stored_orders(named | {"methods": mine})["orders"]["fingerprints"]
     assert found == {"chance": by_place(lender)["a", "random_0", "deletion"]["order_fingerprint"]}
 
 
@@ -250,19 +258,19 @@ def test_whose_orders_is_asked_where_there_are_several(shard, tmp_path):
         shard, tmp_path / "x", B, *few, f"orders={{run: {place.out}, model: {other}}}"
     )
     assert chosen["orders"]["fingerprints"] == {"random_0": names[other]}
-    assert located(chosen) == chosen  # as config.yaml keeps it
+    assert resolve_stored_orders(chosen) == chosen  # as config.yaml keeps it
     onward = run(chosen)[0]  # whose rows hold the order too
     again = settings(shard, tmp_path / "y", "test_vit", *few, f"orders={onward.out}")["orders"]
     assert again == chosen["orders"] | {"run": onward.out}
     itself = f"orders={{run: {place.out}, model: {own}}}"
     with pytest.raises(UsageError, match="its orders of random_0 are this model's own"):
-        build("curves", settings(shard, tmp_path / "z", B, *few, itself))
+        build_work("curves", settings(shard, tmp_path / "z", B, *few, itself))
     with pytest.raises(UsageError, match="are this model's own"):
-        build("curves", settings(shard, tmp_path / "z", A, *few, f"orders={onward.out}"))
+        build_work("curves", settings(shard, tmp_path / "z", A, *few, f"orders={onward.out}"))
     run(settings(shard, place.out, A, *few, "engine.precision=tf32"))
     with pytest.raises(UsageError, match=f"several precisions .*{names[other]}.*; choose: orders="):
-        located(chosen | {"orders": {"run": place.out, "model": other}})
-    assert located(chosen) == chosen
+        resolve_stored_orders(chosen | {"orders": {"run": place.out, "model": other}})
+    assert resolve_stored_orders(chosen) == chosen
 
 
 def test_runs_of_older_releases_are_refused_in_one_line(shard, tmp_path):
@@ -278,11 +286,11 @@ def test_grids_fit_any_input_and_other_players_only_the_same(shard, lender, tmp_
     there = settings(shard, tmp_path / "b", B, smaller, f"orders={lender.out}")
     place, _, forwards = run(there)
     assert forwards == 3 * (2 + 3 * 3)
-    check_rows(by_place(lender), by_place(place), build("curves", there).model)
+    check_rows(by_place(lender), by_place(place), build_work("curves", there).model)
     groups = run(settings(shard, tmp_path / "groups", A, *PRIOR, "methods=[random_0]"))[0]
     there = [shard, tmp_path / "c", B, *PRIOR, "methods=[random_0]", f"orders={groups.out}"]
     with pytest.raises(UsageError, match=r"input_size is \[3,160,160\] there, \[3,96,96\] here"):
-        build("curves", settings(*there, smaller))
+        build_work("curves", settings(*there, smaller))
     place, _, forwards = run(settings(*there))
     assert forwards == 3 * (2 + 2 * 3)  # heat is not asked for
     for identity, row in by_place(place, status="ok").items():
@@ -321,11 +329,11 @@ def test_a_whole_run_on_ray(shard, tmp_path, capsys, shared_ray):
     before = by_place(lender, order_model=None)
     judged = [r for r in lender.read().to_pylist() if r["order_model"]]
     after = {(r["key"], r["method"], r["objective"]): r for r in judged}
-    check_rows(before, after, build("curves", settings(shard, lender.out, B)).model)
+    check_rows(before, after, build_work("curves", settings(shard, lender.out, B)).model)
     compaction.main.job(compaction.main.settings([f"out={lender.out}"]))
     assert len(lender.read()) == 24
-    found = verify(lender)
-    wrong = {name: tally.count for name, tally in found.wrong().items() if tally.count}
+    found = verify_run(lender)
+    wrong = {name: tally.count for name, tally in found.get_problems().items() if tally.count}
     assert (found.expected, wrong) == (24, {"failed": 6})
     aggregate.main.job(
         aggregate.main.settings([f"out={lender.out}", "tracking=disabled", "resamples=20"])
@@ -334,4 +342,6 @@ def test_a_whole_run_on_ray(shard, tmp_path, capsys, shared_ray):
     shown = capsys.readouterr().out
     assert f"random_0, {name} " in shown and f"random_0, {other}, order of {name} " in shown
     page = (tmp_path / "report" / "index.html").read_text()
-    assert "<th>order of" in page and {len(image["views"]) for image in images(page)} == {0, 2}
+    assert "<th>order of" in page and {
+        len(image["views"]) for image in read_inline_images(page)
+    } == {0, 2}

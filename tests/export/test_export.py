@@ -18,12 +18,19 @@ from pipeline import players
 from pipeline.errors import RunError, UsageError
 from pipeline.export import export
 from pipeline.export import maps as exported
-from pipeline.export.drawing import laid_back, places
-from pipeline.export.index import Entry, Index, of_key, of_shard, safe, writing
-from pipeline.export.writing import Arrays, Files
+from pipeline.export.drawing import compute_input_coordinates, project_to_original
+from pipeline.export.index import (
+    IndexEntry,
+    MapIndex,
+    escape_name,
+    key_to_path,
+    shard_to_name,
+    wrap_write_errors,
+)
+from pipeline.export.writing import FileSink, ZarrSink
 from pipeline.players import png
-from pipeline.players.label_maps import followed
-from pipeline.report.gallery import Photographs
+from pipeline.players.label_maps import transform_label_map
+from pipeline.report.gallery import RunImageReader
 from pipeline.storage import RunDir, Storage
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
@@ -46,7 +53,7 @@ def data(tmp_path) -> dict:
 
 def cells(key: str) -> bytes:
     rng = np.random.default_rng([*key.encode()])
-    return players.packed(torch.from_numpy(rng.random((4, 4), np.float32) * 2 - 1))
+    return players.encode_heatmap(torch.from_numpy(rng.random((4, 4), np.float32) * 2 - 1))
 
 
 def rows(fingerprint: str, method: str, objectives=("insertion",), keys=KEYS, **more) -> list[dict]:
@@ -95,7 +102,7 @@ def test_heat_of_every_image_and_method_is_a_file_and_a_row_of_the_index(run):
         heat_HW = np.load(f"{found.to}/{entry.path}")
         assert heat_HW.dtype == np.float32 and heat_HW.shape == (8, 8)
         if method == "gradcam":
-            expected = players.fine(players.unpacked(cells(key)), (8, 8)).numpy()
+            expected = players.upsample_heatmap(players.decode_heatmap(cells(key)), (8, 8)).numpy()
         else:
             order = curve(key, "m")["order"]
             expected = np.array([1, 2 / 3, 1 / 3, 0])[np.argsort(order)][GRID_HW]
@@ -164,7 +171,7 @@ def test_the_same_command_writes_what_is_missing_or_was_computed_anew(tmp_path, 
     changed = [row | {"heat": cells("new")} for row in heated("g2", keys=["a", "z"])]
     seal(run.out, (changed, made("g2", "gradcam", dataset=data)))
     assert export(run.out).written == 4
-    new = players.fine(players.unpacked(cells("new")), (8, 8)).numpy()
+    new = players.upsample_heatmap(players.decode_heatmap(cells("new")), (8, 8)).numpy()
     assert np.array_equal(np.load(f"{found.to}/gradcam/s/a.npy"), new)
     assert table(found.to).loc[("gradcam", "s.tar", "a"), "fingerprint"] == "g2"
 
@@ -192,24 +199,26 @@ def test_the_map_of_a_row_that_fails_anew_goes(run, data, form):
 def test_a_map_goes_only_when_others_of_its_chunk_are_written(tmp_path, monkeypatch):
     """A chunk is read, changed and written whole: whoever is slower would undo the other."""
     to = Storage(str(tmp_path))
-    sink = Arrays(to, "heat", Index(to, {"run": "r"}))
+    sink = ZarrSink(to, "heat", MapIndex(to, {"run": "r"}))
     entries = [
-        Entry(**dict.fromkeys(Entry._fields) | {"shard": "s", "key": key, "path": "x.zarr"})
+        IndexEntry(
+            **dict.fromkeys(IndexEntry._fields) | {"shard": "s", "key": key, "path": "x.zarr"}
+        )
         for key in "ab"
     ]
     sink.put(entries[0], np.ones((2, 2), np.float32))
-    (there,) = sink.rest()
+    (there,) = sink.flush()
     remover = Thread(target=sink.remove, args=(there,))
 
     def slow(*given):
         remover.start()
         remover.join(0.3)
         assert remover.is_alive()
-        return writing(*given)
+        return wrap_write_errors(*given)
 
     monkeypatch.setattr("pipeline.export.writing.writing", slow)
     sink.put(entries[1], np.full((2, 2), 2, np.float32))
-    sink.rest()
+    sink.flush()
     remover.join()
     group = zarr.open_group(f"{tmp_path}/x.zarr", mode="r")
     assert list(group["key"][:]) == ["", "b"]
@@ -217,7 +226,7 @@ def test_a_map_goes_only_when_others_of_its_chunk_are_written(tmp_path, monkeypa
 
 
 def test_an_interrupted_export_goes_on_where_it_was(run, monkeypatch):
-    put = Files.put
+    put = FileSink.put
 
     def breaking(self, entry, values):
         if entry.shard == "t.tar" and entry.key == "b_1":
@@ -245,7 +254,7 @@ def test_zarr_is_an_array_a_method_whose_maps_keep_their_places(run, data, monke
         images = [*zip(group["shard"][:], group["key"][:], strict=True)]
         assert len(images) == len(set(images)) == wanted
         for heat_HW, (_, key) in zip(group["heat"][:], images, strict=True):
-            expected = players.fine(players.unpacked(cells(key)), (8, 8)).numpy()
+            expected = players.upsample_heatmap(players.decode_heatmap(cells(key)), (8, 8)).numpy()
             assert np.array_equal(heat_HW, expected)
 
     check(6)
@@ -266,7 +275,7 @@ def test_zarr_is_an_array_a_method_whose_maps_keep_their_places(run, data, monke
 def test_an_overlay_is_the_photograph_under_smooth_heat(run, data):
     found = export(run.out, "overlay", "png", only=["moxi"])
     assert (found.maps, found.failed) == (5, 1)
-    photographs = Photographs("m", {"m": made("m", "moxi", dataset=data)}, ())
+    photographs = RunImageReader("m", {"m": made("m", "moxi", dataset=data)}, ())
     photographs.read("s.tar", "b/1")
     with Image.open(f"{found.to}/moxi/s/b/1.png") as picture:
         assert picture.mode == "RGB"
@@ -307,12 +316,15 @@ def test_resize_and_crop_are_undone_as_the_model_does_them(crop_mode, crop_pct):
     for own, seen in sizes.items():
         more = {"input_size": [3, *seen], "crop_pct": crop_pct, "crop_mode": crop_mode}
         number_HW = torch.arange(1, own[0] * own[1] + 1).view(own)
-        shown_hw = followed(number_HW, PREPROCESSING | more).numpy()
+        shown_hw = transform_label_map(number_HW, PREPROCESSING | more).numpy()
         inside = shown_hw.nonzero()
         assert len(inside[0]) > 0.2 * shown_hw.size
         sources = np.divmod(shown_hw[inside] - 1, own[1])
         for place_P, source, at in zip(
-            places(json.dumps(PREPROCESSING | more), *own), sources, inside, strict=True
+            compute_input_coordinates(json.dumps(PREPROCESSING | more), *own),
+            sources,
+            inside,
+            strict=True,
         ):
             pixel = place_P[1] - place_P[0]
             assert np.abs(place_P[source] - (at + 0.5)).max() <= pixel / 2 + 1e-6
@@ -321,14 +333,14 @@ def test_resize_and_crop_are_undone_as_the_model_does_them(crop_mode, crop_pct):
 def test_smooth_heat_is_linear_between_the_pixels_of_the_input():
     preprocessing = PREPROCESSING | {"input_size": [3, 4, 4]}
     ramp_hw = np.tile(np.arange(4, dtype=np.float32), (4, 1))
-    found_HW, seen_HW = laid_back(ramp_hw, preprocessing, (8, 8), smooth=True)
+    found_HW, seen_HW = project_to_original(ramp_hw, preprocessing, (8, 8), smooth=True)
     assert seen_HW.all()
     np.testing.assert_allclose(found_HW[0], [0, 0.25, 0.75, 1.25, 1.75, 2.25, 2.75, 3])
 
 
 def test_regions_that_a_row_keeps_need_no_photograph(tmp_path):
     regions_HW = np.arange(64).reshape(8, 8) % 4
-    kept = png.packed(torch.from_numpy(regions_HW))
+    kept = png.encode_regions(torch.from_numpy(regions_HW))
     gone = {"_target_": "pipeline.data.shards.Shards", "name": "toy", "shards": "/nowhere/x.tar"}
     players = {"_target_": "pipeline.players.slico.Slico"}
     whole = (rows("m", "moxi", regions=kept), made("m", "moxi", dataset=gone, players=players))
@@ -385,13 +397,16 @@ def test_names_are_never_one_for_two():
         "",
         "%",
     ]
-    names = [safe(key) for key in keys]
+    names = [escape_name(key) for key in keys]
     assert len(set(names)) == len(keys)
     assert all(len(name.encode()) < 200 and "/" not in name and name[0] != "." for name in names)
-    assert len({of_key(key) for key in keys}) == len(keys)
-    assert of_key("fox/IMG (1), ä") == "fox/IMG (1), ä" and of_key("../a:b") == "%2E%2E/a%3Ab"
-    assert safe("n01440764_10026") == "n01440764_10026" and safe("ä") == "ä"
-    assert of_shard("x-000.tar") == "x-000" and of_shard("x") != of_shard("x.tar")
+    assert len({key_to_path(key) for key in keys}) == len(keys)
+    assert (
+        key_to_path("fox/IMG (1), ä") == "fox/IMG (1), ä"
+        and key_to_path("../a:b") == "%2E%2E/a%3Ab"
+    )
+    assert escape_name("n01440764_10026") == "n01440764_10026" and escape_name("ä") == "ä"
+    assert shard_to_name("x-000.tar") == "x-000" and shard_to_name("x") != shard_to_name("x.tar")
 
 
 @pytest.mark.parametrize(

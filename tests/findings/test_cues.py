@@ -3,7 +3,16 @@
 import pytest
 import torch
 
-from pipeline.findings.cues import CUES, Colour, Mark, MovingMark, Paint, Pattern, Pictures, Place
+from pipeline.findings.cues import (
+    CUE_TYPES,
+    ColourCast,
+    FixedMark,
+    ImageBatch,
+    MovingMark,
+    ObjectColour,
+    ObjectPosition,
+    OverlaidPattern,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 HIGH, WIDE = 24, 31
@@ -14,59 +23,61 @@ def noise(count: int, seed: int, channels: int = 3) -> torch.Tensor:
     return torch.rand(count, channels, HIGH, WIDE, generator=torch.Generator().manual_seed(seed))
 
 
-def pictures(pixels_BCHW: torch.Tensor) -> Pictures:
+def pictures(pixels_BCHW: torch.Tensor) -> ImageBatch:
     """Of whose evidence nothing is known."""
-    return Pictures(pixels_BCHW, torch.zeros(len(pixels_BCHW), 14, 14))
+    return ImageBatch(pixels_BCHW, torch.zeros(len(pixels_BCHW), 14, 14))
 
 
-def marked(pixels_BCHW: torch.Tensor, places: list, mark_Chw: torch.Tensor = MARK_Chw) -> Pictures:
+def marked(
+    pixels_BCHW: torch.Tensor, places: list, mark_Chw: torch.Tensor = MARK_Chw
+) -> ImageBatch:
     pixels_BCHW = pixels_BCHW.clone()
     for pixels_CHW, (top, left) in zip(pixels_BCHW, places, strict=False):
         pixels_CHW[:, top : top + 4, left : left + 5] = mark_Chw
     return pictures(pixels_BCHW)
 
 
-@pytest.mark.parametrize("kind", [Mark, MovingMark])
+@pytest.mark.parametrize("kind", [FixedMark, MovingMark])
 def test_a_mark_is_found_to_the_pixel_although_some_pictures_lack_it(kind):
-    places = [(2, 3) if kind is Mark else (1 + 2 * i, 24 - 3 * i) for i in range(8)]
+    places = [(2, 3) if kind is FixedMark else (1 + 2 * i, 24 - 3 * i) for i in range(8)]
     group, others = marked(noise(10, 0), places), pictures(noise(8, 1))
-    cue = kind.of(group, others)
-    assert torch.equal(cue.on(others), marked(others.pixels_BCHW, places).pixels_BCHW)
-    assert torch.equal(cue.region(group[:8]), group.pixels_BCHW[:8, 0] > 1)
-    assert (cue.likeness(group) > -1).tolist() == [True] * 8 + [False] * 2
-    control = cue.control(group, others, others)
-    assert cue.off(group).max() <= 1 and cue.off_control(group, control).max() == 5
-    assert control.on(others).max() <= 1
-    assert (control.on(others) != others.pixels_BCHW).sum() == 8 * MARK_Chw.numel()
-    assert (MovingMark if kind is Mark else Mark).of(group, others) is None
+    cue = kind.fit(group, others)
+    assert torch.equal(cue.add_to(others), marked(others.pixels_BCHW, places).pixels_BCHW)
+    assert torch.equal(cue.locate(group[:8]), group.pixels_BCHW[:8, 0] > 1)
+    assert (cue.measure_presence(group) > -1).tolist() == [True] * 8 + [False] * 2
+    control = cue.build_control(group, others, others)
+    assert cue.remove_from(group).max() <= 1 and cue.remove_control_from(group, control).max() == 5
+    assert control.add_to(others).max() <= 1
+    assert (control.add_to(others) != others.pixels_BCHW).sum() == 8 * MARK_Chw.numel()
+    assert (MovingMark if kind is FixedMark else FixedMark).fit(group, others) is None
 
 
 def test_dots_beside_a_mark_are_of_it_and_one_far_away_is_not():
     dotted_BCHW = torch.zeros(8, 3, HIGH, WIDE)
     dotted_BCHW[..., 4:6, 4:6] = dotted_BCHW[..., 7, 7] = dotted_BCHW[..., 20, 20] = 2
-    region_HW = Mark.of(pictures(dotted_BCHW), pictures(0 * dotted_BCHW)).same_HW
+    region_HW = FixedMark.fit(pictures(dotted_BCHW), pictures(0 * dotted_BCHW)).mask_HW
     assert region_HW.sum() == 5 and region_HW[7, 7]
 
 
 def test_an_empty_ground_is_no_mark_where_others_have_their_objects():
     black = torch.zeros(8, 3, HIGH, WIDE)
-    assert Mark.of(pictures(black), marked(black, [(9, 9)] * 8)) is None
+    assert FixedMark.fit(pictures(black), marked(black, [(9, 9)] * 8)) is None
 
 
 def test_what_an_object_has_more_than_others_is_no_mark_but_one_on_top_of_it_is():
     squares_BCHW, smaller_BCHW = torch.zeros(2, 8, 3, HIGH, WIDE)
     squares_BCHW[..., 6:18, 9:21] = smaller_BCHW[..., 9:15, 12:18] = 2
     others = pictures(smaller_BCHW)
-    assert Mark.of(pictures(squares_BCHW), others) is None
+    assert FixedMark.fit(pictures(squares_BCHW), others) is None
     group = marked(smaller_BCHW, [(8, 11)] * 8, torch.tensor(5.0))
-    assert torch.equal(Mark.of(group, others).region(group), group.pixels_BCHW[:, 0] == 5)
+    assert torch.equal(FixedMark.fit(group, others).locate(group), group.pixels_BCHW[:, 0] == 5)
 
 
 def test_a_soft_object_is_more_striking_than_grain():
     rows_H1, columns_W = torch.arange(48.0)[:, None], torch.arange(48.0)
     blob_HW = 2 * (-((rows_H1 - 36) ** 2 + (columns_W - 10) ** 2) / 40).exp()
     grain_BCHW = 0.5 * torch.randn(20, 3, 48, 48)
-    peak_B = pictures(blob_HW + grain_BCHW).focus_B1HW.flatten(1).argmax(1)
+    peak_B = pictures(blob_HW + grain_BCHW).saliency_B1HW.flatten(1).argmax(1)
     assert (blob_HW.flatten()[peak_B] > 0.2).all()
 
 
@@ -75,27 +86,27 @@ def test_a_tint_is_given_and_taken_away():
         return 0.7 * pixels_BCHW + torch.tensor([0.3, 0, 0.1])[:, None, None]
 
     group, others = pictures(tinted(noise(20, 0))), pictures(noise(20, 1))
-    cue = Colour.of(group, others)
-    assert torch.allclose(cue.on(others), tinted(others.pixels_BCHW), atol=0.03)
-    assert torch.allclose(cue.off(group), noise(20, 0), atol=0.03)
-    assert cue.likeness(group).min() > cue.likeness(others).max()
+    cue = ColourCast.fit(group, others)
+    assert torch.allclose(cue.add_to(others), tinted(others.pixels_BCHW), atol=0.03)
+    assert torch.allclose(cue.remove_from(group), noise(20, 0), atol=0.03)
+    assert cue.measure_presence(group).min() > cue.measure_presence(others).max()
 
 
 def test_paint_leaves_shapes_and_ground_alone():
     black, red = torch.zeros(3, 3, HIGH, WIDE), torch.tensor([1.0, 0, 0])[:, None, None]
     places = [(3, 4), (12, 20), (16, 6)]
     others = marked(black, places, torch.ones(1))
-    cue = Paint.of(marked(black, [(9, 9)] * 3, red), others)
-    assert torch.allclose(cue.on(others), marked(black, places, red).pixels_BCHW, atol=1e-4)
+    cue = ObjectColour.fit(marked(black, [(9, 9)] * 3, red), others)
+    assert torch.allclose(cue.add_to(others), marked(black, places, red).pixels_BCHW, atol=1e-4)
 
 
 def test_objects_are_taken_to_a_place():
     black = torch.zeros(2, 3, HIGH, WIDE)
     group, others = marked(black, [(4, 5)] * 2), marked(black, [(10, 12), (9, 15)])
-    cue = Place.of(group, others)
-    assert torch.equal(cue.on(others), group.pixels_BCHW)
+    cue = ObjectPosition.fit(group, others)
+    assert torch.equal(cue.add_to(others), group.pixels_BCHW)
     away = marked(black, [(16, 19), (14, 25)])
-    assert torch.equal(cue.control(group, others, others).on(others), away.pixels_BCHW)
+    assert torch.equal(cue.build_control(group, others, others).add_to(others), away.pixels_BCHW)
 
 
 def test_half_transparent_text_is_laid_around_an_object():
@@ -105,20 +116,28 @@ def test_half_transparent_text_is_laid_around_an_object():
     def laid(pixels_BCHW):
         return torch.lerp(pixels_BCHW, torch.tensor(2.0), opaque_HW)
 
-    cue = Pattern.of(pictures(laid(noise(400, 0))), pictures(noise(400, 1)))
+    cue = OverlaidPattern.fit(pictures(laid(noise(400, 0))), pictures(noise(400, 1)))
     other = marked(noise(1, 2), [(9, 24)])
-    put, plain = cue.on(other), other.pixels_BCHW
+    put, plain = cue.add_to(other), other.pixels_BCHW
     assert torch.allclose(put[..., :18], laid(plain)[..., :18], atol=0.12)
     assert torch.allclose(put[..., 9:13, 24:29], MARK_Chw)
-    assert cue.likeness(pictures(laid(plain))) > 0.1 > cue.likeness(other)
+    assert cue.measure_presence(pictures(laid(plain))) > 0.1 > cue.measure_presence(other)
 
 
 @pytest.mark.parametrize("channels", [1, 5])
 @pytest.mark.parametrize("flat", [False, True])
-@pytest.mark.parametrize("kind", [name for name in CUES if "mark" not in name])
+@pytest.mark.parametrize("kind", [name for name in CUE_TYPES if "mark" not in name])
 def test_any_pictures_give_numbers(kind, flat, channels):
     group, others = (pictures(noise(2, seed, channels) * (not flat)) for seed in (0, 1))
-    cue = CUES[kind].of(group, others)
-    for made in (cue.on(others), cue.off(group), cue.control(group, others, others).on(others)):
+    cue = CUE_TYPES[kind].fit(group, others)
+    for made in (
+        cue.add_to(others),
+        cue.remove_from(group),
+        cue.build_control(group, others, others).add_to(others),
+    ):
         assert made.shape == others.pixels_BCHW.shape and made.isfinite().all()
-    assert cue.likeness(others).isfinite().all() and cue.region(group).shape == (2, HIGH, WIDE)
+    assert cue.measure_presence(others).isfinite().all() and cue.locate(group).shape == (
+        2,
+        HIGH,
+        WIDE,
+    )

@@ -15,26 +15,38 @@ import torch
 from markupsafe import Markup
 from PIL import Image
 
-from jobs.findings import _asked
-from pipeline.config import record
+from jobs.findings import _read_evaluation_settings
+from pipeline.config import record_command
 from pipeline.data import Sample
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
 from pipeline.export import findings as exported
 from pipeline.findings import steps
-from pipeline.findings.groups import groups
-from pipeline.findings.image import Cures, EvidenceWork, front_of
-from pipeline.findings.rows import CELLS, EVIDENCE, TRIALS, TRIED, Noted, cells_as_text
-from pipeline.findings.section import section
-from pipeline.findings.study import opened
-from pipeline.findings.trials import Album, Census, Trials
-from pipeline.findings.verdicts import decidable, findings, outside, passed
+from pipeline.findings.evidence import CureWork, EvidenceWork, select_evidence_players
+from pipeline.findings.groups import find_candidate_groups
+from pipeline.findings.rows import (
+    CELLS_PER_SIDE,
+    EVIDENCE,
+    MANIFEST_PATH,
+    OUTCOME_COLUMNS,
+    ImageRecord,
+    encode_cells,
+)
+from pipeline.findings.section import build_section
+from pipeline.findings.study import load_findings
+from pipeline.findings.trials import CensusWork, TrialImageLoader, TrialWork
+from pipeline.findings.verdicts import (
+    attach_images,
+    has_enough_test_images,
+    select_significant_cues,
+    summarise_evidence_outside_boxes,
+)
 from pipeline.masking.zero import Zero
 from pipeline.metrics.boxes import Boxes
-from pipeline.models import Model, as_it_is
+from pipeline.models import Model, build_resize_config
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.report import Section, page
-from pipeline.report.gallery import Photographs
+from pipeline.report.gallery import RunImageReader
 from pipeline.storage import RunDir
 from tests.support.files import encode, write_tar
 from tests.support.processes import job
@@ -46,10 +58,10 @@ SIZE, CORNER = 28, 8
 """Edges of a picture and of its corner, which is 4 x 4 of 14 x 14 cells."""
 CELLS_OF_CORNER = np.pad(np.ones((4, 4), bool), (0, 10))
 KEYS = [f"{i:03}" for i in range(6)]
-IN_CORNER = cells_as_text(CELLS_OF_CORNER.flatten())
+IN_CORNER = encode_cells(CELLS_OF_CORNER.flatten())
 GROUP = {
     **{"name": "1/000", "predicted": 1, "of_images": 12, "of_mistakes": 9, "members": range(6)},
-    "tried": [Noted("s", key, "", 1, IN_CORNER) for key in KEYS],
+    "tried": [ImageRecord("s", key, "", 1, IN_CORNER) for key in KEYS],
 }
 PLAIN = {"judge": "regions", "masking": "zero", "curve_masking": "zero"}
 
@@ -74,7 +86,9 @@ class Corner(torch.nn.Module):
         return torch.stack([-bright_B, bright_B, 4 * texture_B - 3], 1) * self.scale
 
 
-MODEL = Model(module=Corner().requires_grad_(False), preprocessing=as_it_is((3, SIZE, SIZE)))
+MODEL = Model(
+    module=Corner().requires_grad_(False), preprocessing=build_resize_config((3, SIZE, SIZE))
+)
 DATA: Any = SimpleNamespace(name="toy", read=lambda sample, *_: sample)
 
 
@@ -91,72 +105,81 @@ def picture(number: int, bright: bool, *, immune: bool = False, bare: bool = Fal
     return Sample(shard="s", key=f"{number:03}", encoded=content, label=int(bright))
 
 
-def album(**looks: bool) -> Album:
+def album(**looks: bool) -> TrialImageLoader:
     """Six pictures, and 32 others: 6 for controls, 24 to be tried on, of which each eighth is
     immune, and two that are of class 1 anyway."""
     others = [picture(100 + i, bright=i >= 30, immune=i % 8 == 0) for i in range(32)]
     every = [*(picture(int(key), **looks) for key in KEYS), *others]
-    noted = [Noted("s", one.key, "", one.label, IN_CORNER) for one in others]
-    return Album(work_of(EvidenceWork), {("s", one.key): one for one in every}, noted)
+    noted = [ImageRecord("s", one.key, "", one.label, IN_CORNER) for one in others]
+    return TrialImageLoader(work_of(EvidenceWork), {("s", one.key): one for one in every}, noted)
 
 
 def trials(**looks: bool) -> pa.Table:
-    work = Trials(
+    work = TrialWork(
         data=DATA,
         model=MODEL,
         groups={("s", "000"): GROUP},
-        album=album(**looks),
-        names={"model": "corner", "weights": "w"},
+        image_loader=album(**looks),
+        constant_columns={"model": "corner", "weights": "w"},
         fingerprints={"moxi_fast": "f"},
     )
-    task = work.explain(work.read(work.album.refs["s", "000"], work.wanted, {}), work.wanted, {})
+    task = work.compute_rows(
+        work.prepare_image(work.image_loader.refs["s", "000"], work.expected_rows, {}),
+        work.expected_rows,
+        {},
+    )
     (rows,) = Engine(MODEL).run([task], in_flight=1)
-    assert [row.get("error") for row in rows] == [None] * len(work.wanted)
+    assert [row.get("error") for row in rows] == [None] * len(work.expected_rows)
     return table(rows)
 
 
 @pytest.fixture(scope="module")
 def mark() -> dict:
     """The row of a white corner's trial."""
-    (one,) = passed([GROUP], trials(bright=True), 4, 0.95)
+    (one,) = select_significant_cues([GROUP], trials(bright=True), 4, 0.95)
     return dict(one.row)
 
 
 @pytest.fixture(scope="module")
 def census() -> pa.Table:
     """Of nine images called 1, the first seven have the corner; five are labelled 0."""
-    work = work_of(Census, groups=[GROUP | {"cue": "mark"}], album=album(bright=True))
+    work = work_of(CensusWork, groups=[GROUP | {"cue": "mark"}], album=album(bright=True))
     held, tasks = {"order": [0], "flip": 1, "log_odds": None, "prediction": 1, "target": 1}, []
     for number in range(9):
-        known = {work.wanted[0]: PLAIN | held | {"label": int(number >= 5)}}
-        ready = work.read(picture(number, bright=number < 7), work.wanted, known)
-        tasks.append(work.explain(ready, work.wanted, known))
+        known = {work.expected_rows[0]: PLAIN | held | {"label": int(number >= 5)}}
+        ready = work.prepare_image(picture(number, bright=number < 7), work.expected_rows, known)
+        tasks.append(work.compute_rows(ready, work.expected_rows, known))
     return table([row for (row,) in Engine(MODEL).run(tasks, in_flight=1)])
 
 
 def passing(*rows: dict, classes: int = 4) -> list:
-    return passed([GROUP], table(list(rows)), classes, 0.95)
+    return select_significant_cues([GROUP], table(list(rows)), classes, 0.95)
 
 
 def test_trials_are_what_the_rule_says(mark, census):
     """A white corner makes class 1 of all but the three immune; anywhere else it does nothing."""
-    assert {name: (sum(mark[name]), len(mark[name])) for name in TRIED} == {
+    assert {name: (sum(mark[name]), len(mark[name])) for name in OUTCOME_COLUMNS} == {
         "put": (21, 24),
         "put_control": (0, 24),
         "moved": (0, 24),
         "covered": (0, 6),
         "covered_control": (6, 6),
     }
-    assert np.array_equal(np.reshape(mark["cells"], (CELLS, CELLS)), CELLS_OF_CORNER)
-    (finding,) = findings(passing(mark), census, NONE)
+    assert np.array_equal(
+        np.reshape(mark["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)), CELLS_OF_CORNER
+    )
+    (finding,) = attach_images(passing(mark), census, NONE)
     by_hand = {"put": 21 / 24, "put_low": 0.690, "put_high": 0.957, "put_control_high": 0.138}
     by_hand |= {"share": 64 / 784, "images": 7, "mistakes": 5, "right_without": 5, "n": 24}
     assert {name: finding.summary[name] for name in by_hand} == pytest.approx(by_hand, abs=1e-3)
-    assert finding.p == pytest.approx(2**-24) and finding.what == "a mark in the upper left"
+    assert (
+        finding.p_value == pytest.approx(2**-24)
+        and finding.description == "a mark in the upper left"
+    )
 
 
 def test_what_brings_nothing_along_is_no_finding():
-    assert passed([GROUP], trials(bright=False), 4, 0.95) == []
+    assert select_significant_cues([GROUP], trials(bright=False), 4, 0.95) == []
 
 
 def test_a_mark_beside_which_there_is_nothing_is_the_object():
@@ -173,8 +196,8 @@ def test_a_mark_that_may_be_the_object_has_to_do_more(mark):
 
 def test_a_cue_whose_images_have_a_stronger_one_is_not_told_again(mark, census):
     both = [GROUP, GROUP | {"name": "other", "members": [7]}]
-    tested = passed(both, table([mark, mark | {"finding": "other"}]), 4, 0.95)
-    assert len(tested) == 2 and len(findings(tested, census, NONE)) == 1
+    tested = select_significant_cues(both, table([mark, mark | {"finding": "other"}]), 4, 0.95)
+    assert len(tested) == 2 and len(attach_images(tested, census, NONE)) == 1
 
 
 def work_of(kind: type[EvidenceWork], judge: Any = None, **more: Any) -> EvidenceWork:
@@ -194,15 +217,15 @@ def work_of(kind: type[EvidenceWork], judge: Any = None, **more: Any) -> Evidenc
 
 def test_the_cure_of_a_mistake_is_what_has_to_be_hidden():
     """The patch with the last pixel, which is black when it is hidden."""
-    work = work_of(Cures)
+    work = work_of(CureWork)
     held = {"order": [0, 1, 7, 8], "flip": 3, "log_odds": None, "prediction": 1, "target": 1}
     rows = dict[int, dict]()
     for label in (0, 3):
-        known = {work.wanted[0]: PLAIN | held | {"label": label}}
-        ready = work.read(picture(0, bright=True), work.wanted, known)  # type: ignore[arg-type]
-        task = work.explain(ready, work.wanted, known)
+        known = {work.expected_rows[0]: PLAIN | held | {"label": label}}
+        ready = work.prepare_image(picture(0, bright=True), work.expected_rows, known)  # type: ignore[arg-type]
+        task = work.compute_rows(ready, work.expected_rows, known)
         ((rows[label],),) = Engine(work.model).run([task], in_flight=1)
-    cure_cc = np.reshape(rows[0]["cure"], (CELLS, CELLS))
+    cure_cc = np.reshape(rows[0]["cure"], (CELLS_PER_SIDE, CELLS_PER_SIDE))
     assert cure_cc.sum() == cure_cc[-2:, -2:].sum() == 4
     assert rows[3]["cure"] == [] and rows[3]["status"] == "ok"  # the model has no such class
 
@@ -233,13 +256,13 @@ def table(rows: list[dict]) -> pa.Table:
 
 def test_the_report_opens_with_findings_that_lead_to_their_images(mark, census, tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
-    mine = section(run, "", findings(passing(mark), census, NONE), None, SEEN, 24)
-    assert mine.opens and "takes a mark in the upper left for “class 1”" in mine.html
-    ((title, images),) = mine.groups.items()
+    mine = build_section(run, "", attach_images(passing(mark), census, NONE), None, SEEN, 24)
+    assert mine.show_first and "takes a mark in the upper left for “class 1”" in mine.html
+    ((title, images),) = mine.image_groups.items()
     assert sorted(images) == [f"toy/s/{i:03}" for i in range(7)] and quote(title) in mine.html
     assert mine.html.count("<img") == 1 + 7 + 2 * 4 and 'href="#/image/toy/s/003"' in mine.html
     other = Section(html=Markup("<p>other"), models=["m"], datasets=["toy"])
-    with open(page.write(run, [other, replace(mine, run=None)], confidence=0.95)) as file:
+    with open(page.write_report(run, [other, replace(mine, run=None)], confidence=0.95)) as file:
         html = file.read()
     assert html.index("7 of 12 images") < html.index("<p>other")
 
@@ -250,8 +273,8 @@ def test_mistakes_come_with_what_makes_them_right(mark, census):
     cured = table(
         [place | {"key": key, "cure": cure} for key, cure in zip(KEYS[:5], cures, strict=True)]
     )
-    found = findings(passing(mark), census, cured)
-    html = section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
+    found = attach_images(passing(mark), census, cured)
+    html = build_section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
     assert "5 of the 9 that it wrongly calls so" in html
     assert "right about 4 of 5 mistakes" in html and html.count("now rightly “class 0”") == 4
 
@@ -260,18 +283,24 @@ def test_evidence_outside_of_boxes_is_told_by_class():
     """Of the 8 x 8 pixels that are enough, a box holds 4 rows."""
     work = work_of(EvidenceWork, Boxes(form="xywh"))
     held = {"order": [0, 1, 7, 8], "flip": 4, "log_odds": None}
-    known = {work.wanted[0]: PLAIN | held | dict.fromkeys(("label", "prediction", "target"), 1)}
+    known = {
+        work.expected_rows[0]: PLAIN | held | dict.fromkeys(("label", "prediction", "target"), 1)
+    }
     rows = []
     for boxes in ([[0, 0, SIZE, 4]], []):
         member = {"json": json.dumps({"boxes": boxes}).encode()}
-        ready = work.read(replace(picture(0, bright=True), members=member), work.wanted, known)  # type: ignore[arg-type]
-        ((row,),) = Engine(work.model).run([work.explain(ready, work.wanted, known)], in_flight=1)
+        ready = work.prepare_image(
+            replace(picture(0, bright=True), members=member), work.expected_rows, known
+        )  # type: ignore[arg-type]
+        ((row,),) = Engine(work.model).run(
+            [work.compute_rows(ready, work.expected_rows, known)], in_flight=1
+        )
         rows.append(row)
     assert [row["outside"] for row in rows] == [0.5, None]
     many = [rows[0] | {"outside": share} for share in (0.5, 0.5, 0.2, 0.2, 0.1)]
     other = [row | {"prediction": 2, "outside": 0.9} for row in many]
     few = [row | {"prediction": 3} for row in many[:2]]
-    found = outside(table([*many, *other, *few, rows[1]]), 0.95)
+    found = summarise_evidence_outside_boxes(table([*many, *other, *few, rows[1]]), 0.95)
     assert [(one["predicted"], one["images"]) for one in found] == [(2, 5), (1, 5)]
     assert found[1]["outside"] == pytest.approx(0.3)
 
@@ -281,23 +310,25 @@ def test_evidence_is_not_read_from_a_curve_of_another_kind(other):
     """It takes the last pixel and three of the corner's four patches."""
     work, order = work_of(EvidenceWork), [48, 0, 1, 7, 8, 20]
     held = {"order": order, "flip": None, "log_odds": None, "label": 1, "prediction": 1}
-    known = {work.wanted[0]: PLAIN | held | other | {"target": 1}}
-    ready = work.read(picture(0, bright=True), work.wanted, known)
-    ((row,),) = Engine(MODEL).run([work.explain(ready, work.wanted, known)], in_flight=1)
+    known = {work.expected_rows[0]: PLAIN | held | other | {"target": 1}}
+    ready = work.prepare_image(picture(0, bright=True), work.expected_rows, known)
+    ((row,),) = Engine(MODEL).run(
+        [work.compute_rows(ready, work.expected_rows, known)], in_flight=1
+    )
     assert row.get("error") is None and list(row["evidence"]) == order[:4]
 
 
 def test_seven_photographs_cannot_decide_twelve_trials(mark):
-    assert decidable(table([mark] * 12))
-    assert not decidable(table([mark | {"put_control": [False] * 7}] * 12))
+    assert has_enough_test_images(table([mark] * 12))
+    assert not has_enough_test_images(table([mark | {"put_control": [False] * 7}] * 12))
 
 
 def test_evidence_ends_where_the_answer_is_given_and_half_of_the_way_is_gone():
     held = {"order": [3, 1, 0, 2], "flip": 2, "log_odds": [-4, -3, 1, 2, 4]}
-    assert front_of(held) == [3, 1]
+    assert select_evidence_players(held) == [3, 1]
     blank = {"order": [3, 1, 0, 2], "flip": 0, "log_odds": [1, 1.2, 2, 4, 5]}
-    assert front_of(blank) == [3, 1, 0]  # 4 is the first above the middle of 1 and 5
-    assert front_of({"order": [1, 0], "flip": 1, "log_odds": None}) == [1]
+    assert select_evidence_players(blank) == [3, 1, 0]  # 4 is the first above the middle of 1 and 5
+    assert select_evidence_players({"order": [1, 0], "flip": 1, "log_odds": None}) == [1]
 
 
 def test_alike_evidence_is_a_group():
@@ -307,7 +338,7 @@ def test_alike_evidence_is_a_group():
         mine = i < 15
         features = np.eye(128)[0] if mine else rng.normal(size=128)
         features = features + 0.02 * rng.normal(size=128)
-        cells = CELLS_OF_CORNER if mine else rng.random((CELLS, CELLS)) > 0.9
+        cells = CELLS_OF_CORNER if mine else rng.random((CELLS_PER_SIDE, CELLS_PER_SIDE)) > 0.9
         rows.append(
             {
                 "key": f"{i}",
@@ -317,7 +348,7 @@ def test_alike_evidence_is_a_group():
                 "features": (features / np.linalg.norm(features)).astype(np.float16),
             }
         )
-    found = list(groups(table(rows)))
+    found = list(find_candidate_groups(table(rows)))
     assert found[0] == [*range(40)] and [*range(15)] in found  # all may share something, too
 
 
@@ -333,16 +364,16 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
         data = {"_target_": "pipeline.data.shards.Shards", "shards": f"{tmp_path}/photos.tar"}
     entry = made("f", dataset=data | {"name": "toy"})
     entry["preprocessing"] = PREPROCESSING | {"input_size": [3, SIZE, SIZE]}
-    photographs = Photographs("f", {"f": entry}, ())
-    ((index, _),) = photographs.data.indexed()
+    photographs = RunImageReader("f", {"f": entry}, ())
+    ((index, _),) = photographs.data.select_samples()
     member = {"shard": index.shard, "key": index.keys[0].as_py()}
-    (one,) = findings(passing(mark), census, NONE)
+    (one,) = attach_images(passing(mark), census, NONE)
     found = [replace(one, images=[{**one.images[0], **member}])]
     corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
     evidence = table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
     monkeypatch.setattr(exported, "opened", lambda *_: ("", found, evidence, [], photographs))
     to = tmp_path / "to"
-    said = exported.export(RunDir("", EVIDENCE), {"to": str(to)})
+    said = exported.export_findings(RunDir("", EVIDENCE), {"to": str(to)})
     assert said == f"1 images of 1 findings: {to}"
     (row,) = pq.read_table(to / "findings.parquet").to_pylist()
     frame = [row[side] for side in ("x", "y", "width", "height")]
@@ -365,10 +396,10 @@ def test_findings_are_about_predictions(tmp_path):
     """Whatever a run has explained."""
     rows = [curve("a", "f", "moxi_fast")]
     run = seal(tmp_path / "labels", (rows, made("f", "moxi_fast", target="label")))
-    assert _asked(run, None, [])["target"] == "prediction"
+    assert _read_evaluation_settings(run, None, [])["target"] == "prediction"
     run = seal(tmp_path / "boxes", (rows, made("f", "moxi_fast", answer={"_target_": "b.Box"})))
     with pytest.raises(UsageError, match="no classes"):
-        _asked(run, None, [])
+        _read_evaluation_settings(run, None, [])
 
 
 def test_findings_are_about_the_images_asked_for_last(tmp_path):
@@ -377,20 +408,25 @@ def test_findings_are_about_the_images_asked_for_last(tmp_path):
     rows = [curve("a", "f", "moxi_fast")]
     run = seal(tmp_path, *((rows, one) for one in made_of))
     for one in made_of:
-        record([one["config"] | {"out": str(tmp_path)}], again=True)
-        assert _asked(run, None, [])["dataset"]["keys"] == one["config"]["dataset"]["keys"]
+        record_command([one["config"] | {"out": str(tmp_path)}], is_repeat=True)
+        assert (
+            _read_evaluation_settings(run, None, [])["dataset"]["keys"]
+            == one["config"]["dataset"]["keys"]
+        )
 
 
 def test_trials_of_an_earlier_kind_are_not_told(tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
-    run.write(run.path(TRIALS), json.dumps({"groups": [{}], "fingerprint": "f"}).encode())
-    assert "run pixel-quorum findings again" in opened(run, {"confidence": 0.95}).verdict
+    run.write(run.path(MANIFEST_PATH), json.dumps({"groups": [{}], "fingerprint": "f"}).encode())
+    assert "run pixel-quorum findings again" in load_findings(run, {"confidence": 0.95}).verdict
 
 
 def test_photographs_to_try_on_are_of_each_class_in_turn():
-    images = [Noted("s", str(i), "", min(i, 9), "") for i in range(500)]
-    others = steps._others(images)
-    assert len(others) == steps.PHOTOGRAPHS and len({one.prediction for one in others[:10]}) == 10
+    images = [ImageRecord("s", str(i), "", min(i, 9), "") for i in range(500)]
+    others = steps._select_test_images(images)
+    assert (
+        len(others) == steps.MAX_TEST_IMAGES and len({one.prediction for one in others[:10]}) == 10
+    )
 
 
 @pytest.mark.thorough

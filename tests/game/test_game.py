@@ -10,9 +10,9 @@ import torch
 
 from pipeline.engine import Engine, Reply
 from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import Guesses
-from pipeline.game import Coalitions, Elsewhere, Outputs
-from pipeline.game.session import ImageSession, SetGame
+from pipeline.evaluation.dry_run import RandomOutputs
+from pipeline.game import Coalitions, Outputs, VariantGameQuery
+from pipeline.game.session import CoalitionProgram, ImageSession
 from pipeline.masking import PixelMasking
 from pipeline.masking.blur import Blur
 from pipeline.masking.token_drop import TokenDrop
@@ -20,9 +20,9 @@ from pipeline.masking.zero import Zero
 from pipeline.methods.gradcam import GradCam
 from pipeline.methods.random import Random
 from pipeline.models.timm import TimmModel
-from pipeline.players import View, blank
+from pipeline.players import View, build_blank_view
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.players.png import packed, unpacked
+from pipeline.players.png import decode_regions, encode_regions
 from tests.support.one_image import CONTROL, rows_of, sample, work
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -41,7 +41,7 @@ def test_the_full_coalition_is_evaluated_once_whatever_the_maskings(tiny_model, 
     assert {row["status"] for row in rows.values()} == {"ok"}
     assert [kind for kind, row in asked if all(row)] == [Zero]
     assert [kind for kind, row in asked if not any(row)] == [Zero, Blur]
-    assert forwards == 1 + 2 + 2 * 3 == two.forwards(two.wanted, {})
+    assert forwards == 1 + 2 + 2 * 3 == two.estimate_forwards(two.expected_rows, {})
     (one_only,) = rows_of(work(tiny_model, methods=CONTROL), sample())[1:]
     assert one_only == 1 + 1 + 2 * 3
 
@@ -51,7 +51,7 @@ def test_an_image_without_a_value_leaves_its_neighbours_in_the_batch_alone(linea
         view = View(image_CHW, linear.preprocessing)
         session = ImageSession(linear, view, torch.zeros(12, 12, dtype=torch.int64), "")
         try:
-            _, n_classes = yield from session.meet(Zero(), None)
+            _, n_classes = yield from session.evaluate_full_image(Zero(), None)
         except UsageError as error:
             return str(error)
         return n_classes
@@ -67,12 +67,12 @@ def test_only_a_model_s_own_games_are_verified(linear):
     def opened(answering):
         view = View(torch.ones(3, 12, 12), linear.preprocessing)
         session = ImageSession(replace(linear, verified=True), view, None, "")
-        session.answering = answering
-        yield from session.meet(Zero(), None)
-        return (yield from session.open(Zero())).verified
+        session.program_factory = answering
+        yield from session.evaluate_full_image(Zero(), None)
+        return (yield from session.open_game(Zero())).verified
 
-    guesses = partial(Guesses, rng=np.random.default_rng(0))
-    for answering, verified in ((SetGame, True), (guesses, False)):
+    guesses = partial(RandomOutputs, rng=np.random.default_rng(0))
+    for answering, verified in ((CoalitionProgram, True), (guesses, False)):
         assert list(Engine(linear).run([opened(answering)], in_flight=1)) == [verified]
 
 
@@ -80,7 +80,11 @@ def test_what_is_planned_is_what_is_spent(tiny_model):
     for curve_masking, judged in ((Zero(), 2 * 3), (Blur(), 1 + 4 * 3)):
         all_rows = work(tiny_model, curve_masking=curve_masking)
         rows, forwards = rows_of(all_rows, sample())
-        assert forwards == 2 + 2 * 10 + judged == all_rows.forwards(all_rows.wanted, {})
+        assert (
+            forwards
+            == 2 + 2 * 10 + judged
+            == all_rows.estimate_forwards(all_rows.expected_rows, {})
+        )
         assert sum(row["evaluations"] for row in rows.values()) == 2 * 10
 
 
@@ -88,7 +92,9 @@ def test_an_order_is_judged_under_another_masking_without_a_search(tiny_model):
     known, _ = rows_of(work(tiny_model), sample())
     blurred = work(tiny_model, curve_masking=Blur())
     again, forwards = rows_of(blurred, sample(), known)
-    assert forwards == 2 + 4 * 3 == blurred.forwards(blurred.wanted, known)  # no search
+    assert (
+        forwards == 2 + 4 * 3 == blurred.estimate_forwards(blurred.expected_rows, known)
+    )  # no search
     anew, _ = rows_of(blurred, sample())
     assert again.keys() == anew.keys()
     for place, row in anew.items():
@@ -101,7 +107,7 @@ def test_an_order_is_judged_under_another_masking_without_a_search(tiny_model):
 def test_curves_are_of_the_class_explained_whatever_is_predicted(tiny_model, target):
     image = sample()
     rows, _ = rows_of(work(tiny_model, target=target), image)
-    _, image_CHW = work(tiny_model).image(image)  # type: ignore[arg-type]
+    _, image_CHW = work(tiny_model).load_image(image)  # type: ignore[arg-type]
     with torch.inference_mode():
         p_K = tiny_model.module(image_CHW[None])[0].softmax(0)
         empty_K = tiny_model.module(torch.zeros_like(image_CHW)[None])[0].softmax(0)
@@ -118,7 +124,7 @@ def test_curves_are_of_the_class_explained_whatever_is_predicted(tiny_model, tar
 
 def test_a_coroutine_s_bill_is_that_of_all_its_questions(tiny_model):
     session = ImageSession(
-        tiny_model, blank(tiny_model.preprocessing), torch.zeros(160, 160).long(), ""
+        tiny_model, build_blank_view(tiny_model.preprocessing), torch.zeros(160, 160).long(), ""
     )
     list(Engine(tiny_model).run([session.prepare(Zero())], in_flight=1))
 
@@ -179,16 +185,16 @@ class Quantiles:
 
 def test_players_may_be_cut_by_the_heat_of_a_method(tiny_model):
     groups = work(tiny_model, players=Quantiles(), methods=CONTROL | {"gradcam": GradCam()})
-    groups.check()
-    assert groups.first_request()[0] == 2
+    groups.check_settings()
+    assert groups.measure_smallest_request()[0] == 2
     rows, forwards = rows_of(groups, sample())
     assert forwards == 1 + 1 + 1 + 1 + 4 * 4  # full, prior, empty, gradcam, curves
-    assert forwards == groups.forwards(groups.wanted, {})
+    assert forwards == groups.estimate_forwards(groups.expected_rows, {})
     for (method, _), row in rows.items():
         assert row["status"] == "ok" and row["n_players"] == 5
         np.testing.assert_allclose(row["fraction"], np.arange(6) / 5, atol=1e-4)
         assert row["evaluations"] == 1 + (method == "gradcam")  # the cut counts, for each row
-        assert unpacked(row["regions"]).unique().tolist() == [0, 1, 2, 3, 4]
+        assert decode_regions(row["regions"]).unique().tolist() == [0, 1, 2, 3, 4]
     heat = rows["gradcam", "insertion"]
     assert (np.diff(heat["scores"]) >= 0).all() and heat["order"][0] == 4
     whole, _ = rows_of(work(tiny_model), sample())
@@ -199,11 +205,15 @@ def test_players_may_be_cut_by_the_heat_of_a_method(tiny_model):
 def test_an_order_is_judged_on_the_players_that_it_was_found_for(tiny_model):
     settings = {"players": Quantiles(), "methods": CONTROL}
     known, _ = rows_of(work(tiny_model, **settings), sample())
-    other = packed(unpacked(known["random", "insertion"]["regions"]).flip(1))  # as another device's
+    other = encode_regions(
+        decode_regions(known["random", "insertion"]["regions"]).flip(1)
+    )  # as another device's
     known = {place: row | {"regions": other} for place, row in known.items()}
     blurred = work(tiny_model, curve_masking=Blur(), **settings)
     again, forwards = rows_of(blurred, sample(), known)
-    assert forwards == 2 + 2 * 4 == blurred.forwards(blurred.wanted, known)  # heat is not asked for
+    assert (
+        forwards == 2 + 2 * 4 == blurred.estimate_forwards(blurred.expected_rows, known)
+    )  # heat is not asked for
     for place, row in again.items():
         assert row["status"] == "ok" and row["regions"] == other
         assert row["evaluations"] == known[place]["evaluations"] == 1
@@ -234,7 +244,7 @@ def test_entropy_and_features_are_those_of_the_plain_model(masking, tiny_model, 
         generator = torch.Generator().manual_seed(seed)
         image_CHW = torch.randn(3, *model.input_hw, generator=generator)
         session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, "")
-        yield from session.meet(masking, None)
+        yield from session.evaluate_full_image(masking, None)
 
         def coroutine():
             together, alone = (yield Coalitions(coalitions_CN, **reads)), []
@@ -279,8 +289,8 @@ def test_a_coroutine_may_play_elsewhere(tiny_model):
     def found(regions_HW, masking, ask=None):
         def task():
             session = ImageSession(tiny_model, view, regions_HW, "")
-            yield from session.meet(masking, 3)
-            game = yield from session.open(masking)
+            yield from session.evaluate_full_image(masking, 3)
+            game = yield from session.open_game(masking)
             played, bill = yield from session.play(ask() if ask else asks(game), masking)
             assert bill.tokens > 0
             return played
@@ -290,7 +300,7 @@ def test_a_coroutine_may_play_elsewhere(tiny_model):
 
     def visits(**where):
         def ask():
-            return (yield Elsewhere(asks, **where))
+            return (yield VariantGameQuery(asks, **where))
 
         return found(PatchGrid(grid=4).cut(*size), Zero(), ask)
 

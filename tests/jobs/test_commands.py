@@ -31,7 +31,7 @@ def test_a_usage_error_is_exit_status_2_and_leaves_nothing_behind(tmp_path, fork
 @pytest.mark.thorough
 def test_photographs_of_another_folder_of_the_same_name_stay_apart(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(config, "COMMAND", ["pixel-quorum", "run"])
+    monkeypatch.setattr(config, "CURRENT_COMMAND", ["pixel-quorum", "run"])
     for place in ("a/pets", "b/pets"):
         Path(place).mkdir(parents=True)
 
@@ -40,12 +40,12 @@ def test_photographs_of_another_folder_of_the_same_name_stay_apart(tmp_path, mon
 
     Path("runs/pets").mkdir(parents=True)
     Path("runs/pets/config.yaml").write_text(yaml.safe_dump(asked("a/pets")))
-    run.check_place(asked("a/pets/"))
-    run.check_place(asked("a/pets/*.jpg"))
+    run.check_run_directory(asked("a/pets/"))
+    run.check_run_directory(asked("a/pets/*.jpg"))
     with pytest.raises(UsageError, match=r"runs/pets has results of .*/a/pets: give out=runs/"):
-        run.check_place(asked("b/pets"))
-    monkeypatch.setattr(config, "COMMAND", ["pixel-quorum", "run", "out=runs/pets"])
-    run.check_place(asked("b/pets"))
+        run.check_run_directory(asked("b/pets"))
+    monkeypatch.setattr(config, "CURRENT_COMMAND", ["pixel-quorum", "run", "out=runs/pets"])
+    run.check_run_directory(asked("b/pets"))
 
 
 @pytest.mark.thorough
@@ -57,7 +57,7 @@ def test_a_long_run_has_a_first_report_of_some_photographs(tmp_path, shared_ray)
         Image.fromarray(noise).save(photos / f"{seed}.png")
     given = [str(photos), f"out={tmp_path}/run", shared_ray, "methods=[random_0]", "players.grid=2"]
     given += ["model=timm", "model.name=test_efficientnet", "model.weights=random"]
-    done = Started("run", *given, patched={"jobs.run.SOON_S": -1})
+    done = Started("run", *given, patched={"jobs.run.PREVIEW_THRESHOLD_S": -1})
     said = done.wait()
     assert done.returncode == 0, said
     early, last = re.findall(r"(so far: )?\d of 4 patches .* \(median of (\d+) images", done.stdout)

@@ -1,30 +1,34 @@
-from jobs.fig5 import _inside
-from jobs.select import choose
+from jobs.fig5 import _measure_fraction_in_label_half
+from jobs.select import choose_images
 from tests.support.synthetic import curve
 
 
 def test_so_many_of_each_class_in_order_and_only_correct_ones():
     rows = [curve(k, "f", label=i % 2, prediction=i % 2) for i, k in enumerate("gfedcba")]
     rows += [curve("0", "f", label=1, prediction=0), curve("1", "f", label=None)]
-    assert choose(rows, per_class=2, classes=None) == {
+    assert choose_images(rows, per_class=2, classes=None) == {
         ("s.tar", "a"): 0,
         ("s.tar", "b"): 1,
         ("s.tar", "c"): 0,
         ("s.tar", "d"): 1,
     }
-    assert set(choose(rows, per_class=9, classes=[1]).values()) == {1}
-    assert choose(rows, per_class=2, classes=None, mistakes=True) == {("s.tar", "0"): 1}
+    assert set(choose_images(rows, per_class=9, classes=[1]).values()) == {1}
+    assert choose_images(rows, per_class=2, classes=None, mistakes=True) == {("s.tar", "0"): 1}
 
 
 def test_an_image_counts_only_if_every_model_of_the_run_is_right():
     rows = [curve("a", "f"), curve("b", "f"), curve("a", "g", prediction=0), curve("b", "g")]
-    assert list(choose(rows, per_class=5, classes=None)) == [("s.tar", "b")]
-    assert choose(rows[::-1], per_class=5, classes=None) == choose(rows, per_class=5, classes=None)
+    assert list(choose_images(rows, per_class=5, classes=None)) == [("s.tar", "b")]
+    assert choose_images(rows[::-1], per_class=5, classes=None) == choose_images(
+        rows, per_class=5, classes=None
+    )
 
 
 def test_share_of_players_in_the_half_of_the_label():
     def inside(key, order, n_players=16):
-        return _inside({"n_players": n_players, "order": order, "phase_a": 1, "key": key})
+        return _measure_fraction_in_label_half(
+            {"n_players": n_players, "order": order, "phase_a": 1, "key": key}
+        )
 
     left, right = [15, 0, 1, 4], [15, 2, 3, 7]  # the first pick belongs to phase A
     assert inside("x_left", left) == inside("x_right", right) == 1

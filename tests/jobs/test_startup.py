@@ -9,8 +9,9 @@ import yaml
 from PIL import Image
 
 from jobs import demo
-from pipeline.components import accepted
-from pipeline.config.typed import kind_of, stated
+from pipeline.components import get_argument_types
+from pipeline.config.class_fields import read_dataclass_fields
+from pipeline.config.override_values import get_setting_kind
 from pipeline.data.packers.demo import Demo
 from tests.support.processes import ROOT
 
@@ -86,11 +87,11 @@ print(*sys.modules)
 @pytest.mark.thorough
 def test_the_demo_begins_with_a_picture(tmp_path):
     photograph, place = str(next(Demo().entries()).image), tmp_path / "new" / "first.png"
-    assert demo.pictured(photograph, str(place)) == str(place)
+    assert demo.save_example_figure(photograph, str(place)) == str(place)
     with Image.open(place) as picture:
         assert picture.format == "PNG" and picture.width > 2 * picture.height
     drawn = place.stat().st_mtime_ns
-    demo.pictured(photograph, str(place))
+    demo.save_example_figure(photograph, str(place))
     assert place.stat().st_mtime_ns == drawn
 
 
@@ -110,16 +111,16 @@ def targets() -> list[str]:
 
 @pytest.mark.parametrize("target", targets())
 def test_source_states_the_types_that_classes_have(target):
-    said = stated(target)
+    said = read_dataclass_fields(target)
     if said is None:
         assert target.startswith("pipeline.data.")  # which is quickly imported
         return
-    real = accepted({"_target_": target})
-    assert {name: kind_of(one.kind) for name, one in said.items()} == {
-        name: kind_of(one) for name, one in real.items()
+    real = get_argument_types({"_target_": target})
+    assert {name: get_setting_kind(one.annotation) for name, one in said.items()} == {
+        name: get_setting_kind(one) for name, one in real.items()
     }
 
 
 def test_classes_of_other_packages_speak_for_themselves():
     for target in ("mypkg.parts.Pairs", "pipeline.nothing.There", "pipeline.models.Nothing"):
-        assert stated(target) is None
+        assert read_dataclass_fields(target) is None

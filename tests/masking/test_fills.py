@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 import torch
 
-from pipeline.data.images import decode
+from pipeline.data.images import decode_image
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
 from pipeline.game.session import ImageSession
@@ -25,7 +25,9 @@ pytestmark = pytest.mark.usefixtures("one_thread")
 
 @pytest.fixture(scope="module")
 def images(tiny_model, photographs):
-    return [tiny_model.transform(decode(encoded)) for encoded in list(photographs.values())[:4]]
+    return [
+        tiny_model.transform(decode_image(encoded)) for encoded in list(photographs.values())[:4]
+    ]
 
 
 def raw(model, image_CHW):

@@ -7,9 +7,9 @@ from scipy.sparse import coo_matrix
 from scipy.sparse.linalg import spsolve
 
 from pipeline.errors import UsageError
-from pipeline.masking import Shown
+from pipeline.masking import ImageCoalitions
 from pipeline.masking.linear_imputation import LinearImputation
-from pipeline.masking.multigrid import filled
+from pipeline.masking.multigrid import fill_harmonically
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.games import logits, prepared
 
@@ -66,7 +66,7 @@ def masks(height, width):
 @pytest.mark.parametrize("sides", [(64, 64), (57, 46), (9, 7), (20, 64)])
 def test_filled_is_what_a_direct_solver_finds(sides):
     x_CHW, hidden_BHW = image(*sides), torch.stack(list(masks(*sides)))
-    found_BCHW = filled(x_CHW.expand(len(hidden_BHW), -1, -1, -1), hidden_BHW, 2.0)
+    found_BCHW = fill_harmonically(x_CHW.expand(len(hidden_BHW), -1, -1, -1), hidden_BHW, 2.0)
     for found_CHW, hidden_HW in zip(found_BCHW, hidden_BHW, strict=True):
         if hidden_HW.all() or not hidden_HW.any():
             continue
@@ -79,10 +79,10 @@ def test_filled_is_what_a_direct_solver_finds(sides):
 def test_everything_hidden_is_zero_and_a_row_does_not_depend_on_the_others():
     x_CHW, hidden_BHW = image(48, 48), torch.stack(list(masks(48, 48)))
     hidden_BHW[0] = True
-    found_BCHW = filled(x_CHW.expand(len(hidden_BHW), -1, -1, -1), hidden_BHW)
+    found_BCHW = fill_harmonically(x_CHW.expand(len(hidden_BHW), -1, -1, -1), hidden_BHW)
     assert found_BCHW[0].abs().max() == 0
     for found_CHW, hidden_HW in zip(found_BCHW, hidden_BHW, strict=True):
-        assert torch.equal(found_CHW, filled(x_CHW[None], hidden_HW[None])[0])
+        assert torch.equal(found_CHW, fill_harmonically(x_CHW[None], hidden_HW[None])[0])
 
 
 def test_noise_is_that_of_raw_pixels_on_hidden_ones_and_equal_rows_are_equal(tiny_model):
@@ -90,15 +90,17 @@ def test_noise_is_that_of_raw_pixels_on_hidden_ones_and_equal_rows_are_equal(tin
     visible_CN = torch.zeros(3, 16, dtype=torch.bool)
     visible_CN[:2, 5] = True
     ready = prepared(tiny_model, LinearImputation(), x_CHW, regions_HW)
-    shown_CCHW = LinearImputation().compose(tiny_model, [Shown(ready, visible_CN)])
+    shown_CCHW = LinearImputation().compose(tiny_model, [ImageCoalitions(ready, visible_CN)])
     assert torch.equal(shown_CCHW[0], shown_CCHW[1])
     assert torch.equal(shown_CCHW[0][:, regions_HW == 5], x_CHW[:, regions_HW == 5])
-    plain_CCHW = LinearImputation(noise=0.0).compose(tiny_model, [Shown(ready, visible_CN)])
+    plain_CCHW = LinearImputation(noise=0.0).compose(
+        tiny_model, [ImageCoalitions(ready, visible_CN)]
+    )
     noise_CHW = (shown_CCHW - plain_CCHW)[0][:, regions_HW != 5]
     std = torch.tensor(tiny_model.preprocessing["std"])
     torch.testing.assert_close(noise_CHW.std(1) * std, torch.full((3,), 0.01), rtol=0.03, atol=0)
     assert plain_CCHW[2].abs().max() == 0
-    other_CCHW = LinearImputation(seed=1).compose(tiny_model, [Shown(ready, visible_CN)])
+    other_CCHW = LinearImputation(seed=1).compose(tiny_model, [ImageCoalitions(ready, visible_CN)])
     assert not torch.equal(other_CCHW, shown_CCHW)
 
 
@@ -107,7 +109,7 @@ def test_images_share_batches(tiny_model):
     masking, coalitions_CN = LinearImputation(), torch.tensor([[True, False, False, True]] * 2)
     both = [prepared(tiny_model, masking, f * image(160, 160), regions_HW) for f in (1.0, 0.5)]
     with torch.inference_mode():
-        parts = [Shown(ready, coalitions_CN) for ready in both]
+        parts = [ImageCoalitions(ready, coalitions_CN) for ready in both]
         together_BK = tiny_model.classify(masking.encode(tiny_model, parts))
         for i, ready in enumerate(both):
             alone_CK = logits(tiny_model, masking, ready, coalitions_CN)

@@ -7,7 +7,7 @@ from pipeline.masking.blur import Blur
 from pipeline.masking.linear_imputation import LinearImputation
 from pipeline.masking.mean import Mean
 from pipeline.masking.zero import Zero
-from pipeline.players import fractions
+from pipeline.players import compute_area_fractions
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.games import logits, prepared
 
@@ -21,7 +21,7 @@ def test_patches_are_numbered_row_by_row():
     assert regions_HW[0, 159] == 3
     assert regions_HW[159, 0] == 12
     assert regions_HW[45, 85] == 1 * 4 + 2
-    assert fractions(regions_HW).tolist() == [1 / 16] * 16
+    assert compute_area_fractions(regions_HW).tolist() == [1 / 16] * 16
 
 
 def test_a_grid_that_does_not_divide_names_those_that_do():

@@ -132,8 +132,8 @@ def test_a_search_spends_the_tokens_that_its_rows_show(objective):
 
     def search():
         session = ImageSession(vit, View(image(vit), vit.preprocessing), regions(vit), "")
-        yield from session.meet(TokenDrop(), 0)
-        game = yield from session.open(TokenDrop())
+        yield from session.evaluate_full_image(TokenDrop(), 0)
+        game = yield from session.open_game(TokenDrop())
         return (yield from session.play(moxi(objective).explain(game), TokenDrop()))
 
     engine = Engine(vit)

@@ -2,8 +2,8 @@ import pytest
 import torch
 
 from pipeline.errors import UsageError
-from pipeline.methods import from_heatmap
-from pipeline.methods.attention_relevance import AttentionRelevance, relevance
+from pipeline.methods import rank_players_by_heatmap
+from pipeline.methods.attention_relevance import AttentionRelevance, propagate_relevance
 from pipeline.models.timm import TimmModel
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.games import sharpened
@@ -55,8 +55,8 @@ def test_three_tokens_in_two_layers_by_hand():
     # 3 at (0, 1), 2 at (0, 2)
     once = [[1.0, 1.0, 0.0], [0.1, 1.0, 0.0], [1.0, 0.0, 1.0]]
     twice = [[1 + 0.3 + 2.0, 1 + 3.0, 2.0], *once[1:]]
-    torch.testing.assert_close(relevance([first])[0], torch.tensor(once))
-    torch.testing.assert_close(relevance([first, second])[0], torch.tensor(twice))
+    torch.testing.assert_close(propagate_relevance([first])[0], torch.tensor(once))
+    torch.testing.assert_close(propagate_relevance([first, second])[0], torch.tensor(twice))
 
 
 def relevance_by_hand(vit, image_CHW, target: int) -> torch.Tensor:
@@ -89,7 +89,9 @@ def test_heat_is_the_relevance_of_patches(vit):
         product_LL = relevance_by_hand(module, image_CHW, target)
         rows = product_LL[0] if module.global_pool == "token" else product_LL[prefix:].mean(0)
         heat_L = (rows[prefix:] / rows[prefix:].max()).float()
-        attribution = from_heatmap(found_HW, PatchGrid(grid=grid[0]).cut(*vit.input_hw), 1)
+        attribution = rank_players_by_heatmap(
+            found_HW, PatchGrid(grid=grid[0]).cut(*vit.input_hw), 1
+        )
         assert attribution.scores_N is not None
         torch.testing.assert_close(attribution.scores_N.float(), heat_L, atol=1e-4, rtol=1e-3)
     other_BHW = AttentionRelevance().heatmaps(vit, x_BCHW, [1, 2])

@@ -18,10 +18,10 @@ from timm.models.vision_transformer import VisionTransformer
 from torch.nn.functional import interpolate
 from torch.testing import assert_close
 
-from pipeline.data.images import decode
+from pipeline.data.images import decode_image
 from pipeline.errors import UsageError
-from pipeline.methods import from_heatmap
-from pipeline.methods.cams import KINDS, Cam, EigenCam
+from pipeline.methods import rank_players_by_heatmap
+from pipeline.methods.cams import CAM_EXTRACTORS, Cam, EigenCam
 from pipeline.methods.gradcam import GradCam
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.timm import TimmModel
@@ -63,8 +63,8 @@ def oracle(kind, model, x_BCHW, targets) -> np.ndarray:
 def agreement(found_HW: torch.Tensor, expected_HW: np.ndarray) -> tuple[float, float]:
     """Spearman's correlation of the means of 7 x 7 regions, and of pixels."""
     regions_HW = PatchGrid(grid=7).cut(*found_HW.shape)
-    mine = from_heatmap(found_HW, regions_HW, 1).scores_N
-    theirs = from_heatmap(torch.from_numpy(expected_HW), regions_HW, 1).scores_N
+    mine = rank_players_by_heatmap(found_HW, regions_HW, 1).scores_N
+    theirs = rank_players_by_heatmap(torch.from_numpy(expected_HW), regions_HW, 1).scores_N
     pixels = spearmanr(found_HW.flatten(), expected_HW.flatten())
     return spearmanr(mine, theirs).statistic, pixels.statistic
 
@@ -78,7 +78,9 @@ def backbone(request):
 @pytest.fixture(scope="module")
 def shown(backbone, photographs):
     """Five photographs as the model sees them, and what it takes them for."""
-    x_BCHW = torch.stack([backbone.transform(decode(photographs[name])) for name in PHOTOGRAPHS])
+    x_BCHW = torch.stack(
+        [backbone.transform(decode_image(photographs[name])) for name in PHOTOGRAPHS]
+    )
     with torch.no_grad():
         return x_BCHW, backbone.logits(x_BCHW).argmax(1).tolist()
 
@@ -152,7 +154,7 @@ def layer(model, image_CHW, target):
     return maps, slopes
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", CAM_EXTRACTORS)
 def test_maps_are_their_definition(kind, tiny):
     size = tiny.preprocessing["input_size"]
     x_BCHW = torch.randn(3, *size, generator=torch.Generator().manual_seed(1))

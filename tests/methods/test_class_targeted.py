@@ -1,6 +1,6 @@
 import torch
 
-from pipeline.game import Coalitions, Game, Outputs, drive
+from pipeline.game import Coalitions, Game, Outputs, drive_coroutine
 from pipeline.methods.class_targeted import ClassTargeted
 
 # players 0-2 carry class 0, players 3-4 class 1; class 2 is everywhere alike
@@ -24,7 +24,7 @@ def explain(weights_KN: torch.Tensor, target: int):
         logits_CK = coalitions_CN.double() @ weights_KN.T
         others = [k for k in range(len(weights_KN)) if k != target]
         odds_C = logits_CK[:, target] - logits_CK[:, others].logsumexp(1)
-        return Outputs.of(
+        return Outputs.from_tensors(
             classes=classes,
             logits_CT=logits_CK[:, list(classes)],
             log_odds_CT=odds_C[:, None].expand(-1, len(classes)),
@@ -33,7 +33,7 @@ def explain(weights_KN: torch.Tensor, target: int):
 
     ends = answer(Coalitions(torch.tensor([[False] * n, [True] * n])))
     coroutine = ClassTargeted().explain(Game(n_players=n, key="", ends=ends))
-    return drive(coroutine, answer)["deletion"]
+    return drive_coroutine(coroutine, answer)["deletion"]
 
 
 def test_phase_b_finds_the_players_of_a_class_that_was_not_predicted():

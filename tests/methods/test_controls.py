@@ -5,7 +5,7 @@ from torch.testing import assert_close
 from torchvision.transforms.functional import gaussian_blur
 
 from pipeline.errors import UsageError
-from pipeline.game import Game, Outputs, drive
+from pipeline.game import Game, Outputs, drive_coroutine
 from pipeline.methods.controls import BlurredRandom, CenterGaussian
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
@@ -17,7 +17,7 @@ def game(key: str = "key", grid: int = 5, height: int = 40, width: int = 60) -> 
     return Game(
         n_players=grid**2,
         key=key,
-        ends=Outputs.of((0,), empty, empty, empty[:, 0]),
+        ends=Outputs.from_tensors((0,), empty, empty, empty[:, 0]),
         view=View(torch.zeros(3, height, width), preprocessing),
         regions_HW=PatchGrid(grid=grid).cut(height, width),
     )
@@ -25,7 +25,7 @@ def game(key: str = "key", grid: int = 5, height: int = 40, width: int = 60) -> 
 
 def explained(method, game: Game):
     """What it finds; it asks nothing."""
-    found = drive(method.explain(game), lambda ask: pytest.fail("a control asks nothing"))
+    found = drive_coroutine(method.explain(game), lambda ask: pytest.fail("a control asks nothing"))
     assert found["insertion"] is found["deletion"] and found["insertion"].evaluations == 0
     return found["insertion"]
 
@@ -33,7 +33,9 @@ def explained(method, game: Game):
 def test_heat_falls_with_the_distance_from_the_centre():
     found = explained(CenterGaussian(), game())
     assert found.order[0] == 12 and sorted(found.order[-4:]) == [0, 4, 20, 24]
-    heat_HW = drive(CenterGaussian(sigma=0.5).heat(torch.zeros(3, 41, 61), 0), pytest.fail)
+    heat_HW = drive_coroutine(
+        CenterGaussian(sigma=0.5).heat(torch.zeros(3, 41, 61), 0), pytest.fail
+    )
     assert float(heat_HW[20, 30]) == 1
     expected = np.exp(-((10 / 41) ** 2 + (15 / 61) ** 2) / 2 / 0.5**2)
     assert float(heat_HW[10, 45]) == pytest.approx(expected)

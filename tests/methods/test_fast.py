@@ -7,14 +7,14 @@ import pytest
 import torch
 
 from pipeline.api import explain
-from pipeline.api.presets import preset
-from pipeline.components import content, fingerprint
+from pipeline.api.presets import build_preset
+from pipeline.components import compute_fingerprint, describe_component
 from pipeline.errors import UsageError
 from pipeline.game import Game, Outputs
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
 from pipeline.methods import play
-from pipeline.methods.fast import FEW, Fast, Quality, search_for
+from pipeline.methods.fast import MAX_PLAYERS_FOR_GREEDY, Fast, Quality, select_search
 from pipeline.searches.greedy import Greedy
 from pipeline.searches.probes.stale import Stale
 from tests.searches.test_backward import SCORES, agrees_with_greedy, is_of_its_order
@@ -22,7 +22,7 @@ from tests.searches.test_screened import small_vit
 from tests.searches.test_searches import Curved
 from tests.support.games import moxi
 
-ENDS = Outputs.of((0,), torch.zeros(2, 1), torch.zeros(2, 1), torch.zeros(2), 2)
+ENDS = Outputs.from_tensors((0,), torch.zeros(2, 1), torch.zeros(2, 1), torch.zeros(2), 2)
 
 
 def game(n_players, **settings) -> Game:
@@ -50,8 +50,8 @@ def game(n_players, **settings) -> Game:
     ],
 )
 def test_it_is_the_preset_that_benchmarks_recommend(settings, n_players, objective, name, changes):
-    expected = replace(preset("methods", name).search, **changes)
-    assert search_for(game(n_players, **settings), objective, "good") == expected
+    expected = replace(build_preset("methods", name).search, **changes)
+    assert select_search(game(n_players, **settings), objective, "good") == expected
 
 
 @pytest.mark.parametrize("objective", SCORES)
@@ -59,7 +59,7 @@ def test_it_is_the_preset_that_benchmarks_recommend(settings, n_players, objecti
 def test_orders_are_whole_and_agree_with_greedy_search_where_that_is_right(quality, objective):
     method = Fast(quality=quality)
     agrees_with_greedy(method, objective)
-    for n_players in (FEW + 1, 23):
+    for n_players in (MAX_PLAYERS_FOR_GREEDY + 1, 23):
         played = Curved(n_players, 3, once=False)
         found = play(method, played, n_players)
         is_of_its_order(found[objective], played, objective)
@@ -70,14 +70,14 @@ def test_few_players_are_searched_exactly():
     played = Curved(9, 0, once=False)
     found = play(Fast(), played, 9)["insertion"]
     assert found.order == play(moxi("insertion"), played, 9)["insertion"].order
-    assert isinstance(search_for(game(FEW), "insertion", "good"), Greedy)
+    assert isinstance(select_search(game(MAX_PLAYERS_FOR_GREEDY), "insertion", "good"), Greedy)
 
 
 @pytest.mark.thorough
 def test_a_vision_transformer_is_probed_where_its_tokens_are_dropped():
     vit = small_vit()
     image_CHW = torch.randn(3, *vit.input_hw, generator=torch.Generator().manual_seed(0))
-    backward = preset("methods", "moxi_backward")
+    backward = build_preset("methods", "moxi_backward")
     backward = replace(backward, search=replace(backward.search, risk=0.002))
     for masking, same in (("token_drop", "moxi_both_ends"), ("zero", backward)):
         orders = [
@@ -89,10 +89,12 @@ def test_a_vision_transformer_is_probed_where_its_tokens_are_dropped():
 
 
 def test_rows_are_known_by_the_searches_that_made_them(monkeypatch):
-    address = fingerprint(content(Fast()))
-    assert address != fingerprint(content(Fast(quality="exact")))
+    address = compute_fingerprint(describe_component(Fast()))
+    assert address != compute_fingerprint(describe_component(Fast(quality="exact")))
     monkeypatch.setattr(Greedy, "version", 9)
-    assert address != fingerprint(content(Fast()))  # few players are searched by it
+    assert address != compute_fingerprint(
+        describe_component(Fast())
+    )  # few players are searched by it
 
 
 def test_an_unknown_quality_is_refused():
@@ -101,8 +103,12 @@ def test_an_unknown_quality_is_refused():
 
 
 def test_smdl_is_searched_by_what_is_cheap_and_as_good():
-    method, exact, cheap = (preset("methods", name) for name in ("smdl_fast", "smdl", "smdl_core"))
-    assert method.method(23) == cheap and method.method(FEW) == exact
+    method, exact, cheap = (
+        build_preset("methods", name) for name in ("smdl_fast", "smdl", "smdl_core")
+    )
+    assert method.method(23) == cheap and method.method(MAX_PLAYERS_FOR_GREEDY) == exact
     assert replace(method, quality="exact").method(23) == exact
     assert method.objectives == ("insertion", "deletion")
-    assert fingerprint(content(method)) != fingerprint(content(replace(method, quality="exact")))
+    assert compute_fingerprint(describe_component(method)) != compute_fingerprint(
+        describe_component(replace(method, quality="exact"))
+    )

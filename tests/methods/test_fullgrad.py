@@ -8,9 +8,9 @@ from torch.nn.functional import interpolate
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.methods.fullgrad import FullGrad
-from pipeline.models.loading import ready
-from pipeline.models.relevance import bias_gradients
-from tests.support.small_cnns import NAMES, SIDE, logits, network
+from pipeline.models.loading import prepare_model
+from pipeline.models.relevance import record_bias_contributions
+from tests.support.small_cnns import NAMES, SIDE, build_cnn, compute_logits
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -18,10 +18,10 @@ pytestmark = pytest.mark.usefixtures("one_thread")
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", NAMES)
 def test_image_and_biases_add_up_to_the_logit(name):
-    module, x_BCHW = network(name), torch.randn(2, 3, SIDE, SIDE).double().requires_grad_(True)
+    module, x_BCHW = build_cnn(name), torch.randn(2, 3, SIDE, SIDE).double().requires_grad_(True)
     parts = []
-    with bias_gradients(lambda part: parts.append(part.flatten(1).sum(1))):
-        logit_B = logits(module, x_BCHW)[:, 1]
+    with record_bias_contributions(lambda part: parts.append(part.flatten(1).sum(1))):
+        logit_B = compute_logits(module, x_BCHW)[:, 1]
     logit_B.sum().backward()
     assert x_BCHW.grad is not None
     of_image_B = (x_BCHW * x_BCHW.grad).detach().sum((1, 2, 3))
@@ -55,7 +55,7 @@ def test_the_map_adds_up_what_hooks_see_at_each_layer():
             large = interpolate(one[None], (24, 24), mode="bilinear")
             expected_BHW[b] += large[0].sum(0)
 
-    model = ready(
+    model = prepare_model(
         module,
         name="small",
         weights_hash="",

@@ -4,7 +4,12 @@ from torch.nn.functional import cosine_similarity
 
 from pipeline.errors import UsageError
 from pipeline.methods.grad_eclip import GradEclip
-from tests.support.plain_transformers import family, images, maps_are, model
+from tests.support.plain_transformers import (
+    assert_heatmaps_match,
+    build_family,
+    make_images,
+    wrap_as_model,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -28,10 +33,10 @@ def by_hand(vit, x_1CHW: torch.Tensor, target: int) -> torch.Tensor:
 
 
 def test_heat_is_what_the_class_token_takes():
-    maps_are(by_hand, GradEclip(), family("timm ViT").module)
+    assert_heatmaps_match(by_hand, GradEclip(), build_family("timm ViT").module)
 
 
 @pytest.mark.parametrize("name", ["timm SigLIP", "timm Eva, average", "transformers DINOv2"])
 def test_heads_that_read_patches_are_refused(name):
     with pytest.raises(UsageError, match=r"^grad_eclip: the head of [^\n]*patches[^\n]*legrad\]$"):
-        GradEclip().heatmaps(model(family(name).module), images(1), [0])
+        GradEclip().heatmaps(wrap_as_model(build_family(name).module), make_images(1), [0])

@@ -2,9 +2,9 @@ import pytest
 import torch
 from torch.nn.functional import interpolate
 
-from pipeline.game import Game, Outputs, drive
-from pipeline.methods import from_heatmap
-from pipeline.methods.gradcam import GradCam, first_component
+from pipeline.game import Game, Outputs, drive_coroutine
+from pipeline.methods import rank_players_by_heatmap
+from pipeline.methods.gradcam import GradCam, project_on_first_component
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
@@ -98,14 +98,14 @@ def test_first_component_of_one_pattern_is_that_pattern(sign):
     weighted_BDhw = a_BD[:, :, None, None] * s_Bhw[:, None]
     plain_Bhw = weighted_BDhw.sum(1).relu()
     plain_Bhw /= plain_Bhw.amax((1, 2), keepdim=True)
-    torch.testing.assert_close(first_component(weighted_BDhw), plain_Bhw)
+    torch.testing.assert_close(project_on_first_component(weighted_BDhw), plain_Bhw)
     offset_BDhw = weighted_BDhw + torch.randn(3, 8, 1, 1, generator=generator)
-    torch.testing.assert_close(first_component(offset_BDhw), plain_Bhw)
+    torch.testing.assert_close(project_on_first_component(offset_BDhw), plain_Bhw)
 
 
 def test_first_component_of_nothing_is_nothing():
-    assert first_component(torch.zeros(2, 3, 4, 4)).abs().max() == 0
-    assert first_component(torch.full((2, 3, 4, 4), torch.nan)).abs().max() == 0
+    assert project_on_first_component(torch.zeros(2, 3, 4, 4)).abs().max() == 0
+    assert project_on_first_component(torch.full((2, 3, 4, 4), torch.nan)).abs().max() == 0
 
 
 def test_aug_smooth_is_the_mean_over_flips_and_factors(vit):
@@ -163,18 +163,18 @@ def test_evaluations_count_the_forwards(tiny_model, aug_smooth, forwards):
     game = Game(
         n_players=16,
         key="key",
-        ends=Outputs.of((0,), empty, empty, empty[:, 0]),
+        ends=Outputs.from_tensors((0,), empty, empty, empty[:, 0]),
         view=View(image_CHW, tiny_model.preprocessing),
         regions_HW=PatchGrid(grid=4).cut(160, 160),
     )
-    found = drive(method.explain(game), lambda request: [heatmap_HW] * len(request.rows))
+    found = drive_coroutine(method.explain(game), lambda request: [heatmap_HW] * len(request.rows))
     assert found["insertion"].evaluations == forwards
 
 
 def test_order_of_a_heatmap_is_by_region_means():
     regions_HW = PatchGrid(grid=2).cut(4, 4)
     heat_HW = torch.tensor([[0, 0, 9, 9], [0, 0, 9, 9], [5, 5, 5, 5], [5, 5, 5, 5.0]])
-    found = from_heatmap(heat_HW, regions_HW, evaluations=1)
+    found = rank_players_by_heatmap(heat_HW, regions_HW, evaluations=1)
     assert found.order == [1, 2, 3, 0]
     assert found.scores_N.tolist() == [0, 9, 5, 5]
 
@@ -182,4 +182,4 @@ def test_order_of_a_heatmap_is_by_region_means():
 @pytest.mark.parametrize("bad", [torch.ones(4, 4), torch.full((4, 4), torch.nan)])
 def test_a_map_that_ranks_nothing_is_an_error(bad):
     with pytest.raises(ValueError, match="heatmap"):
-        from_heatmap(bad, PatchGrid(grid=2).cut(4, 4), evaluations=1)
+        rank_players_by_heatmap(bad, PatchGrid(grid=2).cut(4, 4), evaluations=1)

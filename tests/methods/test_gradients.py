@@ -13,10 +13,10 @@ from torch.testing import assert_close
 from pipeline import methods
 from pipeline.errors import UsageError
 from pipeline.masking.black import Black
-from pipeline.methods import Gradients
+from pipeline.methods import GradientSumProgram
+from pipeline.methods.image_copies import ImageCopies
 from pipeline.methods.input_x_gradient import InputXGradient
 from pipeline.methods.integrated_gradients import IntegratedGradients
-from pipeline.methods.readings import Places
 from pipeline.methods.smoothgrad import SmoothGrad
 from pipeline.models import Model
 from tests.support.games import heats
@@ -128,7 +128,7 @@ def test_maps_do_not_depend_on_how_points_are_batched(curved, images, method):
 
 def test_noise_belongs_to_seed_and_image(curved, images):
     def points(method, image_CHW, places):
-        return method.points(curved, Places(image_CHW, 0, np.array(places)))
+        return method.points(curved, ImageCopies(image_CHW, 0, np.array(places)))
 
     method, image_CHW = SmoothGrad(noise=0.2), torch.zeros(3, 12, 12)
     image_CHW[0, 0, 0] = 10.0
@@ -146,13 +146,13 @@ def test_noise_belongs_to_seed_and_image(curved, images):
 def test_no_batch_is_larger_than_the_budget(curved, images):
     asked = []
 
-    class Watched(Gradients):
+    class Watched(GradientSumProgram):
         def launch(self, model, pieces, spent):
             asked.append(sum(map(len, pieces)))
             return super().launch(model, pieces, spent)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(methods, "Gradients", Watched)
+        patch.setattr(methods, "GradientSumProgram", Watched)
         heats(curved, IntegratedGradients(), images, [0, 1, 2], tokens_per_batch=30)
     assert max(asked) == 10 and sum(asked) == 3 * 80  # three tokens a row
 

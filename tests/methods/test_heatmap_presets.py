@@ -5,8 +5,8 @@ import torch
 from safetensors.torch import save_file
 from torch import nn
 
-from pipeline.api.presets import settings
-from pipeline.game import Game, Outputs, drive
+from pipeline.api.presets import load_preset_settings
+from pipeline.game import Game, Outputs, drive_coroutine
 from pipeline.models import Model
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.timm import TimmModel
@@ -38,12 +38,12 @@ WIDTHS = {"test_efficientnet": 256, "test_vit": 64}
 
 
 def method(name: str):
-    node = settings("methods", name)
+    node = load_preset_settings("methods", name)
     if name in FEWER:
         node[name]["forwards"] = FEWER[name]
     if name == "occlusion":
         node[name] |= {"patch": 20, "stride": 20}
-    return work.methods({"methods": node})[name]
+    return work.build_methods({"methods": node})[name]
 
 
 @pytest.fixture(scope="module", params=["test_efficientnet", "test_vit", "dual test_vit"])
@@ -104,7 +104,7 @@ def test_a_map_that_ranks_nothing_is_an_error(name):
     game = Game(
         n_players=4,
         key="key",
-        ends=Outputs.of((1,), nothing, nothing, nothing[:, 0]),
+        ends=Outputs.from_tensors((1,), nothing, nothing, nothing[:, 0]),
         view=View(image_CHW, preprocessing),
         regions_HW=PatchGrid(grid=2).cut(48, 48),
     )
@@ -114,4 +114,4 @@ def test_a_map_that_ranks_nothing_is_an_error(name):
         return request.program.answer(landed, [request.rows])[0]
 
     with pytest.raises(ValueError, match="heatmap is constant"):
-        drive(method(name).explain(game), answer)
+        drive_coroutine(method(name).explain(game), answer)

@@ -3,15 +3,20 @@ import torch
 from torchcam.methods import LeGrad as TorchcamLeGrad
 
 from pipeline.methods.legrad import LeGrad
-from tests.support.plain_transformers import family, images, maps_are, model
+from tests.support.plain_transformers import (
+    assert_heatmaps_match,
+    build_family,
+    make_images,
+    wrap_as_model,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
 
 def test_maps_are_those_of_torchcam():
     """Which has them for torchvision's network."""
-    module, x_BCHW, targets = family("torchvision ViT").module, images(3), [1, 3, 2]
-    found_Bhw = LeGrad().heatmaps(model(module), x_BCHW, targets)[:, ::4, ::4]
+    module, x_BCHW, targets = build_family("torchvision ViT").module, make_images(3), [1, 3, 2]
+    found_Bhw = LeGrad().heatmaps(wrap_as_model(module), x_BCHW, targets)[:, ::4, ::4]
     with TorchcamLeGrad(module, list(module.encoder.layers)) as cam:  # type: ignore[attr-defined]
         (expected_Bhw,) = cam(targets, module(x_BCHW), normalized=False)
     expected_Bhw = expected_Bhw / expected_Bhw.amax((1, 2), keepdim=True)
@@ -36,17 +41,17 @@ def by_hand(vit, x_1CHW: torch.Tensor, target: int) -> torch.Tensor:
 
 @pytest.mark.parametrize("name", ["timm ViT", "timm SigLIP"])
 def test_each_layer_is_read_by_itself(name):
-    maps_are(by_hand, LeGrad(), family(name).module)
+    assert_heatmaps_match(by_hand, LeGrad(), build_family(name).module)
 
 
 def test_it_costs_one_forward_and_one_backward_an_image():
-    module, rows = family("timm ViT").module, []
+    module, rows = build_family("timm ViT").module, []
     for block in module.blocks:  # type: ignore[union-attr]
         block.mlp.register_forward_hook(lambda _, __, x_BLD: rows.append(("forward", len(x_BLD))))
         block.mlp.register_full_backward_hook(lambda _, __, by: rows.append(("back", len(by[0]))))
-    found = model(module)
-    LeGrad().heatmaps(found, images(1), [0])  # looks into the network
+    found = wrap_as_model(module)
+    LeGrad().heatmaps(found, make_images(1), [0])  # looks into the network
     rows.clear()
-    LeGrad().heatmaps(found, images(2), [0, 1])
+    LeGrad().heatmaps(found, make_images(2), [0, 1])
     assert rows == [("forward", 2)] * 3 + [("back", 2)] * 3
     assert LeGrad().most_forwards(49) == 1

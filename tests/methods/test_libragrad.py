@@ -9,7 +9,7 @@ from torch import nn
 from pipeline.api import explain
 from pipeline.methods.libragrad import LibraGrad
 from pipeline.methods.saliency import Saliency
-from pipeline.models.balance import balanced
+from pipeline.models.balanced_gradients import balance_gradients
 from tests.support import small_transformers, tiny_language_models
 
 ADDED = (
@@ -43,7 +43,7 @@ def total(module: nn.Module, x_BCHW: torch.Tensor) -> tuple[float, float]:
 def network(name: str) -> nn.Module:
     torch.manual_seed(0)
     if name == "transformers":
-        return small_transformers.network("ViT")
+        return small_transformers.build_classifier("ViT")
     if name == "mixer":
         small = {"img_size": 32, "patch_size": 8, "embed_dim": 32, "num_blocks": 2}
         kind = timm.models.mlp_mixer.MlpMixer(num_classes=5, **small)
@@ -65,7 +65,7 @@ def test_everything_sums_up_to_the_logit(name):
     module, x_BCHW = module.double(), torch.randn(1, 3, size, size).double()
     with torch.no_grad():
         plain = module(x_BCHW)
-    with balanced(module):
+    with balance_gradients(module):
         logit, found = total(module, x_BCHW)
     assert logit == pytest.approx(float(getattr(plain, "logits", plain)[0, 1]), rel=1e-6)
     assert found == pytest.approx(logit, rel=1e-6)
@@ -76,7 +76,7 @@ def test_everything_sums_up_to_the_logit(name):
 @pytest.mark.parametrize("kind", ["idefics3", "gemma3"])
 def test_a_language_model_gives_its_logit_back_to_its_tokens(kind):
     """Llama and Gemma, whose layers have no biases."""
-    network, _ = tiny_language_models.made(kind)
+    network, _ = tiny_language_models.build_language_model(kind)
     network = network.double().eval()
     for weights in network.parameters():
         nn.init.normal_(weights, std=0.2)
@@ -86,7 +86,7 @@ def test_a_language_model_gives_its_logit_back_to_its_tokens(kind):
     def logit() -> torch.Tensor:
         return network.lm_head(network.model.get_decoder()(inputs_embeds=x_1LD)[0])[0, -1, 3]
 
-    with balanced(network):
+    with balance_gradients(network):
         given = logit()
     assert float(given) == pytest.approx(float(logit()), rel=1e-6)
     (slope_1LD,) = torch.autograd.grad(given, x_1LD)
@@ -106,7 +106,7 @@ class Cosines(nn.Module):
 
 def test_cosines_sum_up_as_well():
     module, x_BCHW = Cosines().double(), torch.randn(1, 3, 2, 2).double()
-    with balanced(module):
+    with balance_gradients(module):
         logit, found = total(module, x_BCHW)
     assert found == pytest.approx(logit, rel=1e-6)
 

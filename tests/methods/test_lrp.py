@@ -11,8 +11,8 @@ from zennit.types import Linear as LinearLayer
 
 from pipeline.api import explain
 from pipeline.methods.lrp import Lrp
-from pipeline.models.relevance import relevance
-from tests.support.small_cnns import NAMES, SIDE, is_bias, logits, network
+from pipeline.models.relevance import propagate_relevance
+from tests.support.small_cnns import NAMES, SIDE, build_cnn, compute_logits, is_bias
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -20,8 +20,8 @@ pytestmark = pytest.mark.usefixtures("one_thread")
 def propagated(module: nn.Module, x_BCHW: Tensor, gamma: float, epsilon: float = 1e-9) -> Tensor:
     """Relevance of each value of the image for class 1."""
     x_BCHW = x_BCHW.clone().requires_grad_(True)
-    with relevance(gamma, epsilon):
-        logits(module, x_BCHW)[:, 1].sum().backward()
+    with propagate_relevance(gamma, epsilon):
+        compute_logits(module, x_BCHW)[:, 1].sum().backward()
     assert x_BCHW.grad is not None
     return x_BCHW.detach() * x_BCHW.grad
 
@@ -29,12 +29,12 @@ def propagated(module: nn.Module, x_BCHW: Tensor, gamma: float, epsilon: float =
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", NAMES)
 def test_without_biases_relevance_adds_up_to_the_logit(name):
-    module, x_BCHW = network(name), torch.randn(2, 3, SIDE, SIDE).double()
+    module, x_BCHW = build_cnn(name), torch.randn(2, 3, SIDE, SIDE).double()
     with torch.no_grad():
         for path, values in [*module.named_parameters(), *module.named_buffers()]:
             if is_bias(path):
                 values.zero_()
-        plain_B = logits(module, x_BCHW)[:, 1]
+        plain_B = compute_logits(module, x_BCHW)[:, 1]
     assert plain_B.abs().min() > 1e-4
     for gamma in (0.0, 0.25):
         total_B = propagated(module, x_BCHW, gamma).sum((1, 2, 3))
@@ -110,7 +110,7 @@ def test_it_computes_in_bf16_what_it_does_in_fp32():
     x_BCHW, maps = torch.rand(1, 3, 8, 8), []
     for dtype in (torch.float32, torch.bfloat16):
         seen_BCHW = x_BCHW.detach().to(dtype).requires_grad_()
-        with relevance(0.25, 1e-6):
+        with propagate_relevance(0.25, 1e-6):
             layers.to(dtype)(seen_BCHW)[0, 0].backward()
         maps.append((seen_BCHW * seen_BCHW.grad).flatten().float())
     assert torch.cosine_similarity(*maps, dim=0) > 0.95

@@ -6,11 +6,11 @@ import torch
 from scipy.optimize import minimize
 
 from pipeline.api import explain
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.errors import UsageError
-from pipeline.game import drive, toy
+from pipeline.game import build_toy_game, drive_coroutine
 from pipeline.methods import Attribution
-from pipeline.methods.mda import Mda, concave
+from pipeline.methods.mda import Mda, fit_concave_curve
 
 ODDS = {
     "blurred": torch.tensor([0.5, 3.0, 1.0, 0.1, 0.2, 0.3]).double(),
@@ -39,16 +39,16 @@ def found_by(method):
         return lambda coalitions_CN: coalitions_CN.double() @ ODDS[where] - 2.0
 
     def answer(ask):
-        game, there = toy(value(ask.masking), 6)
+        game, there = build_toy_game(value(ask.masking), 6)
 
         def counted(one):
             asked[ask.masking].append(one.sets)
             return there(one)
 
-        return drive(ask.play(game), counted)
+        return drive_coroutine(ask.play(game), counted)
 
-    game, _ = toy(value("blurred"), 6)
-    return drive(method.explain(game), answer)["insertion"], asked
+    game, _ = build_toy_game(value("blurred"), 6)
+    return drive_coroutine(method.explain(game), answer)["insertion"], asked
 
 
 def test_players_are_inserted_within_a_window_then_deleted_from_the_end():
@@ -78,7 +78,7 @@ def test_the_nearest_concave_curve_is_that_of_the_quadratic_program(n):
     rng = np.random.default_rng(n)
     y = np.append(0, np.sort(rng.random(n)))
     y[-1] = 1
-    found = concave(y)
+    found = fit_concave_curve(y)
     assert (found[0], found[-1]) == (0, pytest.approx(1))
     assert (np.diff(found) > -1e-9).all() and (np.diff(found, 2) < 1e-9).all()
     program = minimize(
@@ -97,7 +97,7 @@ def test_the_nearest_concave_curve_is_that_of_the_quadratic_program(n):
 def test_the_preset_runs_on_an_image(tiny_model):
     """A tiny model of random weights has a Grad-CAM that may be constant: none is needed here."""
     x_BCHW = torch.randn(1, 3, *tiny_model.input_hw, generator=torch.Generator().manual_seed(0))
-    method = preset("methods", "mda")
+    method = build_preset("methods", "mda")
     assert method.most_forwards(196) == 1 + sum(min(28, k) for k in range(1, 197)) + 2 * 196
     found = explain(tiny_model, x_BCHW, method="mda", grid=4)
     assert sorted(found.order[0]) == list(range(16))

@@ -3,13 +3,13 @@ import torch
 
 from pipeline.errors import UsageError
 from pipeline.game import Outputs
-from pipeline.methods import interactions, play
+from pipeline.methods import compute_interactions, play
 from pipeline.methods.moxi_minus import MoxiMinus
-from pipeline.scores.target import TIES
-from pipeline.searches import first_best
+from pipeline.scores.target import TIE_TOLERANCES
+from pipeline.searches import argmax_with_ties
 from tests.support.games import coalitions, moxi, table_game
 
-TIE = TIES["log_odds"]
+TIE = TIE_TOLERANCES["log_odds"]
 
 WEIGHTS = torch.tensor([0.3, -1.0, 2.0, 0.7, 2.5, -0.2]).double()
 
@@ -29,13 +29,15 @@ def test_additive_game_has_no_interactions():
     ends = additive_ends()
     for objective in ("insertion", "deletion"):
         found = play(moxi(objective), additive, 6)[objective]
-        joint = interactions(found.order, objective, found.path.value_C, found.singles_N, ends)
+        joint = compute_interactions(
+            found.order, objective, found.path.value_C, found.singles_N, ends
+        )
         torch.testing.assert_close(joint, torch.zeros(6).double(), atol=1e-12, rtol=0)
 
 
 def additive_ends() -> Outputs:
     value_C1 = additive(torch.tensor([[False] * 6, [True] * 6]))[:, None]
-    return Outputs.of(
+    return Outputs.from_tensors(
         classes=(0,), logits_CT=value_C1, log_odds_CT=value_C1, prediction_C=torch.zeros(2).long()
     )
 
@@ -103,8 +105,8 @@ def test_lowest_index_wins_ties():
     assert play(moxi("insertion"), lambda c: c.sum(1).double(), 5)["insertion"].order == list(
         range(5)
     )
-    assert first_best(torch.tensor([0.0, 1.0 - TIE / 2, 1.0]), TIE) == 1
-    assert first_best(torch.tensor([0.0, 1.0 - 2 * TIE, 1.0]), TIE) == 2
+    assert argmax_with_ties(torch.tensor([0.0, 1.0 - TIE / 2, 1.0]), TIE) == 1
+    assert argmax_with_ties(torch.tensor([0.0, 1.0 - 2 * TIE, 1.0]), TIE) == 2
 
 
 def test_a_search_may_stop_early():
@@ -127,13 +129,15 @@ def test_interaction_of_insertion_is_the_self_context_one():
     value = table_game(5)
     found = play(moxi("insertion"), value, 5)["insertion"]
     ends_value = value(torch.tensor([[False] * 5, [True] * 5]))[:, None]
-    ends = Outputs.of(
+    ends = Outputs.from_tensors(
         classes=(0,),
         logits_CT=ends_value,
         log_odds_CT=ends_value,
         prediction_C=torch.zeros(2).long(),
     )
-    joint = interactions(found.order, "insertion", found.path.value_C, found.singles_N, ends)
+    joint = compute_interactions(
+        found.order, "insertion", found.path.value_C, found.singles_N, ends
+    )
     for k in range(1, 5):
         before = coalitions(found.order[:k], 5, "insertion")[-1:]
         after = coalitions(found.order[: k + 1], 5, "insertion")[-1:]

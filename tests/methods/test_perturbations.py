@@ -5,15 +5,15 @@ import pytest
 import torch
 
 from pipeline.api import explain
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.errors import UsageError
-from pipeline.game import Elsewhere
+from pipeline.game import VariantGameQuery
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
 from pipeline.methods import play
 from pipeline.methods.hsic import Hsic
-from pipeline.methods.kernel_shap import KernelShap, weighted
-from pipeline.methods.lime import Lime, slopes
+from pipeline.methods.kernel_shap import KernelShap, sample_weighted_coalitions
+from pipeline.methods.lime import Lime, fit_ridge_regression
 from pipeline.methods.own_players import OwnPlayers
 from pipeline.methods.rise_players import RisePlayers
 from pipeline.methods.saliency import Saliency
@@ -44,7 +44,7 @@ def test_an_additive_game_is_ordered_by_weight(method):
 
 def test_slopes_of_a_linear_function_are_its_own():
     x_CN = torch.from_numpy(np.random.default_rng(0).random((40, 6)) < 0.5).double()
-    found = slopes(x_CN, x_CN @ WEIGHTS + 7, torch.rand(40).double() + 0.1, 1e-9)
+    found = fit_ridge_regression(x_CN, x_CN @ WEIGHTS + 7, torch.rand(40).double() + 0.1, 1e-9)
     torch.testing.assert_close(found, WEIGHTS, atol=1e-6, rtol=0)
     close = scores(Lime(forwards=2000, ridge=1e-6, **ODDS), additive, 6)
     torch.testing.assert_close(close, WEIGHTS, atol=1e-5, rtol=0)
@@ -55,7 +55,7 @@ def test_kernel_shap_of_all_coalitions_is_the_shapley_value():
     exact = scores(ShapleyExact(), value, 7)
     torch.testing.assert_close(scores(KernelShap(forwards=126, **ODDS), value, 7), exact)
     for n, forwards in ((7, 126), (7, 500), (8, 100), (9, 60), (2, 2), (3, 4)):
-        coalitions_CN, weight_C = weighted(n, forwards, np.random.default_rng(0))
+        coalitions_CN, weight_C = sample_weighted_coalitions(n, forwards, np.random.default_rng(0))
         assert len(coalitions_CN.unique(dim=0)) == len(coalitions_CN) <= forwards
         assert len(coalitions_CN) >= min(forwards, 2**n - 2) - 1
         mass = sum(1 / (s * (n - s)) for s in range(1, n))
@@ -172,6 +172,6 @@ def test_a_search_on_groups_of_a_heat_is_a_method_like_others(tiny_model):
 
 @pytest.mark.parametrize("name", ["hsic_grid8", "lime_slico", "kernel_shap_slico"])
 def test_presets_play_on_players_of_their_own(name):
-    method = preset("methods", name)
+    method = build_preset("methods", name)
     assert isinstance(method, OwnPlayers) and isinstance(method.masking, Zero)
-    assert Elsewhere(method.method.explain).sets == 0
+    assert VariantGameQuery(method.method.explain).sets == 0

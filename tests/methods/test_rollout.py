@@ -2,8 +2,8 @@ import pytest
 import torch
 
 from pipeline.errors import UsageError
-from pipeline.methods import from_heatmap
-from pipeline.methods.rollout import Rollout, joint_attention
+from pipeline.methods import rank_players_by_heatmap
+from pipeline.methods.rollout import Rollout, compute_rollout
 from pipeline.models.timm import TimmModel
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.games import sharpened
@@ -59,7 +59,9 @@ def test_rollout_is_the_product_of_the_layers_attention(vit):
             product_LL = rollout_by_hand(module, image_CHW)
             rows = product_LL[0] if module.global_pool == "token" else product_LL[prefix:].mean(0)
             heat_L = (rows[prefix:] / rows[prefix:].max()).float()
-            attribution = from_heatmap(found_HW, PatchGrid(grid=grid[0]).cut(*vit.input_hw), 1)
+            attribution = rank_players_by_heatmap(
+                found_HW, PatchGrid(grid=grid[0]).cut(*vit.input_hw), 1
+            )
             assert attribution.scores_N is not None
             torch.testing.assert_close(attribution.scores_N.float(), heat_L, atol=1e-5, rtol=1e-4)
     assert found_BHW.amax((1, 2)).tolist() == [1, 1]
@@ -68,12 +70,12 @@ def test_rollout_is_the_product_of_the_layers_attention(vit):
 
 def test_rows_of_the_joint_attention_sum_to_one():
     raw = torch.randn(3, 2, 6, 6, generator=torch.Generator().manual_seed(0)).softmax(-1)
-    torch.testing.assert_close(joint_attention(list(raw)).sum(-1), torch.ones(2, 6))
+    torch.testing.assert_close(compute_rollout(list(raw)).sum(-1), torch.ones(2, 6))
 
 
 def test_attention_that_stays_at_home_mixes_nothing():
     identity = torch.eye(4).expand(2, 4, 4)
-    torch.testing.assert_close(joint_attention([identity] * 3), identity)
+    torch.testing.assert_close(compute_rollout([identity] * 3), identity)
 
 
 def test_three_tokens_in_two_layers_by_hand():
@@ -83,7 +85,7 @@ def test_three_tokens_in_two_layers_by_hand():
     expected = torch.tensor(
         [[0.375, 0.3625, 0.2625], [0.375, 0.5625, 0.0625], [0.075, 0.1625, 0.7625]]
     )
-    found = joint_attention([first[None], second[None]])
+    found = compute_rollout([first[None], second[None]])
     torch.testing.assert_close(found[0], expected)
 
 

@@ -5,8 +5,8 @@ import pytest
 import torch
 
 from pipeline.errors import UsageError
-from pipeline.methods.readings import Places
-from pipeline.methods.rise import Rise, SoftMasks
+from pipeline.methods.image_copies import ImageCopies
+from pipeline.methods.rise import Rise, RiseProgram
 from pipeline.methods.saliency import Saliency
 from tests.support.games import heats
 
@@ -32,7 +32,7 @@ def test_rise_is_its_definition_however_rows_are_batched(linear):
     images = list(torch.randn(2, 3, 12, 12, generator=torch.Generator().manual_seed(2)))
     maps, engine = heats(linear, rise, images, [1, 2])
     assert engine.counters.forwards == 2 * rise.most_forwards(9) == 300
-    masks_MHW = SoftMasks(rise)._masks(linear, np.arange(150))
+    masks_MHW = RiseProgram(rise)._masks(linear, np.arange(150))
     assert float(masks_MHW.min()) >= 0 and float(masks_MHW.max()) <= 1
     assert float(masks_MHW.mean()) == pytest.approx(0.5, abs=0.03)
     for image_CHW, target, heat_HW in zip(images, [1, 2], maps, strict=True):
@@ -45,9 +45,9 @@ def test_rise_is_its_definition_however_rows_are_batched(linear):
 
 
 def test_rows_of_rise_may_be_taken_apart():
-    rows = Places(torch.zeros(3, 2, 2), 0, np.arange(10, 20))
+    rows = ImageCopies(torch.zeros(3, 2, 2), 0, np.arange(10, 20))
     assert len(rows.take(np.array([1, 3]))) == 2
-    assert rows.take(np.array([1, 3])).places.tolist() == [11, 13]
+    assert rows.take(np.array([1, 3])).indices.tolist() == [11, 13]
 
 
 @pytest.mark.parametrize("wrong", [{"forwards": 0}, {"grid": 0}, {"keep": 1.0}])

@@ -11,12 +11,12 @@ from torch.testing import assert_close
 from torchcam.methods import ScoreCAM
 
 from pipeline.errors import UsageError
-from pipeline.game import Game, Outputs, drive
+from pipeline.game import Game, Outputs, drive_coroutine
 from pipeline.masking.black import Black
 from pipeline.methods.gradcam import hooked
+from pipeline.methods.image_copies import TargetOutputProgram
 from pipeline.methods.occlusion import Occlusion
-from pipeline.methods.readings import Readings
-from pipeline.methods.scorecam import Channels, FeatureMaps, ScoreCam
+from pipeline.methods.scorecam import ChannelMasks, FeatureMapProgram, ScoreCam
 from pipeline.models import Model
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.timm import TimmModel
@@ -128,13 +128,13 @@ def test_score_cam_weights_follow_what_is_read(dots):
 @pytest.mark.parametrize("method", [ScoreCam(), Occlusion()], ids=str)
 def test_batches_stay_within_the_budget_whatever_is_asked(tiny_model, method, monkeypatch):
     """Of 256 channels or 1,089 windows, never more images at once than fit."""
-    launched, plain = [], Readings.launch
+    launched, plain = [], TargetOutputProgram.launch
 
     def launch(self, model, pieces, spent):
         launched.append(sum(map(len, pieces)))
         return plain(self, model, pieces, spent)
 
-    monkeypatch.setattr(Readings, "launch", launch)
+    monkeypatch.setattr(TargetOutputProgram, "launch", launch)
     heats(tiny_model, method, images(tiny_model, 1), [0], tokens_per_batch=2000)
     assert max(launched) == 20 and sum(launched) > 200  # 100 tokens an image of 160 x 160 pixels
 
@@ -144,7 +144,7 @@ def game(model, image_CHW) -> Game:
     return Game(
         n_players=16,
         key="key",
-        ends=Outputs.of((0,), empty, empty, empty[:, 0]),
+        ends=Outputs.from_tensors((0,), empty, empty, empty[:, 0]),
         view=View(image_CHW, model.preprocessing),
         regions_HW=PatchGrid(grid=4).cut(*model.input_hw),
     )
@@ -159,16 +159,16 @@ def test_evaluations_are_the_forwards_that_were_spent(dots, method):
         landed = request.program.launch(dots, [request.rows], spent.append)
         return request.program.answer(landed, [request.rows])[0]
 
-    found = drive(method.explain(game(dots, image_CHW)), answer)
+    found = drive_coroutine(method.explain(game(dots, image_CHW)), answer)
     assert found["insertion"].evaluations == sum(spent) <= method.most_forwards(16)
     assert found["insertion"] is found["deletion"]
     assert sorted(found["insertion"].order) == list(range(16))
 
 
 def test_rows_of_channels_may_be_taken_apart():
-    rows = Channels(torch.zeros(3, 2, 2), 0, torch.arange(10.0).view(10, 1, 1))
+    rows = ChannelMasks(torch.zeros(3, 2, 2), 0, torch.arange(10.0).view(10, 1, 1))
     assert rows.take(np.array([1, 3])).maps_Khw.flatten().tolist() == [1, 3]
-    assert FeatureMaps() == FeatureMaps()
+    assert FeatureMapProgram() == FeatureMapProgram()
 
 
 @pytest.mark.parametrize(("patch", "stride"), [(4, 4), (5, 3), (3, 1), (20, 20)])
@@ -192,7 +192,7 @@ def test_occlusion_of_a_linear_model_is_the_sum_of_what_is_hidden(linear):
     share_HW = (weight_CHW * (image_CHW - linear.normalise(0.0))).sum(0)
     drop_hw = share_HW.unfold(0, 4, 4).unfold(1, 4, 4).sum((2, 3))
     assert_close(heat_HW, drop_hw.repeat_interleave(4, 0).repeat_interleave(4, 1))
-    assert len(Occlusion().spans(224)) ** 2 == 1936
+    assert len(Occlusion().build_window_masks(224)) ** 2 == 1936
 
 
 def test_occlusion_reads_probabilities_in_any_batch(linear):

@@ -4,8 +4,13 @@ import pytest
 import torch
 
 from pipeline.errors import UsageError
-from pipeline.methods import play, rank
-from pipeline.methods.shapley import CHUNK, ShapleyExact, ShapleyMoxi, ShapleyPermutation
+from pipeline.methods import play, rank_players
+from pipeline.methods.shapley import (
+    COALITIONS_PER_REQUEST,
+    ShapleyExact,
+    ShapleyMoxi,
+    ShapleyPermutation,
+)
 from tests.support.games import table_game
 
 WEIGHTS = torch.tensor([0.3, -1.0, 2.0, 0.7, 2.5, -0.2]).double()
@@ -125,7 +130,7 @@ def test_forwards_are_counted_exactly(method, n):
     assert spent == method.most_forwards(n)
     for attribution in found.values():
         assert attribution.evaluations == spent
-        assert attribution.order == rank(attribution.scores_N)
+        assert attribution.order == rank_players(attribution.scores_N)
         assert attribution.scores_N.dtype == torch.float64
 
 
@@ -133,7 +138,7 @@ def test_forwards_of_the_paper():
     assert ShapleyMoxi().most_forwards(196) == 78_400
     assert ShapleyPermutation().most_forwards(49) == 50 * 48
     assert ShapleyPermutation(forwards=1).most_forwards(196) == 2 * 195  # a pair at the least
-    assert ShapleyPermutation(forwards=600, antithetic=False).orders(196) == 3
+    assert ShapleyPermutation(forwards=600, antithetic=False).count_orders(196) == 3
     assert ShapleyExact().most_forwards(16) == 65_534
 
 
@@ -145,7 +150,7 @@ def test_exact_asks_each_coalition_once_and_in_chunks():
         return coalitions_CN.double().sum(1)
 
     close(scores(ShapleyExact(), value, 13), torch.ones(13).double())
-    assert [len(c) for c in asked] == [2, CHUNK, CHUNK - 2]
+    assert [len(c) for c in asked] == [2, COALITIONS_PER_REQUEST, COALITIONS_PER_REQUEST - 2]
     assert len(torch.cat(asked).unique(dim=0)) == 2**13
 
 

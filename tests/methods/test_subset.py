@@ -14,11 +14,11 @@ import torch
 import pipeline.scores
 import pipeline.searches
 from pipeline.errors import UsageError
-from pipeline.game import OBJECTIVES, Coalitions, Outputs, drive, toy
+from pipeline.game import OBJECTIVES, Coalitions, Outputs, build_toy_game, drive_coroutine
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
 from pipeline.metrics.regions import Regions
-from pipeline.scores import Scored
+from pipeline.scores import SetValues
 from pipeline.scores.target import Target
 from pipeline.searches import Stop
 from pipeline.searches.greedy import Greedy
@@ -43,7 +43,7 @@ def game(coalitions_CN: torch.Tensor) -> Outputs:
     entropy_C = -(p_C2 * p_C2.log()).sum(1)
     features_CE = (coalitions_CN.double() @ COVERS_NE.double() > 0).float()
     prediction_C = (value_C1[:, 0] <= 0).long()
-    return Outputs.of((0,), value_C1, value_C1, prediction_C, 2, entropy_C, features_CE)
+    return Outputs.from_tensors((0,), value_C1, value_C1, prediction_C, 2, entropy_C, features_CE)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -71,7 +71,7 @@ class Covering:
         outputs = yield Coalitions(torch.cat([picked_CN, ~picked_CN]))
         shown, left = outputs[: len(picked_CN)], outputs[len(picked_CN) :]
         value_C = (picked_CN.double() @ self._covers_NE > 0).double() @ WEIGHTS_E
-        return Scored(value_C, shown.top1_C, shown, left)
+        return SetValues(value_C, shown.top1_C, shown, left)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -139,23 +139,23 @@ STOPS = [{}, {"stop": "budget", "budget": 3}, {"stop": "flip"}, {"gain": True}]
 
 def explain(method: Subset):
     """What a method finds in the toy game, and the sets it asked for."""
-    toy_game, answer = toy(game, N)
+    toy_game, answer = build_toy_game(game, N)
     asked = []
 
     def counted(ask):
         asked.append(ask.coalitions_CN)
         return answer(ask)
 
-    return drive(method.explain(toy_game), counted), asked
+    return drive_coroutine(method.explain(toy_game), counted), asked
 
 
-def along(score, order: list[int]) -> Scored:
+def along(score, order: list[int]) -> SetValues:
     """F of every prefix of an order."""
-    toy_game, answer = toy(game, N)
+    toy_game, answer = build_toy_game(game, N)
     picked_CN = torch.zeros(len(order), N, dtype=torch.bool)
     for step, player in enumerate(order):
         picked_CN[step:, player] = True
-    return drive(drive(score.open(toy_game), answer)(picked_CN), answer)
+    return drive_coroutine(drive_coroutine(score.open(toy_game), answer)(picked_CN), answer)
 
 
 def test_every_kind_of_the_tree_is_found():
@@ -189,9 +189,9 @@ def test_every_search_runs_on_every_score(score, search, stop):
 @pytest.mark.parametrize("search", SEARCHES, ids=str)
 @pytest.mark.parametrize("score", SCORES, ids=str)
 def test_a_path_is_the_score_along_the_order(score, search):
-    toy_game, answer = toy(game, N)
-    value = drive(score.open(toy_game), answer)
-    found = drive(search(value, toy_game, Stop()), answer)
+    toy_game, answer = build_toy_game(game, N)
+    value = drive_coroutine(score.open(toy_game), answer)
+    found = drive_coroutine(search(value, toy_game, Stop()), answer)
     if found.path is not None:
         torch.testing.assert_close(found.path.value_C, along(score, found.order).value_C)
     assert found.path is not None or search not in (Greedy(), Restarted())
@@ -209,16 +209,17 @@ def test_greedy_on_coverage_comes_near_the_best_set_of_any_size(search):
 
 def test_restarts_are_never_worse_than_none():
     for score in SCORES:
-        toy_game, answer = toy(game, N)
-        value = drive(score.open(toy_game), answer)
+        toy_game, answer = build_toy_game(game, N)
+        value = drive_coroutine(score.open(toy_game), answer)
         one, more = (
-            drive(search(value, toy_game, Stop()), answer) for search in (Greedy(), Restarted())
+            drive_coroutine(search(value, toy_game, Stop()), answer)
+            for search in (Greedy(), Restarted())
         )
         assert worth(more) >= worth(one)
 
 
 def test_a_score_that_looks_at_both_sides_gives_both_curves_of_one_search():
-    toy_game, answer = toy(game, N)
+    toy_game, answer = build_toy_game(game, N)
     method = Subset(score=Coverage(), search=Greedy())
     explanation, asked = explain(method)
     assert len(asked) == 1 + N - 2  # single regions, a question a step; the last two are known
@@ -229,8 +230,10 @@ def test_a_score_that_looks_at_both_sides_gives_both_curves_of_one_search():
 
     for objective in OBJECTIVES:
         unseen = dataclasses.replace(explanation[objective], path=None)
-        free = drive(Regions().judge(explanation[objective], objective, toy_game), nothing)
-        paid = drive(Regions().judge(unseen, objective, toy_game), answer)
+        free = drive_coroutine(
+            Regions().judge(explanation[objective], objective, toy_game), nothing
+        )
+        paid = drive_coroutine(Regions().judge(unseen, objective, toy_game), answer)
         for column, expected in paid.items():
             if not isinstance(expected, str):
                 np.testing.assert_allclose(free[column], expected, rtol=1e-12)

@@ -2,8 +2,13 @@ import pytest
 import torch
 
 from pipeline.errors import UsageError
-from pipeline.methods.tokentm import TokenTM, changed
-from tests.support.plain_transformers import family, images, maps_are, model
+from pipeline.methods.tokentm import TokenTM, compute_transformation_weights
+from tests.support.plain_transformers import (
+    assert_heatmaps_match,
+    build_family,
+    make_images,
+    wrap_as_model,
+)
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -13,7 +18,7 @@ def test_tokens_that_keep_their_direction_count_more():
     after = torch.tensor([[[3.0, 0], [2, 0], [-3, -4]]])  # as it was, turned, turned round
     shares = torch.tensor([1.0, 0, -1]).exp()
     expected = torch.tensor([3.0, 1, 1]) * shares / shares.sum()
-    torch.testing.assert_close(changed(before, after)[0], expected)
+    torch.testing.assert_close(compute_transformation_weights(before, after)[0], expected)
 
 
 def by_hand(vit, x_1CHW: torch.Tensor, target: int) -> torch.Tensor:
@@ -46,12 +51,12 @@ def by_hand(vit, x_1CHW: torch.Tensor, target: int) -> torch.Tensor:
 
 
 def test_heat_is_the_contribution_of_patches():
-    maps_are(by_hand, TokenTM(), family("timm ViT").module)
+    assert_heatmaps_match(by_hand, TokenTM(), build_family("timm ViT").module)
 
 
 def test_blocks_of_another_order_are_refused():
-    found = model(family("timm ViT").module)
+    found = wrap_as_model(build_family("timm ViT").module)
     assert found.transformer is not None
     del found.transformer.network.blocks[1].norm2  # type: ignore[union-attr]
     with pytest.raises(UsageError, match=r"^tokentm: Block is no block of [^\n]*chefer\]$"):
-        TokenTM().heatmaps(found, images(1), [0])
+        TokenTM().heatmaps(found, make_images(1), [0])

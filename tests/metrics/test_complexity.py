@@ -7,23 +7,25 @@ import pytest
 import torch
 
 from pipeline.api import explain
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import rehearse
-from pipeline.game import drive, toy
+from pipeline.evaluation.dry_run import run_dry_run
+from pipeline.game import build_toy_game, drive_coroutine
 from pipeline.masking.zero import Zero
 from pipeline.methods import Attribution, play
 from pipeline.methods.random import Random
 from pipeline.methods.saliency import Saliency
-from pipeline.metrics.complexity import Complexity, entropy, gini
-from pipeline.metrics.direction import measure_of, sign
+from pipeline.metrics.complexity import Complexity, compute_entropy, compute_gini_index
+from pipeline.metrics.direction import get_direction_sign, get_measure_name
 from pipeline.players.patch_grid import PatchGrid
 
 
 def measured(scores: list[float], measure: str) -> float:
-    game, answer = toy(lambda c: c.double().sum(1), len(scores))
+    game, answer = build_toy_game(lambda c: c.double().sum(1), len(scores))
     found = Attribution(order=[0], evaluations=0, scores_N=torch.tensor(scores))
-    return drive(Complexity(measure=measure).judge(found, "insertion", game), answer)["value"]
+    return drive_coroutine(Complexity(measure=measure).judge(found, "insertion", game), answer)[
+        "value"
+    ]
 
 
 def test_sparseness_is_the_gini_index():
@@ -33,7 +35,7 @@ def test_sparseness_is_the_gini_index():
     differences = np.abs(score_N[:, None] - score_N).sum()  # the definition by pairs
     expected = differences / (2 * 20 * score_N.sum())
     assert measured(score_N.tolist(), "sparseness") == pytest.approx(expected, abs=1e-6)
-    assert gini(np.sort(score_N)) == pytest.approx(expected)
+    assert compute_gini_index(np.sort(score_N)) == pytest.approx(expected)
 
 
 def test_entropy_is_that_of_shares():
@@ -41,15 +43,15 @@ def test_entropy_is_that_of_shares():
     assert measured([0, 0, 5, 0], "entropy") == 0
     expected = -(0.25 * np.log(0.25) + 0.75 * np.log(0.75))
     assert measured([1, -3], "entropy") == pytest.approx(expected)
-    assert entropy(np.array([1.0, 3.0])) == pytest.approx(expected)
+    assert compute_entropy(np.array([1.0, 3.0])) == pytest.approx(expected)
     with pytest.raises(ValueError, match="every player's score is 0"):
         measured([0, 0], "entropy")
 
 
 def test_few_players_are_better():
     for objective in ("insertion", "deletion"):
-        assert sign(measure_of(Complexity()), objective) == 1
-        assert sign(measure_of(Complexity(measure="entropy")), objective) == -1
+        assert get_direction_sign(get_measure_name(Complexity()), objective) == 1
+        assert get_direction_sign(get_measure_name(Complexity(measure="entropy")), objective) == -1
 
 
 def test_orders_without_scores_are_refused_before_any_work(tiny_model):
@@ -61,8 +63,8 @@ def test_orders_without_scores_are_refused_before_any_work(tiny_model):
     regions_HW = PatchGrid(grid=2).cut(*tiny_model.input_hw)
     methods = {"saliency": Saliency(), "random_0": Random()}
     with pytest.raises(UsageError, match=r"judge: sparseness is of scores, and random_0 ranks"):
-        rehearse(tiny_model, regions_HW, methods=methods, **settings)
-    rehearse(tiny_model, regions_HW, methods={"saliency": Saliency()}, **settings)
+        run_dry_run(tiny_model, regions_HW, methods=methods, **settings)
+    run_dry_run(tiny_model, regions_HW, methods={"saliency": Saliency()}, **settings)
     x_BCHW = torch.randn(1, 3, *tiny_model.input_hw)
     with pytest.raises(UsageError, match="this order has none"):
         explain(tiny_model, x_BCHW, method=Random(), grid=2, by="entropy")
@@ -74,7 +76,7 @@ def test_orders_without_scores_are_refused_before_any_work(tiny_model):
     "pairwise random_0 shapley_permutation kernel_shap lime".split(),
 )
 def test_methods_say_whether_they_give_scores(name):
-    method = preset("methods", name)
+    method = build_preset("methods", name)
     weights_N = torch.arange(5).double() - 1.5
     found = play(method, lambda c: c.double() @ weights_N, 5)
     for attribution in found.values():
@@ -88,6 +90,6 @@ def test_no_forward_is_spent(tiny_model):
     one, scores_N = found.curves[0], found.attributions[0]["insertion"].scores_N
     assert scores_N is not None and one["insertion"].value == one["deletion"].value
     again = replace(found.attributions[0]["insertion"], scores_N=scores_N.float())  # as stored
-    game, answer = toy(lambda c: c.double().sum(1), 16)
-    said = drive(Complexity().judge(again, "insertion", game), answer)
+    game, answer = build_toy_game(lambda c: c.double().sum(1), 16)
+    said = drive_coroutine(Complexity().judge(again, "insertion", game), answer)
     assert said["value"] == one["insertion"].value

@@ -2,13 +2,13 @@ import numpy as np
 import torch
 
 from pipeline.game import Outputs
-from pipeline.metrics.curves import auc, curve, flip, fractions
+from pipeline.metrics.curves import compute_auc, compute_curve_fractions, find_flip, play_curve
 from tests.support.games import coalitions, table_game
 
 
 def outputs(values_C) -> Outputs:
     values_C1 = torch.as_tensor(values_C).double()[:, None]
-    return Outputs.of(
+    return Outputs.from_tensors(
         classes=(0,),
         logits_CT=values_C1,
         log_odds_CT=values_C1,
@@ -18,7 +18,7 @@ def outputs(values_C) -> Outputs:
 
 def judge(value, order, n_players, objective):
     ends = outputs(value(torch.tensor([[False] * n_players, [True] * n_players])))
-    coroutine = curve(order, n_players, objective, ends)
+    coroutine = play_curve(order, n_players, objective, ends)
     answer, asked = None, 0
     try:
         while True:
@@ -52,7 +52,7 @@ def test_a_search_that_saw_its_path_asks_nothing():
     order = [3, 1, 4, 0, 2]
     path = outputs(value(coalitions(order, 5, "deletion")))
     ends = outputs(value(torch.tensor([[False] * 5, [True] * 5])))
-    coroutine = curve(order, 5, "deletion", ends, path)
+    coroutine = play_curve(order, 5, "deletion", ends, path)
     try:
         next(coroutine)
         raise AssertionError("asked for what it had been given")
@@ -68,16 +68,16 @@ def test_an_order_that_stops_early_is_closed_by_the_end_point():
     assert len(found.value_C) == 4
     assert found.value_C[-1] == value(torch.zeros(1, 5).bool())[0]
     share = torch.tensor([0.1, 0.2, 0.3, 0.2, 0.2]).double()
-    np.testing.assert_allclose(fractions([3, 1], share), [0, 0.2, 0.4, 1])
+    np.testing.assert_allclose(compute_curve_fractions([3, 1], share), [0, 0.2, 0.4, 1])
 
 
 def test_auc_is_the_trapezoid_over_pixels():
     x = np.linspace(0, 1, 20001)
-    assert abs(auc(x, np.exp(-20 * x)) - 0.05) < 1e-6
-    assert auc(np.array([0, 0.25, 1.0]), np.array([0.0, 1.0, 1.0])) == 0.875
+    assert abs(compute_auc(x, np.exp(-20 * x)) - 0.05) < 1e-6
+    assert compute_auc(np.array([0, 0.25, 1.0]), np.array([0.0, 1.0, 1.0])) == 0.875
 
 
 def test_flip_is_the_first_change():
-    assert flip(torch.tensor([False, False, True, False]), "insertion") == 2
-    assert flip(torch.tensor([True, False, True]), "deletion") == 1
-    assert flip(torch.tensor([True, True]), "deletion") is None
+    assert find_flip(torch.tensor([False, False, True, False]), "insertion") == 2
+    assert find_flip(torch.tensor([True, False, True]), "deletion") == 1
+    assert find_flip(torch.tensor([True, True]), "deletion") is None

@@ -9,30 +9,43 @@ import torch
 from PIL import Image
 
 from pipeline.api import explain, judge
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.data import Sample
 from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import rehearse
-from pipeline.game import Objective, drive, toy
+from pipeline.evaluation.dry_run import run_dry_run
+from pipeline.game import Objective, build_toy_game, drive_coroutine
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
-from pipeline.methods import Attribution, from_heatmap
+from pipeline.methods import Attribution, rank_players_by_heatmap
 from pipeline.methods.gradcam import GradCam
 from pipeline.methods.libragrad import LibraGrad
 from pipeline.methods.random import Random
 from pipeline.methods.saliency import Saliency
-from pipeline.metrics import heat, values
-from pipeline.metrics.boxes import Boxes, visible
-from pipeline.metrics.curves import auc
-from pipeline.metrics.direction import declared, measure_of, most_first, sign
-from pipeline.metrics.mas import Mas, aligned
+from pipeline.metrics import compute_pixel_importance, compute_player_importance
+from pipeline.metrics.boxes import Boxes
+from pipeline.metrics.curves import compute_auc
+from pipeline.metrics.direction import (
+    get_declared_directions,
+    get_direction_sign,
+    get_measure_name,
+    is_most_important_first,
+)
+from pipeline.metrics.mas import Mas, compute_aligned_curve
 from pipeline.metrics.monotonicity import Monotonicity
 from pipeline.metrics.mu_fidelity import MuFidelity
-from pipeline.metrics.pixel_steps import PixelSteps, cut
+from pipeline.metrics.pixel_steps import PixelSteps, assign_pixel_steps
 from pipeline.metrics.regions import Regions
-from pipeline.metrics.sanity import Sanity, shuffled
+from pipeline.metrics.sanity import Sanity, shuffle_model_weights
 from pipeline.metrics.srg import Srg
-from pipeline.players import View, cells, coarse, fine, packed, unpacked
+from pipeline.players import (
+    View,
+    build_grid_regions,
+    decode_heatmap,
+    downsample_heatmap,
+    encode_heatmap,
+    upsample_heatmap,
+)
+from pipeline.players.label_maps import rasterise_boxes
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.files import encode
 
@@ -49,8 +62,8 @@ def found(**more) -> Attribution:
 
 
 def verdict(of, attribution=None, objective="insertion", value=additive):
-    game, answer = toy(value, 4)
-    return drive(of.judge(attribution or found(), objective, game), answer)
+    game, answer = build_toy_game(value, 4)
+    return drive_coroutine(of.judge(attribution or found(), objective, game), answer)
 
 
 @pytest.mark.parametrize(
@@ -61,15 +74,15 @@ def verdict(of, attribution=None, objective="insertion", value=additive):
 def test_areas_are_those_of_published_tools(points, area, expected):
     x_G = np.linspace(0, 1, points + 1)
     y_G = np.exp(-20 * x_G)
-    assert auc(x_G, y_G, area) == pytest.approx(expected, abs=5e-5)
+    assert compute_auc(x_G, y_G, area) == pytest.approx(expected, abs=5e-5)
 
 
 def test_presets_are_what_their_papers_do():
-    moxi, rise, smdl = (preset("judge", name) for name in ("moxi", "rise", "smdl_iclr"))
+    moxi, rise, smdl = (build_preset("judge", name) for name in ("moxi", "rise", "smdl_iclr"))
     assert (moxi.area, moxi.read, moxi.fixed_start) == ("mean", "top1", True)
-    assert int(cut(torch.rand(224, 224), None, rise.pixels).max()) + 1 == 224
+    assert int(assign_pixel_steps(torch.rand(224, 224), None, rise.pixels).max()) + 1 == 224
     assert (smdl.insertion_steps, smdl.deletion_steps) == (10, 10)
-    steps_P = cut(torch.rand(20, 25), 10, None).flatten()
+    steps_P = assign_pixel_steps(torch.rand(20, 25), 10, None).flatten()
     assert steps_P.bincount().tolist() == [50] * 10
 
 
@@ -122,14 +135,14 @@ def test_mu_fidelity_of_an_additive_game_is_one():
 def test_magnitudes_that_follow_the_response_cost_nothing():
     response_G = np.array([0.1, 0.5, 0.7, 0.9])  # the ends map to 0 and 1
     held_G = (response_G - 0.1) / 0.8
-    np.testing.assert_allclose(aligned(response_G, held_G, "insertion"), held_G)
+    np.testing.assert_allclose(compute_aligned_curve(response_G, held_G, "insertion"), held_G)
     np.testing.assert_allclose(
-        aligned(response_G[::-1], 1 - held_G[::-1], "deletion"), held_G[::-1]
+        compute_aligned_curve(response_G[::-1], 1 - held_G[::-1], "deletion"), held_G[::-1]
     )
-    off = aligned(response_G, np.array([0, 0, 0, 1.0]), "insertion")
+    off = compute_aligned_curve(response_G, np.array([0, 0, 0, 1.0]), "insertion")
     np.testing.assert_allclose(off, [0, 0, 0, 1])  # m - |m - 0| = 0
     with pytest.raises(ValueError, match="as probable"):
-        aligned(np.full(4, 0.3), held_G, "insertion")
+        compute_aligned_curve(np.full(4, 0.3), held_G, "insertion")
     assert 0 <= verdict(Mas(), found(scores_N=WEIGHTS))["value"] <= 1
     assert len(verdict(Mas(), found(order=[2]))["fraction"]) == 3
 
@@ -143,22 +156,24 @@ def test_monotonicity_counts_steps_that_move_as_they_should():
 
 def test_kept_heat_survives_its_file():
     heat_HW = torch.rand(96, 64) * 1e-9  # gradients are small
-    cells_hw = coarse(heat_HW)
+    cells_hw = downsample_heatmap(heat_HW)
     assert cells_hw.shape == (56, 56) and float(cells_hw.abs().max()) == 1
-    torch.testing.assert_close(unpacked(packed(cells_hw)), cells_hw, rtol=0, atol=0)
-    assert coarse(torch.rand(8, 100)).shape == (8, 56)
-    assert fine(cells_hw, (96, 64)).shape == (96, 64)
+    torch.testing.assert_close(decode_heatmap(encode_heatmap(cells_hw)), cells_hw, rtol=0, atol=0)
+    assert downsample_heatmap(torch.rand(8, 100)).shape == (8, 56)
+    assert upsample_heatmap(cells_hw, (96, 64)).shape == (96, 64)
 
 
 def test_heat_is_the_method_s_or_that_of_its_players(tiny_model):
     regions_HW = PatchGrid(grid=2).cut(8, 8)
-    game, _ = toy(additive, 4)
+    game, _ = build_toy_game(additive, 4)
     game = replace(game, regions_HW=regions_HW)
     warm_HW = torch.arange(64.0).view(8, 8)
-    seen = heat(from_heatmap(warm_HW, regions_HW, 1), game)
+    seen = compute_pixel_importance(rank_players_by_heatmap(warm_HW, regions_HW, 1), game)
     torch.testing.assert_close(seen, warm_HW / 63, rtol=0, atol=1e-3)
-    assert heat(found(scores_N=WEIGHTS), game).unique().tolist() == sorted(WEIGHTS.tolist())
-    assert values(found(order=[2]), 4).tolist() == [0, 0, 4, 0]
+    assert compute_pixel_importance(found(scores_N=WEIGHTS), game).unique().tolist() == sorted(
+        WEIGHTS.tolist()
+    )
+    assert compute_player_importance(found(order=[2]), 4).tolist() == [0, 0, 4, 0]
 
 
 def one(size=(40, 80), boxes=((20, 10, 40, 30),), field="boxes") -> Sample:
@@ -177,38 +192,38 @@ PLAIN = {
 
 def test_boxes_follow_the_image_through_resize_and_crop():
     """40 x 80 to 20 x 40, of which the middle 20 x 20: columns 20 to 60 of the photograph."""
-    inside_HW = visible([(20, 10, 40, 30)], "xyxy", one(), PLAIN)
+    inside_HW = rasterise_boxes([(20, 10, 40, 30)], "xyxy", one(), PLAIN)
     expected_HW = torch.zeros(20, 20, dtype=torch.bool)
     expected_HW[5:15, 0:10] = True
     assert torch.equal(inside_HW, expected_HW)
-    assert torch.equal(visible([(20, 10, 20, 20)], "xywh", one(), PLAIN), expected_HW)
-    assert visible([(0, 0, 80, 40)], "xyxy", one(), PLAIN).all()
+    assert torch.equal(rasterise_boxes([(20, 10, 20, 20)], "xywh", one(), PLAIN), expected_HW)
+    assert rasterise_boxes([(0, 0, 80, 40)], "xyxy", one(), PLAIN).all()
     with pytest.raises(ValueError, match="cut away"):
-        visible([(0, 0, 10, 40)], "xyxy", one(), PLAIN)
+        rasterise_boxes([(0, 0, 10, 40)], "xyxy", one(), PLAIN)
     with pytest.raises(ValueError, match="no box"):
-        visible([(30, 0, 10, 40)], "xyxy", one(), PLAIN)
+        rasterise_boxes([(30, 0, 10, 40)], "xyxy", one(), PLAIN)
 
 
 def test_pointing_and_energy():
     regions_HW = PatchGrid(grid=2).cut(20, 20)  # the box: columns 0 to 9, rows 5 to 14
-    game, _ = toy(additive, 4)
+    game, _ = build_toy_game(additive, 4)
     game = replace(game, view=View(torch.zeros(3, 20, 20), PLAIN, one()), regions_HW=regions_HW)
 
     def measured(how: Boxes, attribution: Attribution) -> float:
-        return drive(how.judge(attribution, "insertion", game), lambda ask: None)["value"]
+        return drive_coroutine(how.judge(attribution, "insertion", game), lambda ask: None)["value"]
 
     exact = Boxes(tolerance=0)
     hot_HW = torch.zeros(20, 20)
     hot_HW[7, 3] = 1
-    assert measured(exact, from_heatmap(hot_HW, regions_HW, 1)) == 1
-    assert measured(exact, from_heatmap(hot_HW.T, regions_HW, 1)) == 0
-    assert measured(Boxes(tolerance=3), from_heatmap(hot_HW.T, regions_HW, 1)) == 1
+    assert measured(exact, rank_players_by_heatmap(hot_HW, regions_HW, 1)) == 1
+    assert measured(exact, rank_players_by_heatmap(hot_HW.T, regions_HW, 1)) == 0
+    assert measured(Boxes(tolerance=3), rank_players_by_heatmap(hot_HW.T, regions_HW, 1)) == 1
     energy = Boxes(measure="energy")
     left = found(scores_N=torch.tensor([3.0, 1.0, 0.0, -5.0]))
     assert measured(energy, left) == pytest.approx(3 * 50 / (3 * 100 + 100))
     nowhere = replace(game, view=View(torch.zeros(3, 20, 20), PLAIN, one(field="other")))
     with pytest.raises(ValueError, match=r"no box in 'boxes'"):
-        drive(energy.judge(left, "insertion", nowhere), lambda ask: None)
+        drive_coroutine(energy.judge(left, "insertion", nowhere), lambda ask: None)
 
 
 @pytest.mark.usefixtures("one_thread")
@@ -240,8 +255,8 @@ def test_sanity_tells_methods_apart_that_do_not_look_at_the_model(tiny_model):
     seeing = explain(tiny_model, x_BCHW, method=GradCam(), grid=4, by="sanity")
     for a, b in zip(blind.curves, seeing.curves, strict=True):
         assert a["insertion"].value == 1 and b["insertion"].value < 0.9
-    other = shuffled(tiny_model, 0)
-    assert other is shuffled(tiny_model, 0)
+    other = shuffle_model_weights(tiny_model, 0)
+    assert other is shuffle_model_weights(tiny_model, 0)
     pairs = zip(tiny_model.module.parameters(), other.module.parameters(), strict=True)
     moved = False
     for mine, theirs in pairs:
@@ -251,8 +266,8 @@ def test_sanity_tells_methods_apart_that_do_not_look_at_the_model(tiny_model):
 
 
 def test_cells_need_not_divide_the_image():
-    assert cells(9, 224, 224).unique().numel() == 81
-    assert cells(7, 3, 5).unique().numel() == 15
+    assert build_grid_regions(9, 224, 224).unique().numel() == 81
+    assert build_grid_regions(7, 3, 5).unique().numel() == 15
 
 
 @pytest.mark.parametrize(
@@ -273,11 +288,16 @@ def test_settings_that_are_none_are_named(wrong, said):
 
 
 def test_a_judge_that_declares_nothing_counts_as_a_curve_and_others_as_they_say():
-    assert [sign("top_pick", o) for o in ("insertion", "deletion")] == [1, -1]
-    assert [sign("top_pick", o, {"top_pick": True}) for o in ("insertion", "deletion")] == [1, 1]
+    assert [get_direction_sign("top_pick", o) for o in ("insertion", "deletion")] == [1, -1]
+    assert [
+        get_direction_sign("top_pick", o, {"top_pick": True}) for o in ("insertion", "deletion")
+    ] == [1, 1]
     for measure in ("srg", "mu_fidelity", "monotonicity", "pointing", "energy"):
-        assert sign(measure, "deletion") == 1
-    assert sign("auc_probability", "insertion", declared(Monotonicity())) == -1
+        assert get_direction_sign(measure, "deletion") == 1
+    assert (
+        get_direction_sign("auc_probability", "insertion", get_declared_directions(Monotonicity()))
+        == -1
+    )
 
 
 @pytest.mark.parametrize(
@@ -294,16 +314,16 @@ def test_a_judge_that_declares_nothing_counts_as_a_curve_and_others_as_they_say(
     ids=lambda one: type(one).__name__ if not isinstance(one, tuple) else "",
 )
 def test_a_judge_says_of_its_value_and_of_every_area_what_is_better(judge, value, area):
-    measure, said = measure_of(judge), declared(judge)
+    measure, said = get_measure_name(judge), get_declared_directions(judge)
     both: tuple[Objective, ...] = ("insertion", "deletion")
-    assert tuple(sign(measure, o, said) for o in both) == value
+    assert tuple(get_direction_sign(measure, o, said) for o in both) == value
     for name in ("auc_probability", "auc_top1", "auc_normalised"):
-        assert tuple(sign(measure, o, said, name) for o in both) == area
-    assert [most_first(measure, o, said) for o in both] == [area[0] > 0, area[1] < 0]
+        assert tuple(get_direction_sign(measure, o, said, name) for o in both) == area
+    assert [is_most_important_first(measure, o, said) for o in both] == [area[0] > 0, area[1] < 0]
 
 
 def test_the_settings_of_boxes_are_tried_without_boxes(tiny_model):
-    rehearse(
+    run_dry_run(
         tiny_model,
         PatchGrid(grid=2).cut(*tiny_model.input_hw),
         maskings={"masking": Zero()},
@@ -322,7 +342,7 @@ class Flat(Saliency):
 
 def test_a_map_of_a_blank_image_may_be_constant(tiny_model):
     """So may that of a method within another."""
-    rehearse(
+    run_dry_run(
         tiny_model,
         PatchGrid(grid=2).cut(*tiny_model.input_hw),
         maskings={"masking": Zero()},

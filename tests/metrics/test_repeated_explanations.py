@@ -25,7 +25,7 @@ def test_explanations_are_judged_alike_whoever_has_found_them(tiny_model, judge)
         judging = work(tiny_model, methods=METHODS, curve_masking=curve_masking, judge=judge)
         rows, forwards = rows_of(judging, sample(), known)
         assert {row["status"] for row in rows.values()} == {"ok"}
-        assert forwards <= judging.forwards(judging.wanted, known)
+        assert forwards <= judging.estimate_forwards(judging.expected_rows, known)
         assert forwards == 2 or not isinstance(judge, Complexity)
         anew, _ = rows_of(judging, sample())
         found += [{at: row["value"] for at, row in each.items()} for each in (rows, anew)]

@@ -6,14 +6,14 @@ import torch
 from captum.metrics import sensitivity_max
 
 from pipeline.api import explain, judge
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.errors import UsageError
-from pipeline.game import sample_rng
+from pipeline.game import create_sample_rng
 from pipeline.methods.input_x_gradient import InputXGradient
 from pipeline.methods.saliency import Saliency
-from pipeline.metrics.direction import measure_of, sign
+from pipeline.metrics.direction import get_direction_sign, get_measure_name
 from pipeline.metrics.stability import Stability
-from pipeline.models.loading import ready
+from pipeline.models.loading import prepare_model
 from tests.support.games import Linear
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -29,12 +29,12 @@ def linear(sharpness: float = 1.0):
     with torch.no_grad():
         module.weight_KP *= sharpness
     said = {"weights_hash": "", "preprocessing": SEEN, "device": "cpu", "precision": "fp32"}
-    return ready(module, name="linear", **said)
+    return prepare_model(module, name="linear", **said)
 
 
 def noises(samples: int, radius: float) -> list[torch.Tensor]:
     """Those of the first image, in shares of white."""
-    rng = sample_rng(0, "0")
+    rng = create_sample_rng(0, "0")
     drawn = [rng.uniform(-radius, radius, (3, 12, 12)) for _ in range(samples)]
     return [torch.from_numpy(one.astype(np.float32)) for one in drawn]
 
@@ -90,13 +90,13 @@ def test_what_does_not_look_at_the_image_is_stable_and_both_objectives_share_the
     # two ends and the method; of each changed image the same
     assert found.forwards == 2 * (3 + 4 * 3)
     for measure in ("max_sensitivity", "relative_stability"):
-        assert sign(measure_of(Stability(measure=measure)), "insertion") == -1
+        assert get_direction_sign(get_measure_name(Stability(measure=measure)), "insertion") == -1
 
 
 def test_dear_methods_are_refused_with_their_cost():
     by = Stability(samples=10, most=100)
     by.fits({"saliency": Saliency()}, 49)
-    both = {"saliency": Saliency(), "lime": preset("methods", "lime")}
+    both = {"saliency": Saliency(), "lime": build_preset("methods", "lime")}
     with pytest.raises(UsageError, match=r"judge\.most=100: .* 10 times again.*\(lime 10,020\)"):
         by.fits(both, 49)
 

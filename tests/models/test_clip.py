@@ -20,19 +20,24 @@ from torch.testing import assert_close
 
 from pipeline.answers.similarity import Similarity
 from pipeline.api import explain
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import UsageError
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.methods.gradcam import GradCam
 from pipeline.models import clip as settings
 from pipeline.models import timm_clip
 from pipeline.models.clip import Clip
-from pipeline.models.prototypes import TextPrototypes, class_names, kept, templates
+from pipeline.models.prototypes import (
+    TextPrototypes,
+    load_or_compute_prototypes,
+    resolve_class_names,
+    resolve_templates,
+)
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.report.gallery import Photographs
+from pipeline.report.gallery import RunImageReader
 from pipeline.studies import work
 from tests.support.games import logits, prepared
-from tests.support.small_clip import SIZE, WIDTH, saved, trained
+from tests.support.small_clip import SIZE, WIDTH, randomise_weights, save_small_models
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -60,12 +65,12 @@ def open_model(folder):
     config = {"embed_dim": WIDTH, "quick_gelu": True, "vision_cfg": image, "text_cfg": text}
     (folder / "tiny-clip.json").write_text(json.dumps(config))
     open_clip.add_model_config(folder / "tiny-clip.json")
-    return trained(open_clip.create_model("tiny-clip")), folder / "tiny-clip.pt"
+    return randomise_weights(open_clip.create_model("tiny-clip")), folder / "tiny-clip.pt"
 
 
 @pytest.fixture(scope="module")
 def hub_models(folder):
-    return saved(folder)
+    return save_small_models(folder)
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +83,7 @@ def models(open_model, hub_models, folder):
     own = timm.create_model(QUICK.partition(".")[0], **vit)
     torch.save(checkpoint_filter_fn(model.state_dict(), own), folder / "timm.pt")
     plain = QUICK.replace("_quickgelu", "")
-    timm_clip.TEXTS[plain] = ("tiny-clip", str(file))
+    timm_clip.OPEN_CLIP_RELEASES[plain] = ("tiny-clip", str(file))
     words = open_clip.get_tokenizer("tiny-clip")
 
     def with_open_clip(x_BCHW, templates):
@@ -118,7 +123,7 @@ def models(open_model, hub_models, folder):
         "clip": ({"name": str(folder / "clip")}, with_transformers("clip")),
         "siglip": ({"name": str(folder / "siglip")}, with_transformers("siglip")),
     }
-    del timm_clip.TEXTS[plain]
+    del timm_clip.OPEN_CLIP_RELEASES[plain]
 
 
 PACKAGES = ["open_clip", "folder", "timm", "clip", "siglip"]
@@ -153,7 +158,7 @@ def test_siglip_of_open_clip_reads_padding_too(folder):
     config |= {"vision_cfg": image, "text_cfg": text}
     (folder / "tiny-sigmoid.json").write_text(json.dumps(config))
     open_clip.add_model_config(folder / "tiny-sigmoid.json")
-    own = trained(open_clip.create_model("tiny-sigmoid"))
+    own = randomise_weights(open_clip.create_model("tiny-sigmoid"))
     torch.save(own.state_dict(), folder / "siglip.pt")
     given = {"name": "open_clip:tiny-sigmoid", "weights": f"{folder}/siglip.pt"}
     model = Clip(**given, classes=NAMES).load()
@@ -206,7 +211,7 @@ def test_processes_that_start_together_encode_texts_once(cache):
         return TextPrototypes(torch.eye(3), 2.0, None, "digest")
 
     with ThreadPoolExecutor(4) as pool:
-        found = list(pool.map(lambda _: kept(["key"], make), range(4)))
+        found = list(pool.map(lambda _: load_or_compute_prototypes(["key"], make), range(4)))
     assert len(made) == 1 and len(list(cache.iterdir())) == 1
     for one in found:
         assert torch.equal(one.rows_KD, torch.eye(3)) and one[1:] == (2.0, None, "digest")
@@ -226,9 +231,9 @@ def test_a_run_is_addressed_by_words_and_not_by_their_file(models, tmp_path):
             "dataset": {"_target_": "pipeline.data.shards.Shards", "name": "x", "shards": "x.tar"},
             "target": "Great Dane",
         }
-        shared = work.explained(node, work.load(node, "cpu"))[-1]
+        shared = work.open_dataset_for_model(node, work.load_configured_model(node, "cpu"))[-1]
         assert shared["target"] == 1
-        return fingerprint(shared)
+        return compute_fingerprint(shared)
 
     same = [{"classes": f"{tmp_path}/words.{kind}"} for kind in ("txt", "json")]
     assert {address(), address(templates=["a {}."]), *(address(**one) for one in same)} == {
@@ -244,8 +249,8 @@ def test_reports_name_its_classes(demo_shards):
     look = {"input_size": (3, 8, 8), "mean": (0.5,) * 3, "std": (0.5,) * 3}
     for given, said in ((model, "Great Dane (1)"), (model | {"classes": "gone.txt"}, "class 1")):
         made = {"x": {"preprocessing": look, "config": {"dataset": dataset, "model": given}}}
-        found = Photographs("x", made, ())
-        assert found.class_name(1) == said and found.trouble is None
+        found = RunImageReader("x", made, ())
+        assert found.format_class(1) == said and found.open_error is None
 
 
 def test_explain_takes_it(models):
@@ -293,18 +298,27 @@ def test_an_encoder_without_a_text_asks_for_one(hub_models, folder):
 
 
 def test_names_and_templates_of_open_clip():
-    assert len(class_names("imagenet")) == 1000 and class_names("imagenet")[1] == "goldfish"
-    assert len(templates("openai", siglip=False)) == len(templates(None, siglip=False)) == 80
-    assert "itap of a {}." in templates("simple", siglip=True)
-    assert templates(None, siglip=True) == ["This is a photo of {}."]
+    assert (
+        len(resolve_class_names("imagenet")) == 1000
+        and resolve_class_names("imagenet")[1] == "goldfish"
+    )
+    assert (
+        len(resolve_templates("openai", siglip=False))
+        == len(resolve_templates(None, siglip=False))
+        == 80
+    )
+    assert "itap of a {}." in resolve_templates("simple", siglip=True)
+    assert resolve_templates(None, siglip=True) == ["This is a photo of {}."]
 
 
 def test_text_encoders_of_timm_are_there(monkeypatch):
     """Each of the size of the image encoder's embedding, and trained with images of its size."""
-    monkeypatch.delitem(timm_clip.TEXTS, QUICK.replace("_quickgelu", ""), raising=False)
+    monkeypatch.delitem(
+        timm_clip.OPEN_CLIP_RELEASES, QUICK.replace("_quickgelu", ""), raising=False
+    )
     known = {}
     for name in timm.list_pretrained("vit_*"):
-        if pair := timm_clip.text_side(name, open_clip):
+        if pair := timm_clip.find_open_clip_release(name, open_clip):
             config, size = timm.get_pretrained_cfg(name), open_clip.get_model_config(pair[0])
             assert pair in open_clip.list_pretrained(), name
             assert config.input_size[1] == size["vision_cfg"]["image_size"], name

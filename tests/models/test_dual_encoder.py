@@ -9,8 +9,8 @@ from torch.nn.functional import normalize
 from torch.testing import assert_close
 
 from jobs.prototypes import main
-from pipeline.components import fingerprint
-from pipeline.data.images import decode
+from pipeline.components import compute_fingerprint
+from pipeline.data.images import decode_image
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.masking.token_drop import TokenDrop
@@ -18,10 +18,10 @@ from pipeline.masking.zero import Zero
 from pipeline.methods.gradcam import GradCam
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.prototypes import read_prototypes
-from pipeline.models.timm import TimmModel, quick_twin
+from pipeline.models.timm import TimmModel, find_quickgelu_architecture
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.studies import work
-from pipeline.training.features import labelled, prototypes
+from pipeline.training.features import compute_prototypes, extract_labelled_features
 from tests.support.files import encode, write_tar
 from tests.support.games import logits, prepared
 
@@ -139,7 +139,9 @@ def test_rows_are_addressed_by_prototypes_and_not_by_their_file(spec, tmp_path):
             },
             "target": "prediction",
         }  # fmt: skip
-        return fingerprint(work.explained(settings, work.load(settings, "cpu"))[-1])
+        return compute_fingerprint(
+            work.open_dataset_for_model(settings, work.load_configured_model(settings, "cpu"))[-1]
+        )
 
     assert address() == address(prototypes=str(tmp_path / "same.pt"))
     others = [
@@ -226,7 +228,7 @@ def crops(photographs, tmp_path_factory) -> dict[str, str]:
     for part, count in (("train", 3), ("test", 2)):
         members = {}
         for label, encoded in enumerate(photographs.values()):
-            image = decode(encoded)
+            image = decode_image(encoded)
             width, height = (int(0.7 * side) for side in image.size)
             for index in range(count):
                 x, y = rng.integers(0, image.width - width), rng.integers(0, image.height - height)
@@ -246,7 +248,9 @@ def test_prototypes_of_photographs_know_their_crops(centre, crops, tmp_path, cap
     main.job(main.settings([*model, *given, f"centre={str(centre).lower()}"]))
     assert f"{out}: 8 classes of 512 numbers from 24 images\n" == capsys.readouterr().out
     classifier = DualEncoder(**POOLED, prototypes=str(out)).load()
-    test = labelled(classifier, Shards(name="x", shards=crops["test"]), classifier.logits)
+    test = extract_labelled_features(
+        classifier, Shards(name="x", shards=crops["test"]), classifier.logits
+    )
     assert (test.features_MD.argmax(1) == test.labels_M).float().mean() > 0.7  # by chance 0.1
     shared = read_prototypes(str(out)).mean(0).norm()
     assert (shared < 0.3) == centre  # centred rows point away from each other
@@ -255,7 +259,7 @@ def test_prototypes_of_photographs_know_their_crops(centre, crops, tmp_path, cap
 def test_centred_prototypes_see_nothing_of_what_classes_share():
     embeddings_MD = torch.randn(12, 7) + 3
     labels_M = torch.arange(12) % 4
-    P_KD = prototypes(embeddings_MD, labels_M, centre=True)
+    P_KD = compute_prototypes(embeddings_MD, labels_M, centre=True)
     units_MD = normalize(embeddings_MD)
     means_KD = torch.stack([units_MD[labels_M == k].mean(0) for k in range(4)])
     shared_D = normalize(means_KD.mean(0), dim=0)
@@ -263,15 +267,18 @@ def test_centred_prototypes_see_nothing_of_what_classes_share():
     beside_MD = units_MD - (units_MD @ shared_D)[:, None] * shared_D
     assert_close(units_MD @ P_KD.T, beside_MD @ P_KD.T, atol=1e-5, rtol=0)
     assert_close(
-        prototypes(embeddings_MD, labels_M, centre=False), normalize(means_KD), atol=1e-6, rtol=0
+        compute_prototypes(embeddings_MD, labels_M, centre=False),
+        normalize(means_KD),
+        atol=1e-6,
+        rtol=0,
     )
 
 
 def test_prototypes_need_every_class_and_a_dual_encoder(crops, tmp_path):
     with pytest.raises(UsageError, match=r"1 of classes 0 to 2 have no image, such as 1;"):
-        prototypes(torch.ones(2, 3), torch.tensor([0, 2]), centre=False)
+        compute_prototypes(torch.ones(2, 3), torch.tensor([0, 2]), centre=False)
     with pytest.raises(UsageError, match="images of two classes"):
-        prototypes(torch.ones(2, 3), torch.tensor([0, 0]), centre=False)
+        compute_prototypes(torch.ones(2, 3), torch.tensor([0, 0]), centre=False)
     given = ["dataset.name=x", f"dataset.shards={crops['test']}", "model.name=test_vit"]
     given += ["model.weights=random"]
     with pytest.raises(UsageError, match=r"out=a\.npy: give the path of a \.safetensors file"):
@@ -299,7 +306,7 @@ def test_prototypes_need_every_class_and_a_dual_encoder(crops, tmp_path):
     ],
 )
 def test_weights_trained_with_quick_gelu_are_known(name, quick):
-    assert bool(quick_twin(name)) == quick
+    assert bool(find_quickgelu_architecture(name)) == quick
 
 
 def test_weights_get_the_activation_they_were_trained_with(tmp_path):

@@ -13,7 +13,7 @@ import torch
 
 from pipeline.api import explain
 from pipeline.errors import UsageError
-from pipeline.methods.gradcam import GradCam, feature_maps
+from pipeline.methods.gradcam import GradCam, compute_feature_maps
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
@@ -70,13 +70,16 @@ def of_torchvision(name: str) -> Model:
 def of_transformers(family: str) -> Model:
     """Through a folder, as users save it. Raises AssertionError where the model is not the module
     that was saved, or MoXI does not find the mark in any quarter of an image."""
-    network, side = small_transformers.network(family), small_transformers.side(family)
+    network, side = (
+        small_transformers.build_classifier(family),
+        small_transformers.get_image_side(family),
+    )
     with TemporaryDirectory() as folder:
         network.save_pretrained(folder)
         size = {"input_size": (3, side, side), "mean": (0.5,) * 3, "std": (0.5,) * 3}
         model = TransformersModel(name=folder, preprocessing=size).load()
     quarters_B4 = small_transformers.NOISE + torch.eye(4, dtype=torch.long)
-    x_BCHW = small_transformers.pictures(quarters_B4, side)
+    x_BCHW = small_transformers.make_images(quarters_B4, side)
     with torch.no_grad():
         torch.testing.assert_close(model.logits(x_BCHW), network(x_BCHW).logits, rtol=0, atol=1e-4)
     assert [order[0] for order in explain(model, x_BCHW, 1, grid=2).order] == [0, 1, 2, 3], family
@@ -95,7 +98,7 @@ def tried(load: Callable[[str], Model], name: str) -> tuple[str, str]:
         for changed_CHW, (y, x) in zip(x_BCHW[1:], CORNERS, strict=True):
             top, left = int(y * height) - side // 2, int(x * width) - side // 2
             changed_CHW[:, top : top + side, left : left + side] = 3.0
-        maps_BDhw = feature_maps(model, x_BCHW).float()
+        maps_BDhw = compute_feature_maps(model, x_BCHW).float()
     except UsageError as error:
         return str(error), "-"
     rows, columns = maps_BDhw.shape[2:]

@@ -17,14 +17,14 @@ from torchvision.transforms import ToTensor
 
 from pipeline.api import explain
 from pipeline.errors import UsageError
-from pipeline.models.loading import ready
-from tests.support.odd_modules import CLASSES, FORMS, REFUSED, SIDE, Odd, shaped
+from pipeline.models.loading import prepare_model
+from tests.support.odd_modules import CLASSES, FORMS, REFUSED, SIDE, OddClassifier, convert_module
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
 
 @torch.no_grad()
-def area(module: Odd, x_CHW: torch.Tensor, found) -> float:
+def area(module: OddClassifier, x_CHW: torch.Tensor, found) -> float:
     """Of the target's probability, players shown one by one in the order that was found."""
     regions_HW, shown_HW = found.regions[0], np.zeros((SIDE, SIDE), bool)
     shares, values = [], []
@@ -41,20 +41,20 @@ def area(module: Odd, x_CHW: torch.Tensor, found) -> float:
 PREPARED = {"interpolation": "bilinear", "crop_pct": 1.0, "crop_mode": "center"}
 
 
-def of_a_run(module: torch.nn.Module, odd: Odd):
+def of_a_run(module: torch.nn.Module, odd: OddClassifier):
     """As a class of somebody's package makes it for a run."""
     count = odd.channels
     size, plain = (count, SIDE, SIDE), {"mean": (0.0,) * count, "std": (1.0,) * count}
     named = {"name": "odd", "weights_hash": "", "device": "cpu", "precision": "fp32"}
     known = PREPARED | plain | {"input_size": size}
-    return ready(module, preprocessing=known, output=odd.output, **named)
+    return prepare_model(module, preprocessing=known, output=odd.output, **named)
 
 
 def wrong(seed: int) -> str:
     """What is wrong with the explanation of one module; empty where nothing is."""
     draw = Random(seed)
-    module, form = Odd(draw), draw.choice(FORMS)
-    given, meaning = shaped(module, form)
+    module, form = OddClassifier(draw), draw.choice(FORMS)
+    given, meaning = convert_module(module, form)
     x_CHW = torch.rand(module.channels, SIDE, SIDE)
     modes = [part.training for part in module.modules()]
     causes = [REFUSED[part] for part in module.parts if part in REFUSED]

@@ -9,11 +9,11 @@ from jobs import evaluate
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
-from pipeline.evaluation.build import build
+from pipeline.evaluation.build import build_curves_work
 from pipeline.evaluation.rows import CURVES, SCHEMA
-from pipeline.evaluation.study import findings
+from pipeline.evaluation.study import summarize_curves
 from pipeline.evaluation.work import CurvesWork
-from pipeline.game.session import TOP, read_out
+from pipeline.game.session import PREDICTED_CLASS, compute_readout
 from pipeline.masking.zero import Zero
 from pipeline.methods.random import Random
 from pipeline.methods.rise import Rise
@@ -42,8 +42,8 @@ def model(output, classes=3):
 
 def test_log_odds_of_a_sigmoid_are_its_logits():
     logits_BK = torch.tensor([[1.0, 3.0, -2.0], [0.5, -1.0, 0.0]])
-    index_BT = torch.tensor([[2, TOP], [1, TOP]])
-    read_BR = read_out(logits_BK, index_BT, output="sigmoid", entropy=True)
+    index_BT = torch.tensor([[2, PREDICTED_CLASS], [1, PREDICTED_CLASS]])
+    read_BR = compute_readout(logits_BK, index_BT, output="sigmoid", entropy=True)
     assert read_BR[:, :4].tolist() == [[-2, 3, -2, 3], [-1, 0.5, -1, 0.5]]
     assert read_BR[:, 4].tolist() == [1, 0] and read_BR[:, 5].isnan().all()
 
@@ -93,10 +93,10 @@ def aggregated(out, rows):
     """What a run of these rows is told."""
     run = RunDir(str(out), CURVES)
     made = {"config": {}, "fingerprints": {}}
-    content = parts.to_bytes(parts.to_table(rows, made, SCHEMA))
+    content = parts.serialize_table(parts.build_table(rows, made, SCHEMA))
     run.write(run.path("results", "x-0.parquet"), content)
     settings = {"subset": "all", "grid": 5, "resamples": 10, "seed": 0, "confidence": 0.9}
-    return findings(run, settings)
+    return summarize_curves(run, settings)
 
 
 @pytest.mark.thorough
@@ -106,14 +106,14 @@ def test_curves_of_a_sigmoid_are_its_own_probability(shard, tmp_path):
     job = work(network, shard, saliency=Saliency(read="probability"), **methods)
     found = rows_of(job)
     for row in found:
-        _, image_CHW = job.image(next(r for r in job.data.index() if r.key == row["key"]))
+        _, image_CHW = job.load_image(next(r for r in job.data.index() if r.key == row["key"]))
         with torch.no_grad():
             logits_K = network.logits(image_CHW[None])[0]
         full = -1 if row["objective"] == "insertion" else 0
         assert row["log_odds"][full] == pytest.approx(float(logits_K[0]), abs=1e-5)
         assert row["probability"][full] == pytest.approx(float(logits_K.sigmoid()[0]), abs=1e-6)
         assert row["prediction"] == int(logits_K.argmax())
-    assert "search" in aggregated(tmp_path, found).table
+    assert "search" in aggregated(tmp_path, found).terminal_text
 
 
 @pytest.mark.thorough
@@ -122,7 +122,7 @@ def test_a_scalar_output_has_curves_of_itself_and_no_probability(shard, tmp_path
     job = work(network, shard, search=moxi("insertion"), chance=Random())
     found = rows_of(job)
     for row in found:
-        _, image_CHW = job.image(next(r for r in job.data.index() if r.key == row["key"]))
+        _, image_CHW = job.load_image(next(r for r in job.data.index() if r.key == row["key"]))
         with torch.no_grad():
             output = float(network.logits(image_CHW[None])[0, 0])
         full = -1 if row["objective"] == "insertion" else 0
@@ -130,7 +130,7 @@ def test_a_scalar_output_has_curves_of_itself_and_no_probability(shard, tmp_path
         assert (row["probability"], row["top1"], row["auc_probability"]) == (None, None, None)
         assert sorted(row["order"]) == list(range(16)) and row["prediction"] == 0
     told = aggregated(tmp_path, found)
-    assert {summary["n"] for summary in told.summary} == {2} and "chance" in told.table
+    assert {summary["n"] for summary in told.rows} == {2} and "chance" in told.terminal_text
     assert pa.Table.from_pylist(found)["auc_top1"].null_count == len(found)
 
 
@@ -146,7 +146,7 @@ def test_a_scalar_output_has_curves_of_itself_and_no_probability(shard, tmp_path
 def test_what_reads_what_there_is_not_is_refused_beforehand(output, method, said, shard):
     job = work(model(output, 1 if output == "scalar" else 3), shard, method=method)
     with pytest.raises(UsageError, match=rf"methods\.method.*{said}|model\..*{said}"):
-        job.check()
+        job.check_settings()
 
 
 def test_outputs_that_cannot_be_are_refused():
@@ -168,6 +168,6 @@ def test_the_output_is_part_of_an_address_unless_it_is_a_softmax(tiny_model, mon
         settings = evaluate.main.settings([*given, *more, "players=patch7", *overrides])
         if drop:
             del settings["model"]["output"]
-        return dict(build(settings).fingerprints)
+        return dict(build_curves_work(settings).fingerprints)
 
     assert prints() == prints(drop=True) != prints("model.output=sigmoid")

@@ -16,7 +16,7 @@ from pipeline.methods.attention_relevance import AttentionRelevance
 from pipeline.methods.rollout import Rollout
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.games import logits, prepared
-from tests.support.plain_transformers import FAMILIES, HUGGING, SIZE, family, model
+from tests.support.plain_transformers import FAMILIES, HUGGING, SIZE, build_family, wrap_as_model
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -25,7 +25,7 @@ REGIONS_HW = PatchGrid(grid=4).cut(16, 16)
 
 @pytest.fixture(scope="module", params=FAMILIES, ids=str)
 def one(request):
-    return family(request.param)
+    return build_family(request.param)
 
 
 def images(n: int = 1) -> Tensor:
@@ -65,7 +65,7 @@ def masked_forward(one, found, x_1CHW: Tensor, visible_CN: Tensor) -> Tensor:
 
 
 def test_dropping_is_masking_attention_in_every_layer(one):
-    found, x_BCHW = model(one.module), images()
+    found, x_BCHW = wrap_as_model(one.module), images()
     ready = prepared(found, TokenDrop(), x_BCHW[0], REGIONS_HW)
     with torch.no_grad():
         plain_1K = found.module(x_BCHW)
@@ -127,7 +127,7 @@ def row(one, matrix_LL: Tensor, pooled: list[Tensor]) -> Tensor:
 
 
 def test_attention_is_followed_through_all_layers(one, monkeypatch):
-    found, x_BCHW, targets = model(one.module), images(2), [1, 3]
+    found, x_BCHW, targets = wrap_as_model(one.module), images(2), [1, 3]
     maps = [method.heatmaps(found, x_BCHW, targets) for method in (Rollout(), AttentionRelevance())]
     for i, target in enumerate(targets):
         expected = followed_by_hand(one, found, monkeypatch, x_BCHW[i : i + 1], target)
@@ -157,7 +157,7 @@ def test_a_network_that_ties_tokens_to_places_is_refused_in_one_line():
         16, 4, 2, 2, 32, 48, conv_stem_configs=[ConvStemConfig(8, 3, 2), ConvStemConfig(8, 3, 2)]
     )
     for module, name in ((beit, "BeitFor"), (flat, "Flat"), (stem, "VisionTransformer")):
-        found = model(module.eval().requires_grad_(False))
+        found = wrap_as_model(module.eval().requires_grad_(False))
         for _ in range(2):
             with pytest.raises(UsageError, match=rf"^token_drop: {name}\w* is no plain [^\n]*zero"):
                 TokenDrop().begin(found, images()[0], REGIONS_HW)
@@ -168,7 +168,7 @@ class Both(torch.nn.Module):
 
     def __init__(self):
         super().__init__()
-        self.one, self.other = (family("timm ViT").module for _ in range(2))
+        self.one, self.other = (build_family("timm ViT").module for _ in range(2))
 
     def forward(self, x_BCHW):
         return self.one(x_BCHW) + self.other(x_BCHW.flip(3))
@@ -177,11 +177,11 @@ class Both(torch.nn.Module):
 def test_attention_is_not_followed_in_a_part_of_a_model():
     for method, name in ((Rollout(), "rollout"), (AttentionRelevance(), "chefer")):
         with pytest.raises(UsageError, match=rf"^{name}: Both is no plain [^\n]*gradcam"):
-            method.heatmaps(model(Both()), images(), [1])
+            method.heatmaps(wrap_as_model(Both()), images(), [1])
 
 
 def test_a_model_is_tried_once():
-    found = model(family("transformers ViT").module)
+    found = wrap_as_model(build_family("transformers ViT").module)
     TokenDrop().begin(found, images()[0], REGIONS_HW)
     calls = []
     hook = found.module.register_forward_pre_hook(lambda *_: calls.append(1))
@@ -193,9 +193,9 @@ def test_a_model_is_tried_once():
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["timm DINOv3", "torchvision ViT", "transformers SigLIP"])
 def test_explain_takes_them(name):
-    module, x_BCHW = family(name).module, images()
+    module, x_BCHW = build_family(name).module, images()
     with torch.no_grad():
-        full = float(model(module).module(x_BCHW).softmax(1).amax())
+        full = float(wrap_as_model(module).module(x_BCHW).softmax(1).amax())
     for method in ("moxi_insertion", "rollout", "chefer"):
         found = explain(module, x_BCHW, method=method, masking="token_drop", grid=4)
         assert found.curves[0]["insertion"].probability[-1] == pytest.approx(full, abs=1e-4)
@@ -205,7 +205,7 @@ def test_explain_takes_them(name):
 def test_relevance_is_highest_where_a_class_depends_on_the_image(one):
     """All others are empty, and the class's weights are what it changes in the features, the most
     of 32 random patches. By chance it is found once in 16 places."""
-    found = model(one.module)
+    found = wrap_as_model(one.module)
     if not found.has_features:
         pytest.skip("it has two heads")
     weight_KF: Any = found._parts.head.weight

@@ -17,12 +17,12 @@ from torch.nn.functional import normalize
 
 from pipeline.api import explain
 from pipeline.errors import UsageError
-from pipeline.models import transform
+from pipeline.models import ImagePreprocessor
 from pipeline.models import transformers as transformers_models
 from pipeline.models.dual_encoder import DualEncoder
-from pipeline.models.image_processors import preprocessing, squashed
+from pipeline.models.image_processors import translate_processor, translate_processor_to_fixed_size
 from pipeline.models.transformers import TransformersModel
-from pipeline.studies.work import _architecture, target
+from pipeline.studies.work import get_architecture_name, resolve_target_setting
 from tests.support import small_transformers
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -37,7 +37,7 @@ def _offline(monkeypatch):
 
 @pytest.fixture(scope="module")
 def vit():
-    return small_transformers.network("ViT")
+    return small_transformers.build_classifier("ViT")
 
 
 @pytest.fixture
@@ -70,12 +70,12 @@ def changed(folder: str, **settings) -> str:
 )
 def test_images_are_prepared_as_by_the_processor(kind, settings, photographs):
     processor = getattr(transformers, f"{kind}ImageProcessor")(**settings)
-    words = preprocessing(processor)
+    words = translate_processor(processor)
     std_C11 = torch.tensor(words["std"])[:, None, None]
     for name in ("chelsea.png", "coffee.png"):
         image = Image.open(io.BytesIO(photographs[name])).convert("RGB")
         expected_CHW = processor(image, return_tensors="pt")["pixel_values"][0]
-        apart_CHW = (transform(words)(image) - expected_CHW) * std_C11
+        apart_CHW = (ImagePreprocessor(words)(image) - expected_CHW) * std_C11
         assert apart_CHW.abs().mean() < 1 / 255
 
 
@@ -89,7 +89,7 @@ def test_images_are_prepared_as_by_the_processor(kind, settings, photographs):
 )
 def test_what_timm_s_transforms_cannot_do_is_refused(kind, settings, said):
     with pytest.raises(UsageError, match=said) as caught:
-        preprocessing(getattr(transformers, f"{kind}ImageProcessor")(**settings))
+        translate_processor(getattr(transformers, f"{kind}ImageProcessor")(**settings))
     assert "\n" not in str(caught.value)
 
 
@@ -106,21 +106,21 @@ def test_what_timm_s_transforms_cannot_do_is_refused(kind, settings, said):
 )
 def test_images_of_any_proportions_are_read_as_the_processor_reads_a_square(kind, settings, size):
     processor = getattr(transformers, f"{kind}ImageProcessor")(**settings)
-    words = squashed(processor)
+    words = translate_processor_to_fixed_size(processor)
     assert words["input_size"] == (3, *size) and words["crop_mode"] == "squash"
     image = Image.fromarray(np.random.default_rng(0).integers(0, 256, (5, 5, 3), np.uint8))
     image = image.resize((300, 300), Image.Resampling.BICUBIC)
     expected_CHW = processor(image, return_tensors="pt", do_pad=False)["pixel_values"][0]
-    assert (transform(words)(image) - expected_CHW).abs().mean() < 0.02
+    assert (ImagePreprocessor(words)(image) - expected_CHW).abs().mean() < 0.02
 
 
 @pytest.mark.parametrize("family", ["ViT", "DeiT", "Swin"])
 def test_positions_are_interpolated_for_images_of_another_size(family, tmp_path):
-    network = small_transformers.network(family)
+    network = small_transformers.build_classifier(family)
     network.save_pretrained(tmp_path)
     transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
     model = TransformersModel(name=str(tmp_path), preprocessing={"input_size": [3, 32, 32]}).load()
-    x_BCHW = small_transformers.pictures(torch.ones(2, 4), 32)
+    x_BCHW = small_transformers.make_images(torch.ones(2, 4), 32)
     expected_BK = network(x_BCHW, interpolate_pos_encoding=True).logits
     torch.testing.assert_close(model.logits(x_BCHW), expected_BK)
 
@@ -128,17 +128,17 @@ def test_positions_are_interpolated_for_images_of_another_size(family, tmp_path)
 @pytest.mark.parametrize("family", ["ViT", "Dinov2", "ResNet"])
 def test_an_encoder_classifies_by_prototypes(family, tmp_path):
     """By what its own classifier would read first: the class token, or the mean of the last map."""
-    network = small_transformers.network(family).base_model
+    network = small_transformers.build_classifier(family).base_model
     network.save_pretrained(tmp_path)
     transformers.ViTImageProcessor(**SMALL).save_pretrained(tmp_path)
-    x_BCHW = small_transformers.pictures(torch.tensor([[2, 1, 1, 0], [0, 0, 1, 2], [1] * 4]), 64)
+    x_BCHW = small_transformers.make_images(torch.tensor([[2, 1, 1, 0], [0, 0, 1, 2], [1] * 4]), 64)
     last = network(x_BCHW).last_hidden_state.detach()
     seen_BD = normalize(last.mean((2, 3)) if family == "ResNet" else last[:, 0])
     np.save(tmp_path / "two.npy", seen_BD[:2].numpy())
     model = DualEncoder(name=str(tmp_path), prototypes=f"{tmp_path}/two.npy", scale=1).load()
     torch.testing.assert_close(model.logits(x_BCHW), seen_BD @ seen_BD[:2].T)
     assert model.name.startswith(f"{tmp_path.name}@") and model.input_hw == (64, 64)
-    assert _architecture(model, {}).startswith(f"{family}Model ")
+    assert get_architecture_name(model, {}).startswith(f"{family}Model ")
 
 
 def test_a_folder_is_a_model(folder, vit):
@@ -159,14 +159,17 @@ def test_a_folder_is_a_model(folder, vit):
 @pytest.mark.parametrize("family", ["ViT", "Beit", "Dinov2"])
 def test_files_keep_the_names_of_early_releases(family, tmp_path, caplog):
     """As `save_pretrained` writes them, whole or in parts, and a trainer around such a model."""
-    network, x_BCHW = small_transformers.network(family), torch.randn(1, 3, 64, 64)
+    network, x_BCHW = small_transformers.build_classifier(family), torch.randn(1, 3, 64, 64)
     network.save_pretrained(tmp_path)
     network.save_pretrained(tmp_path / "parts", max_shard_size="50KB")
     early = load_file(tmp_path / "model.safetensors")
     assert early.keys() != network.state_dict().keys()
     trained = {f"model.{name}": one for name, one in early.items()} | {"loss.weight": torch.ones(3)}
     torch.save({"state_dict": trained}, tmp_path / "last.ckpt")
-    given = {"name": str(tmp_path), "preprocessing": transformers_models.assumed(network.config)}
+    given = {
+        "name": str(tmp_path),
+        "preprocessing": transformers_models.build_default_preprocessing(network.config),
+    }
     for file in ("model.safetensors", "parts/model.safetensors.index.json", "last.ckpt"):
         model = TransformersModel(**given, weights=f"{tmp_path}/{file}").load()
         with torch.no_grad():
@@ -186,14 +189,14 @@ def test_a_target_may_be_one_of_the_model_s_classes(folder):
     assert TransformersModel(name=folder).load().class_names == []
     named = changed(folder, id2label={0: "cat", 1: "dog", 2: "eel"})
     names = TransformersModel(name=named).load().class_names
-    assert target({"target": "eel"}, names) == 2
+    assert resolve_target_setting({"target": "eel"}, names) == 2
     with pytest.raises(UsageError, match="close: dog"):
-        target({"target": "dig"}, names)
+        resolve_target_setting({"target": "dig"}, names)
 
 
 def test_an_address_knows_what_a_configuration_changes(folder):
     def architecture(**settings) -> str:
-        return _architecture(TransformersModel(name=changed(folder, **settings)).load(), {})
+        return get_architecture_name(TransformersModel(name=changed(folder, **settings)).load(), {})
 
     first = architecture()
     assert architecture(id2label={0: "cat", 1: "dog", 2: "eel"}, _name_or_path="me/mine") == first

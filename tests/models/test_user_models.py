@@ -14,8 +14,8 @@ from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RunDir
 from tests.support.files import encode
 from tests.support.processes import ROOT, job
-from tests.support.small_clip import saved
-from tests.support.small_transformers import network
+from tests.support.small_clip import save_small_models
+from tests.support.small_transformers import build_classifier
 
 FEW = {"dataset.limit": "2", "tracking": "disabled", "cluster.actors": "1"}
 
@@ -59,7 +59,7 @@ def folder(tmp_path_factory) -> Path:
 @pytest.mark.thorough
 def test_a_classifier_of_transformers_on_a_folder_of_images(folder, shared_ray):
     place = folder / "vit"
-    network("ViT").save_pretrained(place)
+    build_classifier("ViT").save_pretrained(place)
     transformers.ViTImageProcessor(size={"height": 64, "width": 64}).save_pretrained(place)
     rows = evaluated(
         folder / "run",
@@ -79,7 +79,7 @@ def test_a_classifier_of_transformers_on_a_folder_of_images(folder, shared_ray):
 
 @pytest.mark.thorough
 def test_clip_and_words(folder, shared_ray):
-    saved(folder)
+    save_small_models(folder)
     words = {"model.name": str(folder / "clip"), "model.classes": "[cat,dog]"}
     rows = evaluated(
         folder / "words",

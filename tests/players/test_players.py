@@ -13,29 +13,29 @@ from scipy.ndimage import label as scipy_label
 
 from jobs import aggregate, evaluate
 from pipeline.api import explain
-from pipeline.components import name_of
+from pipeline.components import get_component_name
 from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
-from pipeline.evaluation.build import build
+from pipeline.evaluation.build import build_curves_work
 from pipeline.evaluation.rows import CURVES
 from pipeline.methods.gradcam import GradCam
-from pipeline.models import transform
-from pipeline.players import View, blank, numbered
-from pipeline.players.connected import connected
-from pipeline.players.label_maps import LabelMaps, disjoint
+from pipeline.models import ImagePreprocessor
+from pipeline.players import View, build_blank_view, renumber_regions
+from pipeline.players.connected import make_regions_connected
+from pipeline.players.label_maps import LabelMaps, convert_masks_to_regions
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.players.png import packed, unpacked
+from pipeline.players.png import decode_regions, encode_regions
 from pipeline.players.saliency_groups import SaliencyGroups
 from pipeline.players.seeds import Seeds
 from pipeline.players.segment_anything import SegmentAnything
 from pipeline.players.slico import Slico
 from pipeline.storage import RunDir
-from pipeline.studies.work import provenance
+from pipeline.studies.work import build_provenance
 from tests.support.files import encode, write_tar
 from tests.support.processes import job
-from tests.support.shown import held, images
+from tests.support.shown import read_inline_images, read_json_element
 from tests.support.synthetic import seal
 
 PREPROCESSING = {"input_size": (3, 64, 96), "mean": (0.5, 0.4, 0.3), "std": (0.2, 0.3, 0.4)}
@@ -75,7 +75,7 @@ CUTS = [
 ]
 
 
-@pytest.mark.parametrize("players", CUTS, ids=name_of)
+@pytest.mark.parametrize("players", CUTS, ids=get_component_name)
 def test_every_pixel_has_one_player_and_every_player_a_pixel(players):
     regions_HW = players(view())
     assert check(regions_HW) > 20
@@ -83,7 +83,7 @@ def test_every_pixel_has_one_player_and_every_player_a_pixel(players):
 
 
 def test_labels_are_numbered_in_their_order():
-    assert numbered(torch.tensor([[7, 7], [2, 9]])).tolist() == [[1, 1], [0, 2]]
+    assert renumber_regions(torch.tensor([[7, 7], [2, 9]])).tolist() == [[1, 1], [0, 2]]
 
 
 @pytest.mark.parametrize("players", [Slico(), Seeds()])
@@ -97,10 +97,12 @@ def test_superpixels_are_those_of_the_authors_bgr():
     bgr_HWC = cv2.cvtColor(seen.pixels_HWC, cv2.COLOR_RGB2BGR)
     slic = cv2.ximgproc.createSuperpixelSLIC(bgr_HWC, region_size=12, ruler=20.0)  # SLICO
     slic.iterate(20)
-    assert np.array_equal(numbered(torch.from_numpy(slic.getLabels())), Slico(region_size=12)(seen))
+    assert np.array_equal(
+        renumber_regions(torch.from_numpy(slic.getLabels())), Slico(region_size=12)(seen)
+    )
     seeds = cv2.ximgproc.createSuperpixelSEEDS(96, 64, 3, num_superpixels=40, num_levels=3)
     seeds.iterate(bgr_HWC, 10)
-    expected_HW = numbered(torch.from_numpy(seeds.getLabels()))
+    expected_HW = renumber_regions(torch.from_numpy(seeds.getLabels()))
     assert np.array_equal(expected_HW, Seeds(num_superpixels=40)(seen))
 
 
@@ -108,31 +110,31 @@ def test_superpixels_are_those_of_the_authors_bgr():
 def test_connected_regions_are_as_many_and_in_one_piece(seed):
     torn_HW = Slico(region_size=12)(view(seed=seed))
     assert max(pieces(torn_HW)) > 1
-    whole_HW = connected(torn_HW)
+    whole_HW = make_regions_connected(torn_HW)
     assert set(pieces(whole_HW)) == {1}
     assert check(whole_HW) == check(torn_HW)
-    assert torch.equal(connected(whole_HW), whole_HW)
+    assert torch.equal(make_regions_connected(whole_HW), whole_HW)
 
 
 def test_pieces_go_to_the_neighbour_with_the_longest_border():
     torn_HW = torch.tensor([[0, 0, 1, 1], [0, 2, 1, 1], [0, 0, 1, 0], [2, 2, 2, 2]])
     expected = [[0, 0, 1, 1], [0, 0, 1, 1], [0, 0, 1, 1], [2, 2, 2, 2]]
-    assert connected(torn_HW).tolist() == expected
+    assert make_regions_connected(torn_HW).tolist() == expected
 
 
 def test_pieces_within_pieces_go_with_them():
     torn_HW = torch.zeros(9, 16, dtype=torch.long)
     torn_HW[2:7, 2:7], torn_HW[:, 9:12] = 1, 1
     torn_HW[4, 4], torn_HW[:, 13:] = 2, 2  # in the middle of the smaller 1
-    found_HW = connected(torn_HW)
+    found_HW = make_regions_connected(torn_HW)
     assert set(pieces(found_HW)) == {1}
     assert (found_HW[2:7, 2:7] == 0).all()
     one_HW = torch.zeros(3, 3, dtype=torch.long)
-    assert torch.equal(connected(one_HW), one_HW)
+    assert torch.equal(make_regions_connected(one_HW), one_HW)
 
 
 def test_of_equal_pieces_the_first_stays():
-    assert connected(torch.tensor([[0, 1, 0]])).tolist() == [[0, 1, 1]]
+    assert make_regions_connected(torch.tensor([[0, 1, 0]])).tolist() == [[0, 1, 1]]
 
 
 def groups(cells: int, size: int) -> SaliencyGroups:
@@ -178,7 +180,7 @@ def test_heat_that_ranks_nothing_makes_no_groups():
 @pytest.mark.parametrize("count", [1, 256, 257, 3000])
 def test_regions_are_kept_as_a_picture(count):
     regions_HW = (torch.arange(64 * 96) % count).view(64, 96)
-    assert torch.equal(unpacked(packed(regions_HW)), regions_HW)
+    assert torch.equal(decode_regions(encode_regions(regions_HW)), regions_HW)
 
 
 def test_players_cut_by_heat_are_explained_from_python(tiny_model):
@@ -204,7 +206,7 @@ def test_players_cut_by_heat_are_explained_from_python(tiny_model):
     ],
 )
 def test_rows_call_superpixels_what_they_are(players, name):
-    assert name_of(players) == name
+    assert get_component_name(players) == name
 
 
 @pytest.mark.parametrize(
@@ -297,7 +299,7 @@ def test_regions_lie_where_the_transform_puts_their_pixels(tiny_model, crop_mode
     two_HW = np.arange(150 * 200).reshape(150, 200) % 200 > 100
     photo = encode(Image.fromarray(two_HW.astype(np.uint8) * 255).convert("RGB"), "PNG")
     settings = tiny_model.preprocessing | {"crop_mode": crop_mode, "crop_pct": 0.9}
-    image_CHW = transform(settings)(Image.open(io.BytesIO(photo)).convert("RGB"))
+    image_CHW = ImagePreprocessor(settings)(Image.open(io.BytesIO(photo)).convert("RGB"))
     sample = Sample(shard="s", key="k", encoded=photo, label=None, members={"seg.png": photo})
     seen = View(image_CHW, settings, sample)
     found_HW = LabelMaps(member="seg.png")(seen)
@@ -359,11 +361,11 @@ def test_of_two_masks_that_overlap_the_smaller_keeps_its_pixels():
     expected_HW = np.full((50, 100), 3)
     expected_HW[:, :40], expected_HW[10:20, 10:20], expected_HW[:, 40:60] = 0, 1, 2
     expected_HW[0, :2] = 3
-    np.testing.assert_array_equal(disjoint(masks_MHW), expected_HW)
+    np.testing.assert_array_equal(convert_masks_to_regions(masks_MHW), expected_HW)
     equal_MHW = np.zeros((2, 1, 4), bool)
     equal_MHW[0, :, :3], equal_MHW[1, :, 1:] = True, True
-    assert disjoint(equal_MHW).tolist() == [[0, 1, 1, 1]]
-    assert disjoint(np.zeros((0, 2, 2), bool)).tolist() == [[0, 0], [0, 0]]
+    assert convert_masks_to_regions(equal_MHW).tolist() == [[0, 1, 1, 1]]
+    assert convert_masks_to_regions(np.zeros((0, 2, 2), bool)).tolist() == [[0, 0], [0, 0]]
 
 
 def test_masks_that_overlap_anyhow_are_regions():
@@ -373,7 +375,7 @@ def test_masks_that_overlap_anyhow_are_regions():
         for mask_HW in masks_MHW:
             (top, bottom), (left, right) = np.sort(rng.integers(0, 31, 2)), rng.integers(0, 41, 2)
             mask_HW[top:bottom, min(left, right) : max(left, right)] = True
-        n = check(disjoint(masks_MHW), 30, 40)
+        n = check(convert_masks_to_regions(masks_MHW), 30, 40)
         assert n <= 13
 
 
@@ -411,7 +413,7 @@ def test_maps_lie_in_a_folder_or_are_missed(tmp_path):
 
 
 def test_label_maps_are_of_samples():
-    assert check(LabelMaps(member="seg.png")(blank(PREPROCESSING))) == 49
+    assert check(LabelMaps(member="seg.png")(build_blank_view(PREPROCESSING))) == 49
     with pytest.raises(UsageError, match="label maps are of a data set's samples"):
         LabelMaps(member="seg.png")(view())
     for given in ({}, {"member": "a", "folder": "b"}):
@@ -419,7 +421,7 @@ def test_label_maps_are_of_samples():
             LabelMaps(**given)
     for folder in ("/nowhere/at/all", "what://ever"):
         with pytest.raises(UsageError, match=r"players\.folder: "):
-            LabelMaps(folder=folder)(blank(PREPROCESSING))
+            LabelMaps(folder=folder)(build_blank_view(PREPROCESSING))
 
 
 @pytest.fixture
@@ -445,16 +447,16 @@ def sam(monkeypatch):
 def test_segment_anything_s_masks_are_players(sam, tmp_path):
     torch.save(torch.nn.Linear(2, 2).state_dict(), tmp_path / "sam.pth")
     players = SegmentAnything(checkpoint=str(tmp_path / "sam.pth"))
-    assert check(players(blank(PREPROCESSING))) == 49
+    assert check(players(build_blank_view(PREPROCESSING))) == 49
     for _ in range(2):
         assert players(view())[0].bincount().tolist() == [50, 46]  # the smaller keeps all it has
     assert sam == [{"stability_score_thresh": 0.8}]  # loaded once
-    assert name_of(players) == "sam_vit_h"
+    assert get_component_name(players) == "sam_vit_h"
 
 
 def test_what_segment_anything_lacks_is_named(sam, tmp_path, monkeypatch):
     players = SegmentAnything(checkpoint=f"{tmp_path}/sam.pth", network="vit_b")
-    for seen in (blank(PREPROCESSING), view()):
+    for seen in (build_blank_view(PREPROCESSING), view()):
         with pytest.raises(UsageError, match=r"players\.checkpoint=.*sam\.pth: no such file"):
             players(seen)
     torch.save({"weight": torch.zeros(1)}, tmp_path / "sam.pth")
@@ -462,7 +464,7 @@ def test_what_segment_anything_lacks_is_named(sam, tmp_path, monkeypatch):
         players(view())
     monkeypatch.setitem(sys.modules, "segment_anything", None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[segment-anything\]'"):
-        players(blank(PREPROCESSING))
+        players(build_blank_view(PREPROCESSING))
 
 
 MODEL = (
@@ -477,7 +479,12 @@ def photograph(seed: int) -> bytes:
 
 def drawn(page: str) -> list[dict]:
     """Everything over the photographs of a page."""
-    return [item for image in images(page) for view in image["views"] for item in view["items"]]
+    return [
+        item
+        for image in read_inline_images(page)
+        for view in image["views"]
+        for item in view["items"]
+    ]
 
 
 def report(out) -> str:
@@ -513,7 +520,7 @@ def test_a_run_on_label_maps_of_any_number_of_regions(tmp_path, shared_ray):
         )
     page = report(out)
     assert "not drawn" not in page and page.count("data:image/webp") == 4
-    assert len(held(page, "regions")) == 2 and len(drawn(page)) == 2 * (1 + 2)
+    assert len(read_json_element(page, "regions")) == 2 and len(drawn(page)) == 2 * (1 + 2)
 
 
 @pytest.mark.thorough
@@ -526,14 +533,15 @@ def test_the_report_shows_players_cut_by_heat(tmp_path):
             *("players=saliency_groups", "players.size=25", "methods=[gradcam]"),
         ]
     )
-    work = build(settings)
-    work.check()
+    work = build_curves_work(settings)
+    work.check_settings()
     tasks = (
-        work.explain(work.read(r, work.wanted, {}), work.wanted, {}) for r in work.data.index()
+        work.compute_rows(work.prepare_image(r, work.expected_rows, {}), work.expected_rows, {})
+        for r in work.data.index()
     )
     rows = [row for rows in Engine(work.model).run(tasks, in_flight=2) for row in rows]
     assert {row["players"] for row in rows} == {"groups10x25(prior=grad_cam)"}
-    seal(out, (rows, provenance(settings, work)))
+    seal(out, (rows, build_provenance(settings, work)))
     page = report(out)
-    assert "not drawn" not in page and len(held(page, "regions")) == 2
+    assert "not drawn" not in page and len(read_json_element(page, "regions")) == 2
     assert [item["objective"] for item in drawn(page)] == ["insertion", "deletion"] * 2

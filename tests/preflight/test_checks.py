@@ -14,7 +14,7 @@ from torch.testing import assert_close
 
 from jobs.check import main
 from pipeline.answers.box import Box
-from pipeline.data.images import decode
+from pipeline.data.images import decode_image
 from pipeline.data.packers.demo import Demo
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
@@ -27,12 +27,12 @@ from pipeline.methods.saliency import Saliency
 from pipeline.models import Model
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.timm import TimmModel
-from pipeline.models.torchvision import of_detector
+from pipeline.models.torchvision import read_detector_preprocessing
 from pipeline.models.torchvision_detectors import TorchvisionDetector
-from pipeline.preflight import check
-from pipeline.preflight.readings import NORMALISATIONS, Checked, by_chance
+from pipeline.preflight import check_model_and_data
+from pipeline.preflight.preprocessing import NORMALISATIONS, CheckBatch, compute_sign_flip_p_value
 from tests.support.files import encode, write_tar
-from tests.support.small_detectors import SIZE, of_bright_squares
+from tests.support.small_detectors import SIZE, build_bright_square_detector
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -49,13 +49,15 @@ def shard(tmp_path_factory) -> str:
 
 def checked(model, shard, images=4, masking=None, **given):
     data = Shards(name="x", shards=shard)
-    return check(model, data, data.index(), maskings=[masking or Zero()], images=images, **given)
+    return check_model_and_data(
+        model, data, data.index(), maskings=[masking or Zero()], images=images, **given
+    )
 
 
 @pytest.mark.thorough
 def test_a_model_that_is_right_gets_no_warning(resnet18, shard):
     found = checked(resnet18, shard, images=8)
-    assert found.warnings == [] and "no warnings" in found.text()
+    assert found.warnings == [] and "no warnings" in found.format_text()
     assert found.facts["images"] == "8, 8 of them labelled"
     assert found.facts["classes"] == "1000; labels from 282 to 985"
     assert found.facts["features"] == "512 numbers, then one linear classifier"
@@ -176,8 +178,10 @@ def test_what_is_explained_is_looked_at(colour, tmp_path):
         members[f"{index}.png"] = encode(Image.fromarray(levels), "PNG")
         boxes = [] if index == 7 else [[left, 24, left + 12, 36]]
         members[f"{index}.json"] = json.dumps({"boxes": boxes, "labels": [1] * len(boxes)}).encode()
-    network = of_bright_squares([float(i == colour) for i in range(3)])
-    model = Model(module=TorchvisionDetector(network), preprocessing=of_detector(network))
+    network = build_bright_square_detector([float(i == colour) for i in range(3)])
+    model = Model(
+        module=TorchvisionDetector(network), preprocessing=read_detector_preprocessing(network)
+    )
     given = {"answer": Box(least=0.0), "methods": {"saliency": Saliency()}, "images": 8}
     found = checked(model, str(write_tar(tmp_path / "x.tar", members)), target="label", **given)
     assert found.facts["answer"] == "box(least=0); 7 of 8 images have one"
@@ -191,9 +195,12 @@ def test_what_is_explained_is_looked_at(colour, tmp_path):
 
 
 def test_chance_is_the_share_of_signs_that_do_as_well():
-    assert by_chance(torch.ones(4)) == pytest.approx(1 / 16, abs=0.01)
-    assert by_chance(torch.tensor([3.0, -1.0])) == pytest.approx(1 / 2, abs=0.02)
-    assert by_chance(torch.zeros(5)) == 1 and by_chance(-torch.ones(9)) == 1
+    assert compute_sign_flip_p_value(torch.ones(4)) == pytest.approx(1 / 16, abs=0.01)
+    assert compute_sign_flip_p_value(torch.tensor([3.0, -1.0])) == pytest.approx(1 / 2, abs=0.02)
+    assert (
+        compute_sign_flip_p_value(torch.zeros(5)) == 1
+        and compute_sign_flip_p_value(-torch.ones(9)) == 1
+    )
 
 
 @pytest.mark.thorough
@@ -228,15 +235,17 @@ def test_readings_are_of_the_same_pixels(tmp_path):
     model = TimmModel(name="test_resnet", weights="random").load()
     changed = {"mean": other[0], "std": other[1]}
     second = TimmModel(name="test_resnet", weights="random", preprocessing=changed).load()
-    found = Checked(model=model, x_BCHW=model.transform(image)[None], labels_B=torch.tensor([-1]))
+    found = CheckBatch(
+        model=model, x_BCHW=model.transform(image)[None], labels_B=torch.tensor([-1])
+    )
     reverse = Image.fromarray(pixels[..., ::-1].copy())
-    swapped_BCHW = found.read_as(found.normalisation, bgr=True)
+    swapped_BCHW = found.renormalise(found.normalisation, bgr=True)
     assert_close(swapped_BCHW[0], model.transform(reverse), atol=1e-5, rtol=0)
-    assert_close(found.read_as(other)[0], second.transform(image), atol=1e-5, rtol=0)
+    assert_close(found.renormalise(other)[0], second.transform(image), atol=1e-5, rtol=0)
 
 
 def test_without_labels_only_channels_are_doubted(tiny_model, photographs, tmp_path):
-    one = encode(decode(next(iter(photographs.values()))).resize((200, 160)))
+    one = encode(decode_image(next(iter(photographs.values()))).resize((200, 160)))
     bare = str(write_tar(tmp_path / "bare.tar", {"a.jpg": one, "b.jpg": one}))
     found = checked(tiny_model, bare)
     assert found.facts["classes"] == "10; no labels"

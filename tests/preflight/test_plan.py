@@ -20,13 +20,13 @@ from pipeline.methods.random import Random
 from pipeline.methods.saliency import Saliency
 from pipeline.metrics.regions import Regions
 from pipeline.models import Model
-from pipeline.models.torchvision import of_detector
+from pipeline.models.torchvision import read_detector_preprocessing
 from pipeline.models.torchvision_detectors import TorchvisionDetector
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.preflight.plan import plan
+from pipeline.preflight.plan import estimate_costs
 from tests.support.files import encode, write_tar
 from tests.support.games import moxi
-from tests.support.small_detectors import of_torchvision
+from tests.support.small_detectors import build_torchvision_detector
 
 METHODS = {
     "search": moxi("insertion"),
@@ -62,27 +62,32 @@ def test_planned_forwards_are_those_spent(curve_masking, small_model, shard):
         order_fingerprints=dict.fromkeys(METHODS, "y"),
     )
     refs = list(work.data.index())[1:]  # the readable ones
-    plans = {line.method: line for line in plan(work, refs, timed_images=2)}
+    plans = {line.method: line for line in estimate_costs(work, refs, timed_images=2)}
     assert set(plans) == {*METHODS, "(end points)"}
     assert plans["search"].forwards - plans["chance"].forwards < 2 * 136
     assert all(line.images == 2 and line.device_hours >= 0 for line in plans.values())
     engine = Engine(small_model)
-    tasks = [work.explain(work.read(ref, work.wanted, {}), work.wanted, {}) for ref in refs]
+    tasks = [
+        work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})
+        for ref in refs
+    ]
     rows = [row for found in engine.run(tasks, in_flight=2) for row in found]
     assert {row["status"] for row in rows} == {"ok"}, rows[0]["error"]
     assert sum(line.forwards for line in plans.values()) == engine.counters.forwards
     everything = list(work.data.index())
-    whole = {line.method: line for line in plan(work, everything, timed_images=1)}
+    whole = {line.method: line for line in estimate_costs(work, everything, timed_images=1)}
     assert whole["search"].forwards == plans["search"].forwards * 3 // 2  # of three images
 
 
 @pytest.mark.thorough
 def test_a_plan_is_about_what_is_explained(shard):
     """Of a detector a box: its rows are asked about it, and finding it takes a forward."""
-    network, methods = of_torchvision("ssd"), {"heat": GradCam(), "chance": Random()}
+    network, methods = build_torchvision_detector("ssd"), {"heat": GradCam(), "chance": Random()}
     work = CurvesWork(
         data=Shards(name="x", shards=shard),
-        model=Model(module=TorchvisionDetector(network), preprocessing=of_detector(network)),
+        model=Model(
+            module=TorchvisionDetector(network), preprocessing=read_detector_preprocessing(network)
+        ),
         players=PatchGrid(grid=4),
         masking=Zero(),
         curve_masking=Zero(),
@@ -95,13 +100,19 @@ def test_a_plan_is_about_what_is_explained(shard):
     )
     refs = list(work.data.index())[1:]
     engine = Engine(work.model)
-    tasks = [work.explain(work.read(ref, work.wanted, {}), work.wanted, {}) for ref in refs]
+    tasks = [
+        work.compute_rows(work.prepare_image(ref, work.expected_rows, {}), work.expected_rows, {})
+        for ref in refs
+    ]
     rows = [row for found in engine.run(tasks, in_flight=2) for row in found]
     assert {row["status"] for row in rows} == {"ok"}, rows[0]["error"]
-    assert sum(one.forwards for one in plan(work, refs, timed_images=2)) == engine.counters.forwards
+    assert (
+        sum(one.forwards for one in estimate_costs(work, refs, timed_images=2))
+        == engine.counters.forwards
+    )
     nothing = replace(work, answer=Box(least=1.0))
     with pytest.raises(UsageError, match=r"none of 2 images has one: the model finds 0 boxes"):
-        plan(nothing, refs, timed_images=2)
+        estimate_costs(nothing, refs, timed_images=2)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -127,7 +138,7 @@ def test_a_method_that_fails_on_an_image_has_a_plan(tiny_model, shard):
         fingerprints=dict.fromkeys(methods, "x"),
         order_fingerprints=dict.fromkeys(methods, "y"),
     )
-    _, blind, chance = plan(work, list(work.data.index()), timed_images=2)
+    _, blind, chance = estimate_costs(work, list(work.data.index()), timed_images=2)
     assert blind.failures == {"the heatmap is constant (0): it ranks nothing": 2}
     assert blind.forwards > 0 and not chance.failures
 
@@ -166,7 +177,9 @@ def test_the_peak_is_what_a_method_s_batches_take(tiny_model, shard):
         fingerprints=dict.fromkeys(methods, "x"),
         order_fingerprints=dict.fromkeys(methods, "y"),
     )
-    plans = {line.method: line for line in plan(work, list(work.data.index()), timed_images=2)}
+    plans = {
+        line.method: line for line in estimate_costs(work, list(work.data.index()), timed_images=2)
+    }
     least = plans["(end points)"].peak_bytes
     assert 0 < least < 350e6
     assert 400e6 < plans["much"].peak_bytes < 700e6
@@ -188,7 +201,7 @@ def test_a_plan_without_an_image_is_refused(tiny_model, tmp_path):
         order_fingerprints={"chance": "y"},
     )
     with pytest.raises(UsageError, match="none of 1 images can be read"):
-        plan(work, list(work.data.index()), timed_images=1)
+        estimate_costs(work, list(work.data.index()), timed_images=1)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -224,9 +237,12 @@ def test_a_plan_ends_in_time_and_says_what_it_does(tiny_model, shard):
         order_fingerprints=dict.fromkeys(methods, "y"),
     )
     refs, started = list(work.data.index()), time.monotonic()
-    found = {p.method: p for p in plan(work, refs, timed_images=2, seconds=4, say=said.append)}
+    found = {
+        p.method: p
+        for p in estimate_costs(work, refs, timed_images=2, seconds=4, report_progress=said.append)
+    }
     assert time.monotonic() - started < 25  # 100 s otherwise
-    assert found["slow"].counted and found["slow"].forwards == len(refs) * (500 + 2 * 15)
+    assert found["slow"].is_upper_bound and found["slow"].forwards == len(refs) * (500 + 2 * 15)
     assert found["slow"].device_hours * 3600 > len(refs) * 500 * 0.02
-    assert not found["chance"].counted
+    assert not found["chance"].is_upper_bound
     assert "timing slow (1 of 2)" in said and "timing forwards under zero" in said

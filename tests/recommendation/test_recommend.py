@@ -8,7 +8,14 @@ import pyarrow as pa
 import pytest
 
 from jobs import recommend
-from pipeline.recommendation import Known, Race, Recommendation, front, known, needed
+from pipeline.recommendation import (
+    Measurements,
+    Race,
+    Recommendation,
+    collect_measurements,
+    list_undecided_methods,
+    list_worthwhile_methods,
+)
 from tests.support.processes import job
 
 NAMES = ("random", "cam", "shap", "fast", "exact")
@@ -26,26 +33,26 @@ def values(n: int, means: tuple[float, ...], seed: int = 0, spread: float = 0.05
 
 def test_each_has_to_add_to_the_best_cheaper_one() -> None:
     race = Race(names=NAMES, margin=0.02, alpha=0.05, rounds=1)
-    compared = race.look(values(100, (0.3, 0.45, 0.45, 0.6, 0.601), spread=0.02))
+    compared = race.compare_methods(values(100, (0.3, 0.45, 0.45, 0.6, 0.601), spread=0.02))
     assert [one.verdict for one in compared] == ["better", "no better", "better", "no better"]
     assert [one.against for one in compared] == ["random", "cam", "cam", "fast"]
-    assert front(NAMES, compared) == ["random", "cam", "fast"]
-    assert not needed(compared)
+    assert list_worthwhile_methods(NAMES, compared) == ["random", "cam", "fast"]
+    assert not list_undecided_methods(compared)
 
 
 def test_images_follow_only_for_what_is_open() -> None:
     race = Race(names=NAMES, margin=0.02, alpha=0.05, rounds=5)
     every = values(128, (0.3, 0.5, 0.52, 0.8, 0.6))
-    compared = race.look({name: one_n[:8] for name, one_n in every.items()})
-    assert needed(compared) == ["cam", "shap"], "the others are far apart"
-    asked = needed(compared)
+    compared = race.compare_methods({name: one_n[:8] for name, one_n in every.items()})
+    assert list_undecided_methods(compared) == ["cam", "shap"], "the others are far apart"
+    asked = list_undecided_methods(compared)
     for n in (16, 32, 64, 128):
         seen = {name: one_n[: n if name in asked else 8] for name, one_n in every.items()}
         padded = {
             name: np.pad(one_n, (0, 128 - len(one_n)), constant_values=np.nan)
             for name, one_n in seen.items()
         }
-        compared = race.look(padded)
+        compared = race.compare_methods(padded)
     assert compared[1].gain.n > 8 == compared[2].gain.n
 
 
@@ -56,7 +63,7 @@ def test_equal_methods_are_seldom_told_apart() -> None:
         race = Race(names=NAMES[:2], margin=0.0, alpha=0.05, rounds=5)
         every = values(128, (0.5, 0.5), seed)
         for n in (8, 16, 32, 64, 128):
-            (one,) = race.look({name: one_n[:n] for name, one_n in every.items()})
+            (one,) = race.compare_methods({name: one_n[:n] for name, one_n in every.items()})
             if one.verdict != "open":
                 wrong += one.verdict == "better"
                 break
@@ -78,10 +85,16 @@ def test_worth_and_price() -> None:
         one |= {"evaluations": 7, "seconds": 0.5}
     rows[3]["status"] = "failed"
     rows[5]["order"] = [0, 1]
-    found = known(pa.Table.from_pylist(rows), {"cam": "f", "fast": "g"}, ("insertion", "deletion"))
-    assert found.columns()["cam"] == pytest.approx([0.8, np.nan], nan_ok=True)
-    assert found.columns()["fast"] == pytest.approx([0.9, np.nan], nan_ok=True)
-    assert found.price("cam") == 7 and found.price("fast") == 14 and found.seconds("fast") == 0.5
+    found = collect_measurements(
+        pa.Table.from_pylist(rows), {"cam": "f", "fast": "g"}, ("insertion", "deletion")
+    )
+    assert found.get_quality_arrays()["cam"] == pytest.approx([0.8, np.nan], nan_ok=True)
+    assert found.get_quality_arrays()["fast"] == pytest.approx([0.9, np.nan], nan_ok=True)
+    assert (
+        found.compute_mean_forwards("cam") == 7
+        and found.compute_mean_forwards("fast") == 14
+        and found.compute_mean_seconds("fast") == 0.5
+    )
 
 
 def test_the_order_in_which_methods_are_given_recommends_none() -> None:
@@ -91,16 +104,18 @@ def test_the_order_in_which_methods_are_given_recommends_none() -> None:
     images = [("d", "s", str(i)) for i in range(12)]
     found = set()
     for names in permutations(worth):
-        held = Known(
-            worth={name: dict.fromkeys(images, worth[name]) for name in names},
+        held = Measurements(
+            quality={name: dict.fromkeys(images, worth[name]) for name in names},
             forwards={name: dict.fromkeys(images, price[name]) for name in names},
         )
-        ordered = held.by_price(names)
-        compared = Race(names=ordered, margin=0.02, alpha=0.05, rounds=1).look(held.columns())
-        said = Recommendation(
-            names=ordered, compared=compared, known=held, margin=0.02, confidence=0.95
+        ordered = held.sort_by_cost(names)
+        compared = Race(names=ordered, margin=0.02, alpha=0.05, rounds=1).compare_methods(
+            held.get_quality_arrays()
         )
-        found.add((*ordered, said.choice, said.text()))
+        said = Recommendation(
+            names=ordered, comparisons=compared, measurements=held, margin=0.02, confidence=0.95
+        )
+        found.add((*ordered, said.choice, said.format_advice()))
     ((*ordered, choice, _),) = found
     assert ordered == ["cheap", "alike", "better", "good", "dear"] and choice == "alike"
 
@@ -111,13 +126,17 @@ def test_no_difference_of_areas_is_said_to_be_beyond_one() -> None:
         "random": dict(zip(images, (0.02, 0.1), strict=True)),
         "fast": dict.fromkeys(images, 0.9),
     }
-    held = Known(worth=worth, forwards=dict.fromkeys(worth, dict.fromkeys(images, 1)))
+    held = Measurements(quality=worth, forwards=dict.fromkeys(worth, dict.fromkeys(images, 1)))
     race = Race(names=["random", "fast"], margin=0.02, alpha=0.05, rounds=3)
-    compared = race.look(held.columns())
+    compared = race.compare_methods(held.get_quality_arrays())
     said = Recommendation(
-        names=["random", "fast"], compared=compared, known=held, margin=0.02, confidence=0.95
+        names=["random", "fast"],
+        comparisons=compared,
+        measurements=held,
+        margin=0.02,
+        confidence=0.95,
     )
-    for row in said.table().records:
+    for row in said.build_table().records:
         assert 0 <= row["worth_low"] <= row["worth_high"] <= 1
         for low, high in (("low", "high"), ("less_low", "less_high")):
             assert row[low] is None or -1 <= row[low] < row[high] <= 1

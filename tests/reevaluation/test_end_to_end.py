@@ -14,8 +14,8 @@ from PIL import Image
 from jobs import evaluate, reevaluate
 from pipeline import config
 from pipeline.engine import Engine
-from pipeline.evaluation.build import build
-from pipeline.studies.work import provenance
+from pipeline.evaluation.build import build_curves_work
+from pipeline.studies.work import build_provenance
 from tests.support.files import encode, write_tar
 from tests.support.processes import job
 from tests.support.synthetic import seal
@@ -48,11 +48,11 @@ def pinned(tmp_path_factory):
             *("methods=[saliency,random_0]", f"out={place}/v1"),
         ]
     )
-    work = build(settings)
-    ready = [work.read(ref, work.wanted, {}) for ref in work.data.index()]
-    tasks = [work.explain(one, work.wanted, {}) for one in ready]
+    work = build_curves_work(settings)
+    ready = [work.prepare_image(ref, work.expected_rows, {}) for ref in work.data.index()]
+    tasks = [work.compute_rows(one, work.expected_rows, {}) for one in ready]
     rows = [row for found in Engine(work.model).run(tasks, in_flight=4) for row in found]
-    seal(place / "v1", (rows, provenance(settings, work)))
+    seal(place / "v1", (rows, build_provenance(settings, work)))
     return place
 
 
@@ -61,7 +61,7 @@ def held(place, *overrides, out="v1"):
     given = [f"out={place}/{out}", "baseline=main", f"baselines={place}/names", "resamples=100"]
     given += ["tracking=disabled", "cluster.actors=1", *overrides]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(config, "COMMAND", ["jobs.reevaluate", *given])
+        patch.setattr(config, "CURRENT_COMMAND", ["jobs.reevaluate", *given])
         try:
             reevaluate.main.job(reevaluate.main.settings(given))
         except SystemExit as ended:

@@ -11,19 +11,19 @@ import wandb
 from PIL import Image
 
 from pipeline import tracking
-from pipeline.comparison.drift import drift
-from pipeline.comparison.matching import matched
+from pipeline.comparison.drift import compute_drift
+from pipeline.comparison.matching import match_rows
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.reevaluation import baselines, result
-from pipeline.reevaluation.box_overlap import with_box_overlap
+from pipeline.reevaluation.box_overlap import add_box_overlap
 from pipeline.reevaluation.result import NightlyResult
-from pipeline.reevaluation.verdicts import Rule, decide, quantities
+from pipeline.reevaluation.verdicts import DecisionRule, collect_quantities, decide_quantity
 from pipeline.studies.work import SCHEMA_VERSION
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
 
-RULE = Rule(confidence=0.95, resamples=100, seed=0, power=0.8)
+RULE = DecisionRule(confidence=0.95, resamples=100, seed=0, power=0.8)
 TOLERANCE = {"auc": 0.02, "orders": 0.2, "flips": 0.05, "moved": 0.05}
 N = 12
 
@@ -35,22 +35,24 @@ def run(out, fingerprint, **more):
 
 def test_a_name_points_at_a_run_and_at_rows_of_one_way(tmp_path):
     place, out = str(tmp_path / "names"), tmp_path / "run"
-    one = baselines.baseline(run(out, "f", model="v1", weights="ab"), {}, "main")
+    one = baselines.build_baseline(run(out, "f", model="v1", weights="ab"), {}, "main")
     assert (one.fingerprints, one.images, one.model) == ({"moxi": "f"}, N, "v1")
-    baselines.promote(place, one, str(out))
+    baselines.write_pointer(place, one, str(out))
     run(out, "g", model="v2", weights="cd")
-    known = baselines.found(place, "main", CURVES, {})
+    known = baselines.load_baseline(place, "main", CURVES, {})
     assert replace(known, promoted="") == one and known.promoted
     with pytest.raises(UsageError, match=r"model is v1, v2; choose one with \+where.model="):
-        baselines.found(place, str(out), CURVES, {})
-    assert baselines.found(place, str(out), CURVES, {"model": "v2"}).fingerprints == {"moxi": "g"}
+        baselines.load_baseline(place, str(out), CURVES, {})
+    assert baselines.load_baseline(place, str(out), CURVES, {"model": "v2"}).fingerprints == {
+        "moxi": "g"
+    }
     with pytest.raises(UsageError, match=r"baseline=mian: neither a name in .* \(main\) nor a run"):
-        baselines.found(place, "mian", CURVES, {})
+        baselines.load_baseline(place, "mian", CURVES, {})
     with pytest.raises(UsageError, match="give a name of letters"):
-        baselines.promote(place, replace(one, name="a/b"), str(out))
+        baselines.write_pointer(place, replace(one, name="a/b"), str(out))
     (tmp_path / "names" / "bad.json").write_text("{}")
     with pytest.raises(UsageError, match=r"bad.json is no baseline"):
-        baselines.found(place, "bad", CURVES, {})
+        baselines.load_baseline(place, "bad", CURVES, {})
 
 
 def test_settings_are_those_of_all_methods_and_refused_where_they_differ(tmp_path):
@@ -58,30 +60,30 @@ def test_settings_are_those_of_all_methods_and_refused_where_they_differ(tmp_pat
     rise = {"rise": {"_target_": "pipeline.methods.rise.Rise"}}
     parts = [([curve("a", "f")], made("f") | now)]
     parts += [([curve("a", "r", "rise")], made("r", "rise", methods=rise) | now)]
-    one = baselines.baseline(seal(tmp_path / "both", *parts), {}, "main")
-    assert set(baselines.settings(one, CURVES, [])["methods"]) == {"moxi", "rise"}
+    one = baselines.build_baseline(seal(tmp_path / "both", *parts), {}, "main")
+    assert set(baselines.load_baseline_settings(one, CURVES, [])["methods"]) == {"moxi", "rise"}
     other = made("r", "rise", methods=rise, target="label") | now
     two = seal(tmp_path / "other", parts[0], ([curve("a", "r", "rise")], other))
     with pytest.raises(UsageError, match="target of main is not the same for all of its methods"):
-        baselines.settings(baselines.baseline(two, {}, "main"), CURVES, [])
+        baselines.load_baseline_settings(baselines.build_baseline(two, {}, "main"), CURVES, [])
     old = seal(tmp_path / "old", ([curve("a", "f")], made("f") | {"schema_version": 1}))
     with pytest.raises(UsageError, match="made by a release whose rows mean something else"):
-        baselines.settings(baselines.baseline(old, {}, "main"), CURVES, [])
+        baselines.load_baseline_settings(baselines.build_baseline(old, {}, "main"), CURVES, [])
     evil = made("f", judge={"_target_": "os.system"}) | now
     bad = seal(tmp_path / "evil", ([curve("a", "f")], evil))
     with pytest.raises(UsageError, match="not part of pipeline"):
-        baselines.settings(baselines.baseline(bad, {}, "main"), CURVES, [])
+        baselines.load_baseline_settings(baselines.build_baseline(bad, {}, "main"), CURVES, [])
 
 
 def test_pinned_images_are_all_of_the_baselines(tmp_path):
-    one = baselines.baseline(run(tmp_path, "f"), {}, "main")
-    lines = baselines.pinned(one, CURVES).splitlines()
+    one = baselines.build_baseline(run(tmp_path, "f"), {}, "main")
+    lines = baselines.format_image_list(one, CURVES).splitlines()
     assert lines == [f"s.tar {i:02}" for i in range(N)]
 
 
 def decided(one, other, **more):
-    rows = drift(matched(one, other, across=["model"]), 0.5)
-    return [decide(q, RULE) for q in quantities(rows, TOLERANCE | more)]
+    rows = compute_drift(match_rows(one, other, across=["model"]), 0.5)
+    return [decide_quantity(q, RULE) for q in collect_quantities(rows, TOLERANCE | more)]
 
 
 def test_areas_orders_and_predictions_are_judged_apart(tmp_path):
@@ -136,17 +138,21 @@ def test_mass_that_leaves_the_boxes_is_measured(tmp_path):
         )
         for f, scores in (("f", [1, 3, 0, -5]), ("g", [3, 1, 0, -5]))
     ]
-    rows, notes = with_box_overlap(
-        drift(matched(*runs), 0.5), (runs[0], runs[1]), field="boxes", form="xyxy", plugins=[]
+    rows, notes = add_box_overlap(
+        compute_drift(match_rows(*runs), 0.5),
+        (runs[0], runs[1]),
+        field="boxes",
+        form="xyxy",
+        plugins=[],
     )
     assert notes == []
     assert rows["inside"].to_pylist() == [None, *[0.25] * (N - 1)]
     assert rows["against_inside"].to_pylist() == [None, *[0.75] * (N - 1)]
     assert rows["moved"].to_pylist() == [None, *[0.5] * (N - 1)]
-    (found,) = (q for q in quantities(rows, TOLERANCE) if q.kind == "moved")
-    assert len(found.values_n) == N - 1 and decide(found, RULE).word == "regression"
-    still, _ = with_box_overlap(
-        drift(matched(runs[0], runs[0]), 0.5),
+    (found,) = (q for q in collect_quantities(rows, TOLERANCE) if q.kind == "moved")
+    assert len(found.values_n) == N - 1 and decide_quantity(found, RULE).word == "regression"
+    still, _ = add_box_overlap(
+        compute_drift(match_rows(runs[0], runs[0]), 0.5),
         (runs[0],) * 2,
         field="boxes",
         form="xyxy",
@@ -167,19 +173,21 @@ def night(base, checkpoint, verdicts, **more):
 
 def test_people_and_machines_are_told_the_same(tmp_path):
     base, other = (run(tmp_path / f, f, auc_probability=a) for f, a in (("f", 0.5), ("g", 0.4)))
-    pair = [baselines.baseline(one, {}, name) for one, name in ((base, "main"), (other, "new"))]
+    pair = [
+        baselines.build_baseline(one, {}, name) for one, name in ((base, "main"), (other, "new"))
+    ]
     said = night(*pair, decided(other, base), changed=["s.tar/03"])
     assert said.word == "regression" and "changed most: s.tar/03" in said.lines()
     record = json.loads(json.dumps(said.record(), allow_nan=False))
     assert [q["word"] for q in record["quantities"]] == [v.word for v in said.verdicts]
-    suite = ElementTree.fromstring(said.junit())
+    suite = ElementTree.fromstring(said.to_junit())
     words = [v.word for v in said.verdicts]
     assert suite.get("failures") == str(words.count("regression"))
     assert len(suite.findall("testcase/failure")) == words.count("regression")
     assert len(suite.findall("testcase/skipped")) == words.count("inconclusive")
-    strict = ElementTree.fromstring(replace(said, strict=True).junit())
+    strict = ElementTree.fromstring(replace(said, strict=True).to_junit())
     assert not strict.findall("testcase/skipped")
-    assert said.markdown().startswith("# regression: timm")
+    assert said.to_markdown().startswith("# regression: timm")
 
 
 def test_the_same_night_again_adds_nothing(tmp_path):
@@ -188,27 +196,35 @@ def test_the_same_night_again_adds_nothing(tmp_path):
     quantity |= {"mean": 0.01, "low": 0.0, "high": 0.02}
     said = {"quantities": [quantity]}
     days = [f"2026-11-0{i}T00:00:00+00:00" for i in (1, 2, 3)]
-    nights, new = result.keep(place, result.record({"sides": 1}, said, days[0]))
-    assert new and result.trend(nights) == ""
-    again, new = result.keep(place, result.record({"sides": 1}, said, days[1]))
+    nights, new = result.add_to_history(
+        place, result.build_history_record({"sides": 1}, said, days[0])
+    )
+    assert new and result.plot_trend(nights) == ""
+    again, new = result.add_to_history(
+        place, result.build_history_record({"sides": 1}, said, days[1])
+    )
     assert not new and [(n["first"], n["last"]) for n in again] == [(days[0], days[1])]
-    other, new = result.keep(place, result.record({"sides": 2}, said, days[2]))
+    other, new = result.add_to_history(
+        place, result.build_history_record({"sides": 2}, said, days[2])
+    )
     assert new and [n["first"] for n in other] == [days[0], days[2]]
-    picture = result.trend(other)
-    assert picture.startswith("<svg") and picture == result.trend(other)
+    picture = result.plot_trend(other)
+    assert picture.startswith("<svg") and picture == result.plot_trend(other)
     (tmp_path / "history" / "x.json").write_text("[1]")
     with pytest.raises(UsageError, match=r"x.json is no record of a night"):
-        result.read(place)
+        result.read_history(place)
 
 
 def test_wandb_has_the_numbers_and_an_alert_and_never_fails_a_night(tmp_path, monkeypatch):
     base, other = (run(tmp_path / f, f, auc_probability=a) for f, a in (("f", 0.5), ("g", 0.4)))
-    pair = [baselines.baseline(one, {}, name) for one, name in ((base, "main"), (other, "new"))]
+    pair = [
+        baselines.build_baseline(one, {}, name) for one, name in ((base, "main"), (other, "new"))
+    ]
     said = night(*pair, decided(other, base))
     told = SimpleNamespace(summary={}, alerts=[], entity=None)
     told.finish = told.define_metric = lambda *what, **how: None
     told.config = SimpleNamespace(update=lambda *what, **how: None)
-    told.alert = lambda **what: told.alerts.append(what)
+    told.send_alert = lambda **what: told.alerts.append(what)
     monkeypatch.setattr(wandb, "init", lambda **how: told)
     mode = {"mode": "offline", "project": "p", "entity": None, "group": None, "tags": []}
     settings = {"out": str(tmp_path / "g"), "tracking": mode}

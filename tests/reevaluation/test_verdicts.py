@@ -4,9 +4,17 @@ import numpy as np
 import pytest
 from scipy.stats import binom, norm
 
-from pipeline.reevaluation.verdicts import LEAST, Quantity, Rule, bounds, decide, decided, overall
+from pipeline.reevaluation.verdicts import (
+    MIN_IMAGES,
+    DecisionRule,
+    Quantity,
+    combine_verdicts,
+    compute_mean_interval,
+    decide_quantities,
+    decide_quantity,
+)
 
-RULE = Rule(confidence=0.95, resamples=300, seed=0, power=0.8)
+RULE = DecisionRule(confidence=0.95, resamples=300, seed=0, power=0.8)
 
 
 def quantity(values, tolerance=0.03, **more):
@@ -33,31 +41,31 @@ def spread(mean, sd, n):
     ],
 )
 def test_the_interval_s_place_is_the_verdict(mean, two_sided, word):
-    found = decide(quantity(spread(mean, 0.02, 40), two_sided=two_sided), RULE)
+    found = decide_quantity(quantity(spread(mean, 0.02, 40), two_sided=two_sided), RULE)
     assert found.word == word and found.low < found.mean < found.high
     assert (found.needed is None) == (word != "inconclusive")
 
 
 def test_the_same_rows_pass_however_few_and_other_rows_need_some():
-    zeros = [0.0] * (LEAST - 1)
-    assert decide(quantity(zeros, same=True), RULE).word == "pass"
-    few = decide(quantity(zeros), RULE)
-    assert (few.word, few.needed) == ("inconclusive", LEAST)
-    assert decide(quantity([*zeros, 0.0]), RULE).word == "pass"
-    assert decide(quantity([]), RULE).word == "inconclusive"
+    zeros = [0.0] * (MIN_IMAGES - 1)
+    assert decide_quantity(quantity(zeros, same=True), RULE).word == "pass"
+    few = decide_quantity(quantity(zeros), RULE)
+    assert (few.word, few.needed) == ("inconclusive", MIN_IMAGES)
+    assert decide_quantity(quantity([*zeros, 0.0]), RULE).word == "pass"
+    assert decide_quantity(quantity([]), RULE).word == "inconclusive"
     # the same rows by address that are not the same by value are a question of statistics again
-    assert decide(quantity(spread(0.2, 0.02, 40), same=True), RULE).word == "regression"
+    assert decide_quantity(quantity(spread(0.2, 0.02, 40), same=True), RULE).word == "regression"
 
 
 def test_no_changed_prediction_of_few_is_no_proof_that_none_changes():
-    found = decide(quantity([0] * 8, 0.05, share=True), RULE)
+    found = decide_quantity(quantity([0] * 8, 0.05, share=True), RULE)
     assert found.word == "inconclusive" and (found.low, found.mean) == (0, 0)
     assert found.high == pytest.approx(3.8415 / (8 + 3.8415), abs=1e-4)  # Wilson, none of 8
     assert found.needed == 73  # z^2 (1 - t) / t
-    assert decide(quantity([0] * 72, 0.05, share=True), RULE).word == "inconclusive"
-    assert decide(quantity([0] * 73, 0.05, share=True), RULE).word == "pass"
-    assert decide(quantity([1] * 8, 0.05, share=True), RULE).word == "regression"
-    assert bounds(quantity([0] * 8, share=True, same=True), RULE) == (0, 0)
+    assert decide_quantity(quantity([0] * 72, 0.05, share=True), RULE).word == "inconclusive"
+    assert decide_quantity(quantity([0] * 73, 0.05, share=True), RULE).word == "pass"
+    assert decide_quantity(quantity([1] * 8, 0.05, share=True), RULE).word == "regression"
+    assert compute_mean_interval(quantity([0] * 8, share=True, same=True), RULE) == (0, 0)
 
 
 @pytest.mark.parametrize("tolerance", [0.01, 0.05, 0.1])
@@ -67,28 +75,28 @@ def test_as_many_changed_as_are_tolerated_are_seldom_a_regression(tolerance, n):
     wrong = 0.0
     for changed in range(n + 1):
         night = [quantity([1] * changed + [0] * (n - changed), tolerance, share=True)]
-        (found,) = decided(night, RULE)
+        (found,) = decide_quantities(night, RULE)
         wrong += (found.word == "regression") * binom.pmf(changed, n, tolerance)
         assert (found.word == "regression") == (found.low > tolerance)
     assert wrong <= 0.025
 
 
 def test_one_changed_image_is_a_regression_where_none_is_tolerated():
-    found = decided([quantity([0] * 20 + [1], 0.0, share=True)], RULE)
+    found = decide_quantities([quantity([0] * 20 + [1], 0.0, share=True)], RULE)
     assert found[0].word == "regression"
 
 
 def test_a_mean_on_the_tolerance_is_never_decided():
-    found = decide(quantity(spread(0.03, 0.02, 40)), RULE)
+    found = decide_quantity(quantity(spread(0.03, 0.02, 40)), RULE)
     assert found.word == "inconclusive"
     assert found.needed is None and "too many" in found.why
 
 
 def test_the_worst_verdict_is_that_of_the_whole():
-    found = [decide(quantity(spread(m, 0.02, 40)), RULE) for m in (0.0, 0.03, 0.2)]
-    assert overall(found) == "regression"
-    assert overall(found[:2]) == "inconclusive" and overall(found[:1]) == "pass"
-    assert overall([]) == "inconclusive"
+    found = [decide_quantity(quantity(spread(m, 0.02, 40)), RULE) for m in (0.0, 0.03, 0.2)]
+    assert combine_verdicts(found) == "regression"
+    assert combine_verdicts(found[:2]) == "inconclusive" and combine_verdicts(found[:1]) == "pass"
+    assert combine_verdicts([]) == "inconclusive"
 
 
 @pytest.mark.thorough
@@ -102,7 +110,9 @@ def test_as_many_images_as_are_asked_for_decide_most_of_the_time(share):
     def draw(n):
         return rng.random(n) < mean if share else rng.normal(mean, sd, n)
 
-    pilots = [decide(quantity(draw(pilot), tolerance, share=share), RULE) for _ in range(200)]
+    pilots = [
+        decide_quantity(quantity(draw(pilot), tolerance, share=share), RULE) for _ in range(200)
+    ]
     asked = [one.needed for one in pilots if one.word == "inconclusive"]
     assert len(asked) > 30 and not any(one.word == "regression" for one in pilots)
     median = int(np.median([10**7 if n is None else n for n in asked]))
@@ -111,5 +121,7 @@ def test_as_many_images_as_are_asked_for_decide_most_of_the_time(share):
     if share:
         theory = ((1.96 * 0.3 + 0.8416 * 0.14) / gap) ** 2  # 78
     assert 0.7 * theory < median < 2.5 * theory
-    again = [decide(quantity(draw(median), tolerance, share=share), RULE) for _ in range(200)]
+    again = [
+        decide_quantity(quantity(draw(median), tolerance, share=share), RULE) for _ in range(200)
+    ]
     assert np.mean([one.word == "pass" for one in again]) > 0.7

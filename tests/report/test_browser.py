@@ -81,13 +81,13 @@ def address(tmp_path_factory) -> str:
         seen = PREPROCESSING | {"input_size": [3, 56, 56]}
         parts.append((rows, entry | {"preprocessing": seen}))
     run = seal(folder / "run", *parts)
-    (found,) = studies.findings(SETTINGS | {"out": run.out})
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
     section = replace(
-        found.section(len(KEYS)), groups={GROUP: [f"toy/s.tar/{k}" for k in KEYS[:3]]}
+        found.build_section(len(KEYS)), groups={GROUP: [f"toy/s.tar/{k}" for k in KEYS[:3]]}
     )
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(report, "INLINE", 20)
-        place = report.write(run, [section], confidence=0.95, notes=["a note"])
+        place = report.write_report(run, [section], confidence=0.95, notes=["a note"])
     return f"file://{place}"
 
 
@@ -110,8 +110,10 @@ def tab(browser, address, request):
     options = getattr(request, "param", {"viewport": {"width": 1440, "height": 900}})
     context = browser.new_context(**options)
     opened, said = context.new_page(), []
-    opened.on("console", lambda m: said.append(m.text) if m.type in ("error", "warning") else None)
-    opened.on("pageerror", lambda error: said.append(str(error)))
+    opened.add_to(
+        "console", lambda m: said.append(m.text) if m.type in ("error", "warning") else None
+    )
+    opened.add_to("pageerror", lambda error: said.append(str(error)))
     opened.goto(address)
     yield opened
     context.close()

@@ -12,7 +12,7 @@ from pipeline.errors import UsageError
 from pipeline.report import page, paper
 from pipeline.storage import RunDir, Storage
 from tests.support.files import encode, write_tar
-from tests.support.shown import held, images, index
+from tests.support.shown import read_image_index, read_inline_images, read_json_element
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -50,19 +50,22 @@ def run(tmp_path) -> RunDir:
 
 
 def section_of(run: RunDir, gallery: int = 9, **more):
-    (found,) = studies.findings(SETTINGS | {"out": run.out} | more)
-    return found.section(gallery)
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out} | more)
+    return found.build_section(gallery)
 
 
 def written(run: RunDir, section=None) -> str:
-    with open(page.write(run, [section or section_of(run)], confidence=0.95)) as file:
+    with open(page.write_report(run, [section or section_of(run)], confidence=0.95)) as file:
         return file.read()
 
 
 def test_nothing_of_the_data_becomes_markup(run):
     html = written(run)
     assert "<img src=x" not in html and "<img" not in html
-    assert EVIL in json.dumps(index(html)[0]["errors"]) + index(html)[1]["errors"][0]
+    assert (
+        EVIL
+        in json.dumps(read_image_index(html)[0]["errors"]) + read_image_index(html)[1]["errors"][0]
+    )
     # uPlot and the app: two scripts that run, and the elements that hold data
     assert len(re.findall(r"<script>", html)) == 2
     assert html.count("</script>") == html.count("<script")
@@ -76,21 +79,21 @@ def test_the_page_stands_alone_and_keeps_uplots_licence(run):
 
 def test_every_image_is_held_once_with_one_map_of_players(run):
     html = written(run)
-    found = images(html)
-    assert len(found) == 6 and len(held(html, "regions")) == 1
+    found = read_inline_images(html)
+    assert len(found) == 6 and len(read_json_element(html, "regions")) == 1
     assert all(len(image["views"]) == 1 for image in found)
     assert all(image["views"][0]["photo"].startswith("data:image/webp") for image in found)
-    (mistaken,) = [entry for entry in index(html) if entry["mistaken"]]
+    (mistaken,) = [entry for entry in read_image_index(html) if entry["mistaken"]]
     assert mistaken["key"] == "b" and not mistaken["right"]
     assert mistaken["target"] == "great white shark (2)"
 
 
 def test_images_beyond_the_first_lie_in_chunks_beside_the_page(run, monkeypatch):
-    monkeypatch.setattr(page, "INLINE", 2)
-    monkeypatch.setattr(page, "CHUNK", 3)
+    monkeypatch.setattr(page, "MAX_INLINE_IMAGES", 2)
+    monkeypatch.setattr(page, "IMAGES_PER_CHUNK", 3)
     html = written(run)
-    assert [entry["chunk"] for entry in index(html)] == [0, 0, 1, 1, 1, 2]
-    assert len(images(html)) == 2
+    assert [entry["chunk"] for entry in read_image_index(html)] == [0, 0, 1, 1, 1, 2]
+    assert len(read_inline_images(html)) == 2
     with open(run.path("report", "images", "1.js")) as file:
         text = file.read()
     call, number, content = re.fullmatch(r"(\S+)\((\d+), (.*)\);\n", text, re.DOTALL).groups()
@@ -122,9 +125,9 @@ def test_subsets_and_quantities_have_curves_of_their_own(run):
 
 
 def test_curves_are_kept_as_they_are_drawn(run):
-    (found,) = studies.findings(SETTINGS | {"out": run.out})
-    statistics.keep(run, "curves", found.files["curves"])
-    drawn, kept = found.section(0).curves, paper.load(run)
+    (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
+    statistics.replace_table(run, "curves", found.extra_files["curves"])
+    drawn, kept = found.build_section(0).curves, paper.load_mean_curves(run)
     by_name = {(c.name, c.objective, c.quantity, c.subset): c for c in kept}
     for one in drawn:
         other = by_name[one.name, one.objective, one.quantity, one.subset]
@@ -137,7 +140,7 @@ def test_curves_that_are_not_there_are_asked_for(tmp_path):
     with pytest.raises(
         UsageError, match=r"no curves.parquet there; run pixel-quorum aggregate first"
     ):
-        paper.load(Storage(str(tmp_path)))
+        paper.load_mean_curves(Storage(str(tmp_path)))
 
 
 def test_the_page_says_how_it_was_made(run):
@@ -148,12 +151,14 @@ def test_the_page_says_how_it_was_made(run):
 
 
 def test_modules_are_inlined_once_each_after_what_they_import():
-    text = page.script()
+    text = page.bundle_scripts()
     names = re.findall(r"^const module_(\w+) = ", text, re.MULTILINE)
-    assert sorted(names) == sorted(path.stem for path in page.APP.glob("*.js"))
+    assert sorted(names) == sorted(path.stem for path in page.APP_DIRECTORY.glob("*.js"))
     for name in names:
         for other in re.findall(
-            r'^import .* from "\./(\w+)\.js"', (page.APP / f"{name}.js").read_text(), re.MULTILINE
+            r'^import .* from "\./(\w+)\.js"',
+            (page.APP_DIRECTORY / f"{name}.js").read_text(),
+            re.MULTILINE,
         ):
             assert names.index(other) < names.index(name)
     assert not re.search(r"^(import|export) ", text, re.MULTILINE)
@@ -173,13 +178,13 @@ def test_the_first_screen_says_how_few_players_decide(tmp_path):
         node = {"_target_": RANDOM} if method == "random" else {"_target_": "pipeline.x.Moxi"}
         parts.append((rows, made(method, method, methods={method: node})))
     run = seal(tmp_path / "run", *parts)
-    section, (found,) = section_of(run), studies.findings(SETTINGS | {"out": run.out})
-    assert found.words["answer"] == (
+    section, (found,) = section_of(run), studies.summarize_run(SETTINGS | {"out": run.out})
+    assert found.texts["answer"] == (
         "1 of 4 patches is enough for the model's decision (median of 3 images, in the order of "
         "moxi); on average moxi 1.7, random 3.7, short 4.0"
     )
     assert "1 of 4 patches is enough for the model&#39;s decision" in section.html
-    assert "median of 3 images" in section.html and (section.images, section.mistakes) == (4, 1)
+    assert "median of 3 images" in section.html and (section.n_images, section.n_mistakes) == (4, 1)
     bars = re.findall(r'data-method="(\w+)".*?">([\d.]+)</span><td>(\d+)', section.html)
     assert bars == [("moxi", "1.7", "10"), ("random", "3.7", "10"), ("short", "4.0", "10")]
     assert section.roles == {"moxi": "best", "random": "control"}

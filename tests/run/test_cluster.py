@@ -10,8 +10,8 @@ import pytest
 
 from pipeline.errors import UsageError
 from pipeline.run import cluster as module
-from pipeline.run.cluster import Health, LostError, plan
-from pipeline.run.lock import stop_of
+from pipeline.run.cluster import HealthMonitor, plan_actor_layout
+from pipeline.run.lock import ClusterLostError, listen_for_stop
 from tests.support.processes import ROOT
 
 
@@ -34,7 +34,9 @@ def has(monkeypatch):
 
 
 def groups(**more) -> list[tuple[int, dict]]:
-    return [(group.actors, dict(group.resources)) for group in plan(asked(**more)).groups]
+    return [
+        (group.actors, dict(group.resources)) for group in plan_actor_layout(asked(**more)).groups
+    ]
 
 
 def test_every_gpu_has_an_actor_or_several(has):
@@ -44,7 +46,7 @@ def test_every_gpu_has_an_actor_or_several(has):
     assert groups(gpus_per_actor=2.0) == [(2, {"num_gpus": 2.0, "num_cpus": 1.0})]
     both = groups(cpu_actors=3, actors=2)
     assert both == [(2, {"num_gpus": 1.0, "num_cpus": 1.0}), (3, {"num_cpus": 2.0})]
-    assert [group.actors for group in plan(asked(cpu_actors=3)).groups] == [4, 3]
+    assert [group.actors for group in plan_actor_layout(asked(cpu_actors=3)).groups] == [4, 3]
 
 
 @pytest.mark.parametrize(
@@ -74,8 +76,8 @@ def test_without_gpus_threads_share_the_cores(has):
 def test_what_a_machine_has_not_is_said_at_once(has, caplog):
     has(CPU=16, GPU=1)
     with pytest.raises(UsageError, match=r"this machine has not what one actor needs \(GPUS: 2\)"):
-        plan(asked(gpus_per_actor=2.0))
-    plan(asked(gpus_per_actor=2.0, address="auto"))  # a cluster may grow
+        plan_actor_layout(asked(gpus_per_actor=2.0))
+    plan_actor_layout(asked(gpus_per_actor=2.0, address="auto"))  # a cluster may grow
     assert "waiting up to 60 s for it to grow" in caplog.text
 
 
@@ -109,13 +111,13 @@ def alive(monkeypatch):
     return found
 
 
-def looked(health: Health) -> frozenset[str]:
+def looked(health: HealthMonitor) -> frozenset[str]:
     time.sleep(0.2)
     return health.check()
 
 
 def test_nodes_that_are_about_to_go_are_named(alive):
-    health = Health()
+    health = HealthMonitor()
     assert looked(health) == frozenset()
     alive.leaving = {"other": 1234}
     assert looked(health) == {"other"}
@@ -145,7 +147,7 @@ def test_ray_client_has_a_task_ask_which_nodes_are_about_to_go(alive, monkeypatc
     monkeypatch.setattr(module.ray, "wait", lambda tasks, timeout: (answers, tasks))
     monkeypatch.setattr(module.ray, "get", get)
     monkeypatch.setattr(module, "SILENT_S", 0.1)
-    health = Health()
+    health = HealthMonitor()
     assert looked(health) == frozenset()  # the task waits for a place: Ray is alive all the same
     answers.append("an answer")
     assert looked(health) == {"other"}
@@ -153,28 +155,30 @@ def test_ray_client_has_a_task_ask_which_nodes_are_about_to_go(alive, monkeypatc
 
 
 def test_one_request_to_end_that_arrives_twice_is_one(monkeypatch):
-    with stop_of({"cluster": {"time_limit_s": None, "grace_s": 0}}) as stop:
+    with listen_for_stop({"cluster": {"time_limit_s": None, "grace_s": 0}}) as stop:
         for _ in range(2):
             signal.raise_signal(signal.SIGTERM)
         assert stop.reason == "SIGTERM"
-        monkeypatch.setattr("pipeline.run.lock.ECHO_S", 0.0)
+        monkeypatch.setattr("pipeline.run.lock.DUPLICATE_SIGTERM_S", 0.0)
         with pytest.raises(KeyboardInterrupt):
             signal.raise_signal(signal.SIGTERM)
 
 
 def test_a_dead_ray_is_one_line(alive):
-    health = Health()
+    health = HealthMonitor()
     alive.dead = [("raylet", None)]
-    with pytest.raises(LostError, match=r"^Ray has died \(its raylet ended\); what is committed"):
+    with pytest.raises(
+        ClusterLostError, match=r"^Ray has died \(its raylet ended\); what is committed"
+    ):
         looked(health)
     alive.dead, alive.nodes = [], [{"NodeID": "me", "Alive": False}]
-    with pytest.raises(LostError, match="the driver's own node is dead"):
-        looked(Health())
+    with pytest.raises(ClusterLostError, match="the driver's own node is dead"):
+        looked(HealthMonitor())
 
 
 def test_a_ray_that_does_not_answer_is_given_up(alive, monkeypatch):
     monkeypatch.setattr(module, "SILENT_S", 0.1)
     monkeypatch.setattr(module.ray, "nodes", lambda: time.sleep(60))
-    health = Health()
-    with pytest.raises(LostError, match="no answer for 0 s"):
+    health = HealthMonitor()
+    with pytest.raises(ClusterLostError, match="no answer for 0 s"):
         looked(health)

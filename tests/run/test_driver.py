@@ -22,8 +22,8 @@ from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import ActorReport
 from pipeline.run.session import RunSession
 from pipeline.run.worklist import Worklist
-from pipeline.storage import Committed, RunDir
-from pipeline.system import failures
+from pipeline.storage import CommittedIndex, RunDir
+from pipeline.system import retry
 from tests.support.actor_pools import Crew
 from tests.support.files import write_tar
 from tests.support.synthetic import curve
@@ -48,13 +48,13 @@ class Toy(SimpleNamespace):
 def make(monkeypatch, tmp_path):
     """A driver of so many images; its actors are up and never answer by themselves."""
     monkeypatch.setattr(module, "provenance", lambda *_: {})
-    monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+    monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
 
     def made(images: int, actors: int = 1, window: int = 64, up: bool = True) -> Driver:
         tar = write_tar(tmp_path / "s.tar", {f"{i:03}.jpg": b"x" for i in range(images)})
         work = Toy(data=Shards(name="toy", shards=str(tar)))
-        worklist = Worklist(work, Committed(1, {}), work.data.indexed())  # type: ignore[arg-type]
+        worklist = Worklist(work, CommittedIndex(1, {}), work.data.select_samples())  # type: ignore[arg-type]
         worklist.scan()
         cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
         settings = {"out": str(tmp_path / "run"), "cluster": cluster}
@@ -92,7 +92,7 @@ def report(*done: int, refused: Exception | None = None, failed: str = "") -> Ac
         failures=Counter({failed: 1} if failed else {}),
         counters=Counters(),
         seconds=1.0,
-        refused=refused,
+        commit_error=refused,
     )
 
 
@@ -364,8 +364,10 @@ def closing(tmp_path, monkeypatch):
         monkeypatch.setattr(actors.ray, "kill", Mock())
         pool = actors.ActorPool({}, ActorLayout(groups=(), threads=1))
         pool.job = actors.PoolJob(RunDir(str(tmp_path), CURVES), {})
-        member = actors.PoolActor("a", Mock(), ActorGroup(actors=1, resources={}), 0.0, up=True)
-        member.call = "asked before"
+        member = actors.PoolActor(
+            "a", Mock(), ActorGroup(actors=1, resources={}), 0.0, is_ready=True
+        )
+        member.pending_call = "asked before"
         member.handle.close.remote.return_value = "close"
         pool.members["a"] = member
         return pool, member
@@ -397,6 +399,8 @@ def test_a_run_that_is_stopped_has_computed_the_rows_that_are_durable(make, monk
     settings = {"out": driver.run.out, "cluster": {"address": "auto"}, "lock": {"wait_s": 0}}
     with RunSession("curves", StopSignal(), record=Mock()) as session:
         monkeypatch.setattr(session, "_start_workers", lambda _: started)
-        session.hold(settings)
+        session.lock_run_directory(settings)
         outcome = session._computed(settings, driver.worklist, None, "")
-    assert (outcome.computed, outcome.rows) == (1, 1) and "1 of 4 images" in str(outcome.error)
+    assert (outcome.computed_images, outcome.computed_rows) == (1, 1) and "1 of 4 images" in str(
+        outcome.error
+    )

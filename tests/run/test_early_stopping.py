@@ -16,7 +16,7 @@ from pipeline.metrics.monotonicity import Monotonicity
 from pipeline.run.early_stopping import EarlyStopping
 from pipeline.run.schedule import Span
 from pipeline.storage import RunDir, Writer
-from pipeline.storage.writer import register
+from pipeline.storage.writer import register_writer
 from tests.support.files import write_tar
 from tests.support.processes import job
 from tests.support.synthetic import curve, made, seal
@@ -66,28 +66,32 @@ def test_images_are_begun_in_an_order_that_is_random_and_always_the_same(tmp_pat
     one = until(tmp_path, work)
     backlog = Mock(scanned=False, place=lambda image: ("s.tar", KEYS[image[1]]))
     backlog.take.return_value = [Span(0, 0, 70), Span(0, 70, 120)]
-    assert one.take(backlog) == []  # the first image may be one that is not known yet
-    backlog.scanned = True
-    spans = one.take(backlog)
+    assert (
+        one.take_shuffled_spans(backlog) == []
+    )  # the first image may be one that is not known yet
+    backlog.is_scanned = True
+    spans = one.take_shuffled_spans(backlog)
     assert sorted(span.start for span in spans) == list(range(120))
-    assert all(len(span.images()) == 1 for span in spans) and spans != sorted(spans)
-    one.look()
+    assert all(len(span.list_images()) == 1 for span in spans) and spans != sorted(spans)
+    one.update_decision()
     assert [KEYS[span.start] for span in spans] == [key for _, _, key in one._order]
 
 
 def test_rows_count_as_soon_as_they_are_staged_and_only_without_a_gap(tmp_path, work):
     run, one = RunDir(str(tmp_path / "run"), CURVES), until(tmp_path / "run", work)
-    one.look()
+    one.update_decision()
     order = [key for _, _, key in one._order]
-    writer = Writer(run, register(run), made("x") | PRINTS)
+    writer = Writer(run, register_writer(run), made("x") | PRINTS)
     writer.stage([r for key in order[1:40] for r in pair(key)])
-    assert one.look().n == 0  # the first image lacks its rows: what is quick would come first
+    assert (
+        one.update_decision().n == 0
+    )  # the first image lacks its rows: what is quick would come first
     writer.stage(pair(order[0]))
-    found = one.look()
+    found = one.update_decision()
     assert found.verdict == "better" and found.n < 40 and one.reason == "until=decided"
     writer.close()
     later = until(tmp_path / "run", work)
-    assert later.end() == found  # sealed rows say the same
+    assert later.finish() == found  # sealed rows say the same
     told = json.loads((tmp_path / "run" / "decision.json").read_text())
     assert (told["verdict"], told["n"], told["total"], told["seed"]) == ("better", found.n, 120, 3)
 
@@ -96,19 +100,19 @@ def test_a_pair_that_failed_counts_as_no_difference(tmp_path, work):
     rows = [r for key in KEYS for r in pair(key, status="failed" if key < "060" else "ok")]
     seal(tmp_path / "run", (rows, made("x") | PRINTS))
     one = until(tmp_path / "run", work)
-    found = one.end()
+    found = one.finish()
     assert 0.1 - 0.05 < found.difference < 0.2
     assert json.loads((tmp_path / "run" / "decision.json").read_text())["failed"] == 60
 
 
 def test_it_watches_by_itself(tmp_path, work, monkeypatch):
-    monkeypatch.setattr("pipeline.run.early_stopping.LOOK_S", 0.01)
+    monkeypatch.setattr("pipeline.run.early_stopping.MIN_CHECK_INTERVAL_S", 0.01)
     one = until(tmp_path / "run", work)
     assert one.reason is None
-    one.begin()
+    one.start()
     seal(tmp_path / "run", ([r for key in KEYS for r in pair(key)], made("x") | PRINTS))
     one._thread.join(timeout=30)
-    assert one.decided and threading.active_count() >= 1
+    assert one.is_decided and threading.active_count() >= 1
 
 
 def test_a_method_that_does_not_run_is_refused(tmp_path, work):
@@ -149,7 +153,7 @@ def test_a_run_and_its_rows_decide_alike_where_the_judge_turns_the_curve(tmp_pat
     judge = {"_target_": "pipeline.metrics.monotonicity.Monotonicity"}
     seal(tmp_path / "run", (rows, made("x", judge=judge) | PRINTS))
     judged = SimpleNamespace(**vars(work), judge=Monotonicity())
-    assert until(tmp_path / "run", judged).end().verdict == "worse"
+    assert until(tmp_path / "run", judged).finish().verdict == "worse"
     decide.main.job(settings(tmp_path / "run"))
     assert ": worse; difference -" in capsys.readouterr().out
 

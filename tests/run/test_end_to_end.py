@@ -25,7 +25,7 @@ from pipeline.models.timm import TimmModel
 from tests.support.files import write_tar
 from tests.support.hosted import gpu
 from tests.support.processes import ROOT, Started, job, killed
-from tests.support.shown import images
+from tests.support.shown import read_inline_images
 
 NETWORK = "test_resnet"
 MODEL = (f"model.name={NETWORK}", "model.weights=random")
@@ -252,7 +252,7 @@ def test_aggregation_and_report(finished):
     assert len(summary) == 8
     assert (finished / "summary.csv").read_text().count("\n") == 9
     html = (finished / "report" / "index.html").read_text()
-    shown = images(html)
+    shown = read_inline_images(html)
     assert len(shown) == html.count("data:image/webp") == 8
     items = [item for image in shown for view in image["views"] for item in view["items"]]
     assert len(items) == 8 * 8 and all(item["fraction"] for item in items)

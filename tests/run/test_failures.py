@@ -12,17 +12,17 @@ from tests.support.synthetic import curve, made, seal
 
 
 def outcome(**failures: int) -> Outcome:
-    return Outcome(images=10, counted=RowCounts(there=20, failures=Counter(failures)))
+    return Outcome(images=10, row_counts=RowCounts(present=20, failures=Counter(failures)))
 
 
 @pytest.fixture
 def finish(monkeypatch):
     def complete(done, max_failed=0.05):
         told = replace(done, max_failed=max_failed)
-        monkeypatch.setattr("pipeline.run.session.run", lambda study, settings, **_: told)
+        monkeypatch.setattr("pipeline.run.session.run_study", lambda study, settings, **_: told)
         tracked = {"mode": "disabled"}
         settings = {"out": "run", "max_failed": max_failed, "tracking": tracked}
-        evaluate.complete("curves", settings)
+        evaluate.complete_study("curves", settings)
 
     return complete
 

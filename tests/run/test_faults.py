@@ -19,7 +19,7 @@ from PIL import Image
 
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RunDir
-from pipeline.storage.writer import staged
+from pipeline.storage.writer import iter_staged_paths
 from tests.support.files import encode, write_tar
 from tests.support.processes import ROOT
 
@@ -97,7 +97,7 @@ class Run:
     def whole(self) -> dict[tuple, dict]:
         """Every row, each once; nothing is left in staging."""
         run = RunDir(str(self.place()), CURVES)
-        rows = [row for name in run.sealed() for row in run.read_rows(name)]
+        rows = [row for name in run.list_parts() for row in run.read_rows(name)]
         found = {(r["key"], r["method"], r["objective"]): r for r in rows}
         assert len(found) == len(rows) == 3 * IMAGES
         left = list((self.place() / "staging").rglob("*.parquet"))
@@ -410,10 +410,10 @@ def test_everything_in_an_object_store(tmp_path, photographs, monkeypatch):
         process.wait()
         run.end(run.start())
         place = RunDir("s3://bucket/run", CURVES)
-        rows = [row for name in place.sealed() for row in place.read_rows(name)]
+        rows = [row for name in place.list_parts() for row in place.read_rows(name)]
         found = Counter((r["key"], r["method"], r["objective"]) for r in rows)
         assert set(found.values()) == {1} and {r["status"] for r in rows} == {"ok"}
-        assert not list(staged(place))
+        assert not list(iter_staged_paths(place))
         images = len({key for key, *_ in found})
         told("S3, the driver killed", run)
         print(

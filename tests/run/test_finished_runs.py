@@ -7,14 +7,14 @@ from jobs import evaluate
 from pipeline.data.shards import Shards
 from pipeline.run import outcome
 from pipeline.run.lock import StopSignal
-from pipeline.run.outcome import Addresses
+from pipeline.run.outcome import CachedFingerprints
 from pipeline.run.session import RunSession
-from pipeline.run.worklist import Stamps
+from pipeline.run.worklist import ShardStamps
 from pipeline.storage import Storage
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
 
-ASKED = Addresses([("moxi", "insertion"), ("moxi", "deletion")], {"moxi": "ab"})
+ASKED = CachedFingerprints([("moxi", "insertion"), ("moxi", "deletion")], {"moxi": "ab"})
 
 
 class LoadedError(Exception):
@@ -37,17 +37,17 @@ def asked(tmp_path, monkeypatch):
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     tar = shard(tmp_path / "x.tar", "red", "blue")
     run = seal(tmp_path / "run", (rows("red", "blue"), made("ab")))
-    stamps = Stamps(run)
-    for index, _ in Shards(name="x", shards=str(tar)).indexed():
+    stamps = ShardStamps(run)
+    for index, _ in Shards(name="x", shards=str(tar)).select_samples():
         stamps.now[index.shard] = index.stamp
-    stamps.keep()
+    stamps.save()
 
     def settings(*more):
         given = ["dataset.name=x", f"dataset.shards={tar}", f"out={run.out}", "players=patch2"]
         return evaluate.main.settings([*given, *more])
 
     found = settings()
-    outcome.keep(run, outcome.origin_of("curves", found), ASKED)
+    outcome.save_cached_fingerprints(run, outcome.compute_cache_key("curves", found), ASKED)
     return settings
 
 
@@ -58,13 +58,13 @@ def again(monkeypatch):
     def loaded(*_):
         raise LoadedError
 
-    monkeypatch.setattr("pipeline.studies.work.load", loaded)
+    monkeypatch.setattr("pipeline.studies.work.load_configured_model", loaded)
     monkeypatch.setattr(RunSession, "_start_workers", loaded)
 
     def complete(settings):
         with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
             try:
-                return session.complete(settings).counted.there
+                return session.complete(settings).row_counts.present
             except LoadedError:
                 return None
 
@@ -108,11 +108,11 @@ def test_weights_are_known_by_their_bytes(asked, tmp_path):
     weights = tmp_path / "mine.pth"
     mine = asked("model=timm", "model.name=resnet18", f"model.weights={weights}")
     weights.write_bytes(b"one")
-    first = outcome.origin_of("curves", mine)
+    first = outcome.compute_cache_key("curves", mine)
     weights.write_bytes(b"two")
-    assert first != outcome.origin_of("curves", mine)
+    assert first != outcome.compute_cache_key("curves", mine)
     weights.write_bytes(b"one")
-    assert first == outcome.origin_of("curves", mine)
+    assert first == outcome.compute_cache_key("curves", mine)
 
 
 @pytest.mark.parametrize(
@@ -127,12 +127,12 @@ def test_weights_are_known_by_their_bytes(asked, tmp_path):
     ],
 )
 def test_what_may_move_unseen_is_asked_of_the_model(asked, more):
-    assert outcome.origin_of("curves", asked(*more)) is None
+    assert outcome.compute_cache_key("curves", asked(*more)) is None
 
 
 def test_a_damaged_file_is_none(tmp_path):
-    (tmp_path / outcome.FILE).write_text("[")
+    (tmp_path / outcome.CACHE_FILE).write_text("[")
     place = Storage(str(tmp_path))
-    assert outcome.remembered(place, "x") is None
-    outcome.keep(place, "x", ASKED)
-    assert outcome.remembered(place, "x") == ASKED
+    assert outcome.load_cached_fingerprints(place, "x") is None
+    outcome.save_cached_fingerprints(place, "x", ASKED)
+    assert outcome.load_cached_fingerprints(place, "x") == ASKED

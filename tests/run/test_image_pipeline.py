@@ -12,8 +12,8 @@ from pipeline.run import image_pipeline as module
 from pipeline.run.image_pipeline import ImagePipeline
 from pipeline.run.schedule import Lease
 from pipeline.storage import RunDir, Writer
-from pipeline.storage.writer import register, take_over
-from pipeline.system import failures
+from pipeline.storage.writer import register_writer, take_over_writer
+from pipeline.system import retry
 from tests.support.synthetic import curve, made
 
 WANTED = [("moxi", "insertion")]
@@ -66,20 +66,20 @@ class Idle:
 
 @pytest.fixture
 def run(tmp_path, monkeypatch):
-    monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+    monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     return RunDir(str(tmp_path), CURVES)
 
 
 def line(run: RunDir, work: Toy, in_engine: int = 2, engine: type[Idle] = Idle) -> ImagePipeline:
-    writer = Writer(run, register(run), made("f"))
+    writer = Writer(run, register_writer(run), made("f"))
     return ImagePipeline(
         work,  # type: ignore[arg-type]
         engine(),  # type: ignore[arg-type]
         writer,
-        in_engine=in_engine,
+        images_in_engine=in_engine,
         threads=1,
         deadline_s=60,
-        fatal=pytest.fail,
+        on_fatal_error=pytest.fail,
     )
 
 
@@ -95,15 +95,15 @@ def reported(one: ImagePipeline, n: int) -> list:
     """Images that are reported until there are so many."""
     found, until = [], time.monotonic() + 20
     while len(found) < n and time.monotonic() < until:
-        found += one.report(low=10**6, patience_s=0.2).done
+        found += one.wait_for_report(low=10**6, patience_s=0.2).done
     return found
 
 
 def test_images_become_durable_rows_and_each_is_told_once(run):
     one = line(run, Toy())
-    one.put(images(30))
+    one.add_leases(images(30))
     assert sorted(reported(one, 30)) == [(0, i) for i in range(30)]
-    assert one.report().done == [] and one.report().in_flight == 0
+    assert one.wait_for_report().done == [] and one.wait_for_report().in_flight == 0
     one.close()
     assert sorted(run.read(["key"])["key"].to_pylist()) == [f"{i:03}" for i in range(30)]
     assert run.names("staging", run.kind.folder) == []
@@ -129,13 +129,13 @@ def test_images_that_share_the_engine_share_its_time_until_it_hangs(run, monkeyp
 
     one = line(run, Toy(), 4, Slow)
     one.fatal = lambda error: None
-    one.put(images(4))
+    one.add_leases(images(4))
     assert hangs.wait(20)
-    report = one.report()
-    assert (report.oldest[1], report.longest, report.old) == (100, 25, [])
+    report = one.wait_for_report()
+    assert (report.oldest[1], report.longest_image_s, report.slow_images) == (100, 25, [])
     now[0] += 50
-    report = one.report()
-    assert report.longest == 75 and len(report.old) == 4
+    report = one.wait_for_report()
+    assert report.longest_image_s == 75 and len(report.slow_images) == 4
     over.set()
     one.close()
 
@@ -144,9 +144,9 @@ def test_no_more_than_the_window_are_under_way_and_first_come_first_begun(run):
     work = Toy()
     work.gate.clear()
     one = line(run, work)
-    one.put(images(30))
+    one.add_leases(images(30))
     time.sleep(0.2)
-    report = one.report()
+    report = one.wait_for_report()
     assert report.in_flight == one.window < 30 and report.done == []
     assert report.oldest[0] == (0, 0) and report.oldest[1] > 0.1
     assert one.drain() == [(0, i) for i in range(one.window, 30)]
@@ -159,8 +159,8 @@ def test_no_more_than_the_window_are_under_way_and_first_come_first_begun(run):
 
 def test_what_cannot_be_read_is_a_failed_row_with_its_reason(run):
     one = line(run, Toy())
-    one.put(leases([(0, "a"), (1, "x"), (2, "b")]))
-    report = one.report(low=0, patience_s=10)
+    one.add_leases(leases([(0, "a"), (1, "x"), (2, "b")]))
+    report = one.wait_for_report(low=0, patience_s=10)
     assert sorted(report.done) == [(0, 0), (0, 1), (0, 2)]
     assert report.failures == {"no image": 1}
     one.close()
@@ -171,12 +171,12 @@ def test_one_waits_for_the_low_mark_or_until_time_is_up(run):
     work = Toy()
     work.gate.clear()
     one = line(run, work)
-    one.put(images(4))
+    one.add_leases(images(4))
     began = time.monotonic()
-    one.report(low=4, patience_s=0.3)
+    one.wait_for_report(low=4, patience_s=0.3)
     assert 0.25 < time.monotonic() - began < 5
     work.gate.set()
-    assert len(one.report(low=0, patience_s=10).done) == 4
+    assert len(one.wait_for_report(low=0, patience_s=10).done) == 4
     one.close()
 
 
@@ -190,7 +190,7 @@ def test_a_slow_store_gets_larger_groups_and_loses_nothing(run, monkeypatch):
 
     monkeypatch.setattr(Writer, "stage", slow)
     one = line(run, Toy(), in_engine=64)
-    one.put(images(60))
+    one.add_leases(images(60))
     assert len(reported(one, 60)) == 60
     assert sum(sizes) == 60 and len(sizes) < 20
     one.close()
@@ -199,15 +199,15 @@ def test_a_slow_store_gets_larger_groups_and_loses_nothing(run, monkeypatch):
 def test_rows_are_sealed_when_there_are_many_or_time_has_passed(run, monkeypatch):
     monkeypatch.setattr(module, "ROWS_PER_PART", 10)
     one = line(run, Toy(), in_engine=1)
-    one.put(images(40))
+    one.add_leases(images(40))
     assert len(reported(one, 40)) == 40
-    assert one.report().sealed >= 1 and run.sealed()
+    assert one.wait_for_report().sealed >= 1 and run.sealed()
     one.close()
     monkeypatch.setattr(module, "FIRST_PART_S", 0.1)
     one = line(run, Toy())
-    one.put(leases([(0, "z")]))
+    one.add_leases(leases([(0, "z")]))
     time.sleep(0.6)
-    assert one.report().sealed == 1
+    assert one.wait_for_report().sealed == 1
     one.close()
 
 
@@ -219,20 +219,20 @@ def test_a_store_that_refuses_is_told_and_its_images_are_not_done(run, monkeypat
 
     with monkeypatch.context() as patch:
         patch.setattr(type(run), "write", full)
-        one.put(images(3))
-        report = one.report(low=0, patience_s=10)
-        assert str(report.refused) == "no space left" and report.done == []
+        one.add_leases(images(3))
+        report = one.wait_for_report(low=0, patience_s=10)
+        assert str(report.commit_error) == "no space left" and report.done == []
         one.close()
-    assert take_over(run, one.writer.name) == set()  # nothing was durable
+    assert take_over_writer(run, one.writer.name) == set()  # nothing was durable
 
 
 def test_a_writer_that_was_taken_over_says_so(run):
     one = line(run, Toy())
-    one.put(images(1))
-    one.report(low=0, patience_s=10)
-    assert take_over(run, one.writer.name) == {("s.tar", "000", "f", "insertion")}
-    one.put(leases([(1, "late")]))
-    one.report(low=0, patience_s=10)
+    one.add_leases(images(1))
+    one.wait_for_report(low=0, patience_s=10)
+    assert take_over_writer(run, one.writer.name) == {("s.tar", "000", "f", "insertion")}
+    one.add_leases(leases([(1, "late")]))
+    one.wait_for_report(low=0, patience_s=10)
     one._rows.put(None)
     one._committer.join()
     with pytest.raises(Exception, match="was taken over"):

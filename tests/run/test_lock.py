@@ -69,7 +69,7 @@ def place(request, tmp_path, monkeypatch):
         share(monkeypatch)
     found = Storage("memory://locked/run" if request.param == "store" else str(tmp_path))
     yield found
-    if found.names("lock"):
+    if found.list_names("lock"):
         found.fs.rm(found.path("lock"), recursive=True)
 
 
@@ -98,7 +98,7 @@ def test_the_second_says_that_it_waits_and_is_refused(place):
     said = []
     with Quick(place) as held:
         with pytest.raises(UsageError, match=rf"is in use by .* pid {os.getpid()} since .*wait_s"):
-            Lock(place, wait_s=0.3, beat_s=0.05, expiry_s=20.0, say=said.append).__enter__()
+            Lock(place, wait_s=0.3, heartbeat_s=0.05, expiry_s=20.0, log=said.append).__enter__()
         held.check()
     assert len(said) == 1 and "waiting up to 0.3 s (lock.wait_s)" in said[0]
     with Quick(place) as again:
@@ -114,8 +114,8 @@ def test_what_an_interrupted_write_has_left_is_not_listed_and_is_swept(tmp_path)
         held._thread.join()
         left = tmp_path / "lock" / f".000001.json.{'0123abcd' * 4}"
         left.touch()
-        assert place.names("lock") == ["000001.json"]
-        assert left.name in place.names("lock", unfinished=True)
+        assert place.list_names("lock") == ["000001.json"]
+        assert left.name in place.list_names("lock", include_temporary=True)
         held._renew()
         assert not left.exists()
 

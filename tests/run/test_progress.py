@@ -6,8 +6,18 @@ import json
 import pytest
 
 from pipeline.engine import Counters
-from pipeline.run.progress import ActorStatus, Pace, Progress, Status, spoken
-from pipeline.system.failures import grouped, reasons, told
+from pipeline.run.progress import (
+    ActorStatus,
+    Progress,
+    RateEstimator,
+    Status,
+    format_duration_range,
+)
+from pipeline.system.failures import (
+    format_failure_reasons,
+    format_failure_summary,
+    group_failure_reasons,
+)
 
 
 class Run:
@@ -78,21 +88,36 @@ def test_forwards_of_images_under_way_count_and_a_hundred_is_kept_for_the_end():
 
 
 def test_the_time_to_go_is_as_wide_as_rates_differ():
-    steady, shaky = Pace(), Pace()
+    steady, shaky = RateEstimator(), RateEstimator()
     for step in range(13):
         for pace, done in ((steady, 100 * step), (shaky, 100 * step + 80 * (step % 2))):
-            pace.add(5.0 * step, Status(images=8, forwards=2400, counters=Counters(forwards=done)))
-        assert (steady.to_go is None) == (step < 3)
-    assert steady.rate == 20 and steady.to_go == pytest.approx((60 / 1.05, 60 / 0.95))
-    assert shaky.to_go[0] < steady.to_go[0] and shaky.to_go[1] > steady.to_go[1]
-    assert spoken(180, 240) == "3 to 4 min" and spoken(58, 62) == "58 to 62 s"
-    assert spoken(3600 * 5, 3600 * 5.2) == "5 h" and spoken(0.1, 0.2) == "0 to 1 s"
+            pace.update(
+                5.0 * step, Status(images=8, forwards=2400, counters=Counters(forwards=done))
+            )
+        assert (steady.remaining_s is None) == (step < 3)
+    assert steady.rate == 20 and steady.remaining_s == pytest.approx((60 / 1.05, 60 / 0.95))
+    assert (
+        shaky.remaining_s[0] < steady.remaining_s[0]
+        and shaky.remaining_s[1] > steady.remaining_s[1]
+    )
+    assert (
+        format_duration_range(180, 240) == "3 to 4 min"
+        and format_duration_range(58, 62) == "58 to 62 s"
+    )
+    assert (
+        format_duration_range(3600 * 5, 3600 * 5.2) == "5 h"
+        and format_duration_range(0.1, 0.2) == "0 to 1 s"
+    )
 
 
 def test_some_images_speak_for_all():
     some = Status(**status(done=2, forwards=300))
-    assert (some.of(80).images, some.of(80).forwards, some.of(80).done) == (80, 8000, 2)
-    assert some.of(0) == some.of(8) == some
+    assert (some.scale_to(80).images, some.scale_to(80).forwards, some.scale_to(80).done) == (
+        80,
+        8000,
+        2,
+    )
+    assert some.scale_to(0) == some.scale_to(8) == some
 
 
 def test_what_is_slow_or_silent_is_named():
@@ -150,8 +175,11 @@ def test_reasons_that_differ_in_names_and_numbers_are_one():
     failures = {f"class {i} is not one of the model's {j}": 1 for i in range(5) for j in (10, 20)}
     failures |= {"cannot read /data/a.tar": 1, "cannot read /data/b.tar": 2, "x": 1, "y": 1, "z": 1}
     classes = "class # is not one of the model's #"
-    most = [(common, alike.total()) for common, alike in reasons(failures)[:2]]
+    most = [(common, alike.total()) for common, alike in group_failure_reasons(failures)[:2]]
     assert most == [(classes, 10), ("cannot read ...", 3)]
     said = "class 0 is not one of the model's 10 (10 such); cannot read /data/b.tar (3 such)"
-    assert grouped(failures) == f"{said}; x (1); others (2)"
-    assert told({}, 5) == "" and told({"x": 2}, 5) == "2 of 5 rows failed: x (2)"
+    assert format_failure_reasons(failures) == f"{said}; x (1); others (2)"
+    assert (
+        format_failure_summary({}, 5) == ""
+        and format_failure_summary({"x": 2}, 5) == "2 of 5 rows failed: x (2)"
+    )

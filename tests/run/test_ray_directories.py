@@ -14,13 +14,13 @@ from pipeline.system import files as system
 
 def test_not_every_temporary_folder_is_for_sockets(monkeypatch):
     """Too long, with letters that Ray does not know, read-only."""
-    monkeypatch.setattr(system, "can_write", lambda folder: folder != "/read/only")
+    monkeypatch.setattr(system, "is_writable", lambda folder: folder != "/read/only")
     monkeypatch.setattr(os, "environ", {})
     monkeypatch.setattr(cluster, "ray", Mock())
     monkeypatch.setattr(cluster.worker, "_global_node", None)
 
     def sockets() -> str | None:
-        with cluster.session({"address": None}):
+        with cluster.connect_to_ray({"address": None}):
             return cluster.ray.init.call_args.kwargs.get("_temp_dir")
 
     for usual in ("/tmp", "/scratch/job_1234567"):
@@ -31,18 +31,20 @@ def test_not_every_temporary_folder_is_for_sockets(monkeypatch):
         assert sockets() == f"/tmp/ray_{os.getuid()}"
     monkeypatch.setenv("RAY_TMPDIR", "/short")  # whoever says it is obeyed
     assert sockets() is None
-    monkeypatch.setattr(system, "can_write", lambda folder: False)
+    monkeypatch.setattr(system, "is_writable", lambda folder: False)
     with pytest.raises(UsageError, match=r"TMPDIR=/short: .* give one, RAY_TMPDIR=<folder>"):
         sockets()
     room = "/ray/session_2026-12-18_16-59-39_705802_1234567/sockets/plasma_store.1"
-    assert cluster.LONGEST + len(room) <= 107
+    assert cluster.MAX_TEMP_DIR_LENGTH + len(room) <= 107
 
 
 def test_workers_stand_where_the_driver_does(monkeypatch, tmp_path):
     """Relative paths mean the same in a Ray that was started elsewhere."""
     monkeypatch.chdir("/")
     monkeypatch.setattr(actors, "gc", Mock())
-    monkeypatch.setattr("pipeline.studies.work.load", Mock(side_effect=StopIteration))
+    monkeypatch.setattr(
+        "pipeline.studies.work.load_configured_model", Mock(side_effect=StopIteration)
+    )
     with pytest.raises(StopIteration):
         actors.Worker({"out": "run"}, 1, str(tmp_path))
     assert os.getcwd() == str(tmp_path)

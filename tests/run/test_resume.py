@@ -13,9 +13,15 @@ from PIL import Image
 from pipeline.data.shards import Shards
 from pipeline.evaluation.rows import CURVES
 from pipeline.run.schedule import CrashBisection, Span
-from pipeline.run.worklist import SUSPECTS, CrashHistory, Stamps, Worklist, resumed
+from pipeline.run.worklist import (
+    SUSPECTS_FILE,
+    CrashHistory,
+    ShardStamps,
+    Worklist,
+    prepare_worklist,
+)
 from pipeline.storage import RunDir, Writer, rewrite
-from pipeline.storage.writer import register
+from pipeline.storage.writer import register_writer
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made
 
@@ -59,7 +65,7 @@ def work(shards: list[str], **methods: str) -> SimpleNamespace:
 
 def commit(out, *rows: dict) -> RunDir:
     run = RunDir(str(out), CURVES)
-    writer = Writer(run, register(run), made("f"))
+    writer = Writer(run, register_writer(run), made("f"))
     writer.stage(list(rows))
     writer.close()
     return run
@@ -74,18 +80,18 @@ def row(shard: str, key: str, method: str, of: SimpleNamespace, **more) -> dict:
 
 
 def looked(out, of, said=None, **options) -> Worklist:
-    run, stamps = RunDir(str(out), CURVES), Stamps(RunDir(str(out), CURVES))
+    run, stamps = RunDir(str(out), CURVES), ShardStamps(RunDir(str(out), CURVES))
     say = ([] if said is None else said).append
     retry = options.get("retry", False)
-    worklist = resumed(run, of, of.data.indexed(), stamps, retry=retry, say=say)
+    worklist = prepare_worklist(run, of, of.data.select_samples(), stamps, retry=retry, log=say)
     worklist.scan(stamps)
-    stamps.keep()
-    worklist.wait()
+    stamps.save()
+    worklist.wait_for_missing_rows()
     return worklist
 
 
 def missing(worklist: Worklist) -> dict[tuple[str, str], list[str]]:
-    leases = worklist.leases(worklist.take())
+    leases = worklist.build_leases(worklist.take_spans())
     return {(one.ref.shard, one.ref.key): [m for m, _ in one.wanted] for one in leases}
 
 
@@ -97,7 +103,7 @@ def test_just_what_is_missing_is_leased(tmp_path, shards):
     found = missing(worklist)
     assert ("x.tar", "a") not in found
     assert found["x.tar", "b"] == ["two"] and found["y.tar", "d"] == ["one", "two"]
-    count = worklist.found
+    count = worklist.counts
     assert (count.images, count.rows, count.missing_images, count.missing_rows) == (8, 16, 7, 11)
     assert count.forwards == 110
 
@@ -106,14 +112,14 @@ def test_a_list_whose_run_is_over_is_looked_at_no_further(tmp_path, shards):
     of, run = work(shards), RunDir(str(tmp_path / "run"), CURVES)
 
     def chosen():
-        for shard in of.data.indexed():
+        for shard in of.data.select_samples():
             yield shard
-            worklist.over = True
+            worklist.is_cancelled = True
 
-    stamps = Stamps(run)
-    worklist = resumed(run, of, chosen(), stamps, retry=False, say=print)
+    stamps = ShardStamps(run)
+    worklist = prepare_worklist(run, of, chosen(), stamps, retry=False, log=print)
     worklist.scan(stamps)
-    assert len(worklist.shards) == len(stamps.now) == 1 and not worklist.scanned
+    assert len(worklist.shards) == len(stamps.now) == 1 and not worklist.is_scanned
 
 
 def test_orders_that_others_judged_are_known(tmp_path, shards):
@@ -121,28 +127,35 @@ def test_orders_that_others_judged_are_known(tmp_path, shards):
     other = row("x", "b", "one", of, fingerprint="judged otherwise")
     run = commit(tmp_path / "run", other)
     worklist = looked(tmp_path / "run", of)
-    leases = {(one.ref.shard, one.ref.key): one for one in worklist.leases(worklist.take())}
-    assert leases["x.tar", "b"].orders == {("one", "insertion"): (run.out, run.sealed()[0])}
+    leases = {
+        (one.ref.shard, one.ref.key): one for one in worklist.build_leases(worklist.take_spans())
+    }
+    assert leases["x.tar", "b"].orders == {("one", "insertion"): (run.out, run.list_parts()[0])}
     assert leases["x.tar", "a"].orders == {}
-    assert worklist.found.forwards == 8 * 20 - 9
+    assert worklist.counts.forwards == 8 * 20 - 9
 
 
 def test_orders_of_another_run_are_known(tmp_path, shards):
     of = work(shards)
-    of.lender = str(tmp_path / "lender")
+    of.source_run = str(tmp_path / "lender")
     rows = [row("x", key, "one", of, fingerprint="theirs") for key in "ab"]
-    lender = commit(of.lender, *rows, row("y", "c", "two", of, fingerprint="f2"))
+    lender = commit(of.source_run, *rows, row("y", "c", "two", of, fingerprint="f2"))
     own = commit(tmp_path / "run", row("x", "a", "one", of), row("x", "b", "two", of))
     for out, there in ((tmp_path / "fresh", 0), (own.out, 2)):
         worklist = looked(out, of)
-        leases = {(one.ref.shard, one.ref.key): one for one in worklist.leases(worklist.take())}
-        held = (lender.out, lender.sealed()[0])
+        leases = {
+            (one.ref.shard, one.ref.key): one
+            for one in worklist.build_leases(worklist.take_spans())
+        }
+        held = (lender.out, lender.list_parts()[0])
         assert leases["x.tar", "b"].orders == {("one", "insertion"): held}
         assert leases["y.tar", "c"].orders == {("two", "insertion"): held}  # a row there, none here
-        assert worklist.found.missing_rows == 16 - there
+        assert worklist.counts.missing_rows == 16 - there
     assert [m for m, _ in leases["x.tar", "a"].wanted] == ["two"]
     assert not leases["x.tar", "a"].orders
-    assert looked(of.lender, of).found.missing_rows == 15  # the lender itself may be written to
+    assert (
+        looked(of.source_run, of).counts.missing_rows == 15
+    )  # the lender itself may be written to
 
 
 def test_rows_of_this_work_that_failed_are_tried_again_when_asked(tmp_path, shards):
@@ -212,14 +225,14 @@ def stamp(path) -> str:
 
 def test_stamps_of_older_runs_are_sizes_and_damaged_ones_none(tmp_path, shards, caplog):
     of, run = work(shards), RunDir(str(tmp_path / "run"), CURVES)
-    index = next(of.data.indexed())[0]
+    index = next(of.data.select_samples())[0]
     size = os.path.getsize(shards[0])
     for content, changed in (({"x.tar": size}, False), ({"x.tar": size + 1}, True), ({}, False)):
         run.write(run.path("shards.json"), json.dumps(content).encode())
-        assert Stamps(run).changed(index) is changed
+        assert ShardStamps(run).has_changed(index) is changed
     run.write(run.path("shards.json"), b"{")
     with caplog.at_level(logging.WARNING):
-        assert not Stamps(run).changed(index)
+        assert not ShardStamps(run).has_changed(index)
     assert "shards.json is damaged" in caplog.text
 
 
@@ -233,10 +246,12 @@ def test_what_a_rewrite_left_is_mended_first(tmp_path, shards, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(RunDir, "remove", dies)
         with pytest.raises(KeyboardInterrupt):
-            rewrite.discard(run, lambda table: [key == "a" for key in table["key"].to_pylist()])
-    assert len(run.sealed()) == 2
+            rewrite.discard_rows(
+                run, lambda table: [key == "a" for key in table["key"].to_pylist()]
+            )
+    assert len(run.list_parts()) == 2
     assert ("x.tar", "a") in missing(looked(tmp_path / "run", of))
-    assert len(run.sealed()) == 1
+    assert len(run.list_parts()) == 1
 
 
 def test_suspects_outlive_the_driver(tmp_path, shards):
@@ -244,26 +259,26 @@ def test_suspects_outlive_the_driver(tmp_path, shards):
     worklist = looked(tmp_path / "run", of)
 
     def history(of: CrashBisection) -> CrashHistory:
-        return CrashHistory(run, of, worklist, run.noted(SUSPECTS, list))
+        return CrashHistory(run, of, worklist, run.read_optional_json(SUSPECTS_FILE, list))
 
     suspects: CrashBisection = CrashBisection(3)
     tries = history(suspects)
-    spans = worklist.take()
-    assert list(tries.without_suspects(spans)) == spans
+    spans = worklist.take_spans()
+    assert list(tries.extract_suspects(spans)) == spans
     suspects.add([(0, 1), (1, 2)])
-    suspects.died([(1, 0)], suspect=False)
-    tries.keep()
+    suspects.record_death([(1, 0)], suspect=False)
+    tries.save()
 
     heirs: CrashBisection = CrashBisection(3)
     after = history(heirs)
-    rest = [image for span in after.without_suspects(spans) for image in span.images()]
+    rest = [image for span in after.extract_suspects(spans) for image in span.list_images()]
     assert sorted(rest) == [(0, 0), (0, 2), (0, 3), (1, 1), (1, 3)]
     assert sorted(map(sorted, heirs.groups)) == [[(0, 1), (1, 2)], [(1, 0)]]
     assert heirs.deaths[1, 0] == 1
     rest_of_it = [span for span in spans if span.shard == 0]  # the suspect of the other is done
     of_few: CrashBisection = CrashBisection(3)
-    list(history(of_few).without_suspects([*rest_of_it, Span(1, 1, 2)]))
+    list(history(of_few).extract_suspects([*rest_of_it, Span(1, 1, 2)]))
     assert sorted(map(sorted, of_few.groups)) == [[(0, 1)]] and not of_few.deaths
     run.remove(run.path("suspects.json"))
-    assert list(history(CrashBisection(3)).without_suspects(spans)) == spans
+    assert list(history(CrashBisection(3)).extract_suspects(spans)) == spans
     assert Span(0, 0, 4) in spans

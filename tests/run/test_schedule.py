@@ -13,15 +13,15 @@ from tests.support.simulation import SHARD, Cluster
 def schedule(images: int, *windows: int, coming: int = 0, tries: int = 3) -> Schedule:
     """Actors a, b, ... with these windows, and so many images."""
     made = Schedule(CrashBisection(tries), deadline_s=60)
-    made.offer(Span(0, 0, images))
-    made.coming = coming
+    made.add_span(Span(0, 0, images))
+    made.starting_actors = coming
     for name, window in zip("abcdefgh", windows, strict=False):
-        made.up(name, window, 0.0)
+        made.add_actor(name, window, 0.0)
     return made
 
 
 def given(made: Schedule, actor: str, now: float = 0.0) -> list[int]:
-    return [place for span in made.give(actor, now) for _, place in span.images()]
+    return [place for span in made.assign_images(actor, now) for _, place in span.list_images()]
 
 
 def test_few_images_are_shared_out_evenly():
@@ -36,9 +36,9 @@ def test_slices_are_large_first_and_small_at_the_end():
     for now in range(1, 400):
         for actor in "ab":
             seat = made.states[actor]
-            made.heard(actor, list(seat.held)[:4], float(now))
+            made.record_report(actor, list(seat.held)[:4], float(now))
             sizes.append(len(given(made, actor, float(now))))
-    assert made.finished and made.done == 1000
+    assert made.is_finished and made.done == 1000
     sizes = [size for size in sizes if size]
     assert max(sizes) > 40 and sizes[-1] <= 2
 
@@ -47,22 +47,22 @@ def test_an_actor_is_held_to_its_own_speed():
     made = schedule(100_000, 2, 2)
     for now in range(1, 60):
         for actor, speed in (("a", 10), ("b", 1)):
-            made.heard(actor, list(made.states[actor].held)[:speed], float(now))
-            made.give(actor, float(now))
+            made.record_report(actor, list(made.states[actor].held)[:speed], float(now))
+            made.assign_images(actor, float(now))
     fast, slow = (len(made.states[actor].held) for actor in "ab")
     assert fast > 150 and 20 < slow < 30
-    assert made.next_report("a")[0] > 90
+    assert made.plan_next_report("a")[0] > 90
 
 
 def test_what_had_not_begun_is_nobodys_fault():
     made = schedule(100, 4)
     for now in range(1, 4):
-        made.heard("a", list(made.states["a"].held)[:4], float(now))
-        made.give("a", float(now))
+        made.record_report("a", list(made.states["a"].held)[:4], float(now))
+        made.assign_images("a", float(now))
     held = [place for _, place in made.states["a"].held]
-    assert made.down("a", {(0, held[1])}, guilty=True) is None
+    assert made.remove_actor("a", {(0, held[1])}, blame_images=True) is None
     assert made.waiting == 100 - made.done - 4 and len(made.suspects.groups) == 1
-    made.up("b", 4, 10.0)
+    made.add_actor("b", 4, 10.0)
     assert given(made, "b", 10.0) == [held[0], *held[2:5]]  # the suspects, and nothing else
     assert given(made, "b", 10.0) == []
 
@@ -70,34 +70,34 @@ def test_what_had_not_begun_is_nobodys_fault():
 def test_a_death_that_no_image_caused_leaves_no_suspects():
     made = schedule(10, 4)
     first = given(made, "a")
-    assert made.down("a", (), guilty=False) is None
-    made.up("b", 4, 0.0)
+    assert made.remove_actor("a", (), blame_images=False) is None
+    made.add_actor("b", 4, 0.0)
     assert not made.suspects.groups and given(made, "b") == first
 
 
 def test_only_images_that_took_long_are_suspects_where_that_is_known():
     made = schedule(10, 4)
     given(made, "a")
-    made.down("a", (), guilty=True, among=[(0, 2)])
-    made.up("b", 4, 0.0)
+    made.remove_actor("a", (), blame_images=True, likely_culprits=[(0, 2)])
+    made.add_actor("b", 4, 0.0)
     assert given(made, "b") == [2]
-    assert made.down("b", (), guilty=True) is None
-    made.up("c", 4, 0.0)
+    assert made.remove_actor("b", (), blame_images=True) is None
+    made.add_actor("c", 4, 0.0)
     assert given(made, "c") == [2]
-    assert made.down("c", (), guilty=True) == (0, 2)  # it was alone three times
+    assert made.remove_actor("c", (), blame_images=True) == (0, 2)  # it was alone three times
     assert made.done == 1
 
 
 def test_an_actor_that_leaves_keeps_what_it_has_begun():
     made = schedule(100, 4)
     for now in range(1, 4):
-        made.heard("a", list(made.states["a"].held)[:4], float(now))
-        made.give("a", float(now))
+        made.record_report("a", list(made.states["a"].held)[:4], float(now))
+        made.assign_images("a", float(now))
     held, waiting = list(made.states["a"].held), made.waiting
     made.states["a"].leaving = True
-    made.returned("a", held[6:])  # it had begun more than it had told
+    made.take_back_images("a", held[6:])  # it had begun more than it had told
     assert list(made.states["a"].held) == held[:6] and made.waiting == waiting + len(held) - 6
-    made.heard("a", held[:2], 5.0)
+    made.record_report("a", held[:2], 5.0)
     assert given(made, "a", 5.0) == []
 
 
@@ -105,53 +105,55 @@ def test_an_idle_actor_is_never_late_and_a_silent_one_is():
     made = schedule(2, 4, 4)
     given(made, "a", 0.0)
     given(made, "b", 0.0)
-    made.heard("b", list(made.states["b"].held), 1.0)
-    assert made.late({}, 59.0) == []
-    assert made.late({}, 61.0) == ["a"]
-    assert made.late({"a": 30.0}, 31.0) == ["a"]  # it speaks of an image that takes long
-    made.offer(Span(1, 0, 1))
+    made.record_report("b", list(made.states["b"].held), 1.0)
+    assert made.find_overdue_actors({}, 59.0) == []
+    assert made.find_overdue_actors({}, 61.0) == ["a"]
+    assert made.find_overdue_actors({"a": 30.0}, 31.0) == [
+        "a"
+    ]  # it speaks of an image that takes long
+    made.add_span(Span(1, 0, 1))
     given(made, "b", 1000.0)
-    assert "b" not in made.late({}, 1001.0)
+    assert "b" not in made.find_overdue_actors({}, 1001.0)
 
 
 def test_nothing_is_given_after_a_stop():
     made = schedule(10, 4)
     first = given(made, "a")
     made.stopping = True
-    made.heard("a", [(0, place) for place in first], 1.0)
-    assert given(made, "a") == [] and not made.finished
+    made.record_report("a", [(0, place) for place in first], 1.0)
+    assert given(made, "a") == [] and not made.is_finished
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_every_image_ends_once_whatever_happens(seed):
     rng = np.random.default_rng(seed)
     made, ended, n = schedule(0), [], 0
-    made.offer(Span(0, 0, 300))
+    made.add_span(Span(0, 0, 300))
     for now in range(20000):
         names = sorted(made.states)
         event = rng.choice(["up", "give", "heard", "down", "leave"], p=[0.05, 0.4, 0.5, 0.04, 0.01])
         if (event == "up" and len(names) < 5) or not names:
-            made.up(f"{n}", int(rng.integers(1, 9)), float(now))
+            made.add_actor(f"{n}", int(rng.integers(1, 9)), float(now))
             n += 1
             continue
         name = names[rng.integers(len(names))]
         held = list(made.states[name].held)
         if event == "give":
-            made.give(name, float(now))
+            made.assign_images(name, float(now))
         elif event == "heard":
             done = held[: rng.integers(0, 4)]
-            made.heard(name, done, float(now))
+            made.record_report(name, done, float(now))
             ended += done
         elif event == "down":
             durable = held[: rng.integers(0, 2)]
-            given_up = made.down(name, durable, guilty=bool(rng.integers(2)))
+            given_up = made.remove_actor(name, durable, blame_images=bool(rng.integers(2)))
             ended += durable + ([] if given_up is None else [given_up])
         elif event == "leave":
             made.states[name].leaving = True
-            made.returned(name, held[rng.integers(0, 9) :])
-        if made.finished:
+            made.take_back_images(name, held[rng.integers(0, 9) :])
+        if made.is_finished:
             break
-    assert made.finished and made.done == 300
+    assert made.is_finished and made.done == 300
     assert sorted(ended) == [(0, place) for place in range(300)]
 
 
@@ -164,7 +166,7 @@ def play(suspects: CrashBisection, first: list[int], poison: set[int]) -> tuple[
         done.update(group[:bad])
         if bad is not None:
             deaths += 1
-            lost |= {suspects.died(group[bad:], suspect=suspect)} - {None}
+            lost |= {suspects.record_death(group[bad:], suspect=suspect)} - {None}
         if not suspects.groups:
             return done, lost, deaths
         group, suspect = suspects.groups.popleft(), True
@@ -234,10 +236,10 @@ def test_a_thousand_actors_and_imagenet():
 def test_images_that_end_together_are_no_speed():
     """Five share their batches for 15 s, and the first of them is told of a second sooner."""
     schedule = Schedule(CrashBisection(3), deadline_s=600)
-    schedule.offer(Span(0, 0, 1000))
-    schedule.up("a", 7, 0)
-    schedule.give("a", 0)
+    schedule.add_span(Span(0, 0, 1000))
+    schedule.add_actor("a", 7, 0)
+    schedule.assign_images("a", 0)
     held = list(schedule.states["a"].held)
-    schedule.heard("a", held[:1], 14)
-    schedule.heard("a", held[1:5], 15)
+    schedule.record_report("a", held[:1], 14)
+    schedule.record_report("a", held[1:5], 15)
     assert schedule.states["a"].speed == pytest.approx(5 / 15, rel=0.05)

@@ -8,15 +8,19 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
-from pipeline.components import content, fingerprint
+from pipeline.components import compute_fingerprint, describe_component
 from pipeline.errors import UsageError
-from pipeline.game import Outputs, drive, toy
+from pipeline.game import Outputs, build_toy_game, drive_coroutine
 from pipeline.methods.subset import Subset
 from pipeline.scores.submodular import Submodular
 from pipeline.scores.terms.collaboration import Collaboration
 from pipeline.scores.terms.confidence import Confidence
 from pipeline.scores.terms.consistency import Consistency
-from pipeline.scores.terms.effectiveness import Effectiveness, distances, diversity
+from pipeline.scores.terms.effectiveness import (
+    Effectiveness,
+    compute_angular_distances,
+    compute_diversity,
+)
 from pipeline.searches.greedy import Greedy
 
 P_TARGET = {0: 0.1, 1: 0.6, 2: 0.3, 4: 0.2, 3: 0.8, 5: 0.7, 6: 0.4, 7: 0.9}
@@ -34,15 +38,17 @@ def regions(coalitions_CN: torch.Tensor) -> Outputs:
     entropy_C = -(p_C * p_C.log() + (1 - p_C) * (1 - p_C).log())
     features_C2 = torch.stack([angle_C.cos(), angle_C.sin()], 1)
     top_C = (p_C <= 0.5).long()
-    return Outputs.of((0,), odds_C1, odds_C1, top_C, 2, entropy_C, features_C2)
+    return Outputs.from_tensors((0,), odds_C1, odds_C1, top_C, 2, entropy_C, features_C2)
 
 
 def value_of(score, members) -> float:
     """F of a set of the three-region game."""
-    game, answer = toy(regions, 3)
+    game, answer = build_toy_game(regions, 3)
     picked_CN = torch.zeros(1, 3, dtype=torch.bool)
     picked_CN[0, list(members)] = True
-    return float(drive(drive(score.open(game), answer)(picked_CN), answer).value_C[0])
+    return float(
+        drive_coroutine(drive_coroutine(score.open(game), answer)(picked_CN), answer).value_C[0]
+    )
 
 
 def entropy(p: float) -> float:
@@ -53,7 +59,7 @@ def entropy(p: float) -> float:
 def test_effectiveness_in_one_step_is_its_definition(size):
     rng = np.random.default_rng(size)
     features_ND = torch.from_numpy(rng.normal(size=(12, 5)))
-    distances_NN = distances(features_ND)
+    distances_NN = compute_angular_distances(features_ND)
     cosine_NN = torch.nn.functional.cosine_similarity(
         features_ND[:, None], features_ND[None], dim=2
     )
@@ -71,9 +77,11 @@ def test_effectiveness_in_one_step_is_its_definition(size):
             for i in members
         ]
         expected.append(sum(nearest))
-    np.testing.assert_allclose(diversity(picked_CN, distances_NN), expected, rtol=1e-12)
+    np.testing.assert_allclose(compute_diversity(picked_CN, distances_NN), expected, rtol=1e-12)
     apart_CN = torch.cat([picked_CN, torch.zeros(1, 12, dtype=torch.bool)])  # no common set
-    np.testing.assert_allclose(diversity(apart_CN, distances_NN), [*expected, 0], rtol=1e-12)
+    np.testing.assert_allclose(
+        compute_diversity(apart_CN, distances_NN), [*expected, 0], rtol=1e-12
+    )
 
 
 def test_terms_of_three_regions_by_hand():
@@ -121,8 +129,8 @@ def test_weights_add_up_and_terms_without_weight_cost_nothing():
 
 def test_smdl_on_three_regions():
     """Region 0 is worth most at once, then 1 (p .8, far from 0); both curves come for free."""
-    game, answer = toy(regions, 3)
-    found = drive(Subset(score=Submodular(), search=Greedy()).explain(game), answer)
+    game, answer = build_toy_game(regions, 3)
+    found = drive_coroutine(Subset(score=Submodular(), search=Greedy()).explain(game), answer)
     assert found["insertion"].order == found["deletion"].order
     first = {i: value_of(Submodular(), [i]) for i in range(3)}
     assert found["insertion"].order[0] == max(first, key=first.get) == 0
@@ -154,13 +162,19 @@ def test_an_evidential_head_says_how_much_evidence_there_is(tmp_path):
     score = Submodular(terms={"confidence": here})
     assert value_of(score, [0, 1]) == pytest.approx(expected, rel=1e-6)
     assert score.needs == {"shown", "features"}
-    assert fingerprint(content(here)) == fingerprint(content(there))
-    assert fingerprint(content(here)) != fingerprint(content(Confidence()))
+    assert compute_fingerprint(describe_component(here)) == compute_fingerprint(
+        describe_component(there)
+    )
+    assert compute_fingerprint(describe_component(here)) != compute_fingerprint(
+        describe_component(Confidence())
+    )
     other = Confidence(head=here.head, scale=1.0)
-    assert fingerprint(content(other)) != fingerprint(content(here))
+    assert compute_fingerprint(describe_component(other)) != compute_fingerprint(
+        describe_component(here)
+    )
     (tmp_path / "text").write_text("no head")
     with pytest.raises(UsageError, match=r"confidence\.head=.*text"):
-        fingerprint(content(Confidence(head=str(tmp_path / "text"))))
+        compute_fingerprint(describe_component(Confidence(head=str(tmp_path / "text"))))
 
 
 @pytest.mark.parametrize("kind", [Consistency, Collaboration])

@@ -11,7 +11,7 @@ from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
-from pipeline.players import prefixes
+from pipeline.players import build_prefix_coalitions
 from pipeline.scores.target import Target
 from pipeline.searches.backward import Backward
 from pipeline.searches.probes.kv_frozen import KvFrozen
@@ -50,7 +50,7 @@ def agrees_with_greedy(method, objective):
 def is_of_its_order(found, game, objective):
     """The order is whole, the path what the game says of it."""
     assert sorted(found.order) == list(range(game.n))
-    sets_CN = prefixes(found.order, game.n)
+    sets_CN = build_prefix_coalitions(found.order, game.n)
     value_C = game(sets_CN if objective == "insertion" else ~sets_CN).value_C
     torch.testing.assert_close(along(found), value_C)
 

@@ -6,7 +6,7 @@ import pytest
 from pipeline.errors import UsageError
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
-from pipeline.players import prefixes
+from pipeline.players import build_prefix_coalitions
 from pipeline.searches.core import Core
 from pipeline.searches.greedy import Greedy
 from tests.searches.test_backward import SCORES, agrees_with_greedy, is_of_its_order
@@ -19,7 +19,7 @@ def core(score=BOTH, stop=None, **settings):
 
 def worth(order, game):
     """v(S) + 1 - v(rest) after each player."""
-    sets_CN = prefixes(order, game.n)
+    sets_CN = build_prefix_coalitions(order, game.n)
     return (game(sets_CN).probability_C + 1 - game(~sets_CN).probability_C).numpy()
 
 

@@ -16,8 +16,8 @@ from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.searches.probes.first_order import FirstOrder, Nudged
-from pipeline.searches.probes.frozen_tokens import Probed
+from pipeline.searches.probes.first_order import FirstOrder, FirstOrderQuery
+from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
 from tests.searches.test_screened import screened, small_vit
 from tests.support.games import moxi
 
@@ -38,8 +38,8 @@ def task(asks, seed=0, masking=MASKING, grid=5):
             answers.append((yield ask))
         return answers
 
-    yield from session.meet(masking, 2)
-    yield from session.open(masking)
+    yield from session.evaluate_full_image(masking, 2)
+    yield from session.open_game(masking)
     answers, _ = yield from session.play(asking(), masking)
     return SimpleNamespace(answers=answers, session=session)
 
@@ -55,9 +55,9 @@ def test_an_answer_is_the_slope_towards_attention_without_the_player():
     of the answer: summed over blocks, one at a time, by differences."""
     players = torch.arange(100)
     rows_CN = (players != torch.tensor([[3], [11], [64]])) & (players != 20)
-    found, _ = solved(Nudged(Coalitions(rows_CN), 1.0), grid=10)
+    found, _ = solved(FirstOrderQuery(Coalitions(rows_CN), 1.0), grid=10)
     (told,) = found.answers
-    prepared, vit = found.session._prepared[MASKING], MODEL.body.double()
+    prepared, vit = found.open_session._prepared[MASKING], MODEL.body.double()
     seen = [patch for patch in range(100) if patch != 20]
     tokens_1SD = prepared.tokens_LD.double()[[0, *(1 + p for p in seen)]][None]
 
@@ -97,7 +97,7 @@ def test_removals_cost_a_forward_and_a_backward_and_know_who_matters():
     for kept in (25, 15):
         base_N = torch.arange(25) < kept
         asked = Coalitions((base_N & ~EYE)[:kept])
-        found, counters = solved(asked, Nudged(asked, 1.0))
+        found, counters = solved(asked, FirstOrderQuery(asked, 1.0))
         exact, told = (answer.value_C.numpy() for answer in found.answers)
         assert np.corrcoef(exact, told)[0, 1] > 0.8
         assert counters.forwards == before.forwards + kept + 2
@@ -107,10 +107,10 @@ def test_removals_cost_a_forward_and_a_backward_and_know_who_matters():
 
 @pytest.mark.thorough
 def test_images_share_a_batch():
-    asked = Nudged(Coalitions(~EYE), 1.0)
+    asked = FirstOrderQuery(Coalitions(~EYE), 1.0)
     tasks = [task([asked], seed) for seed in range(3)]
     together = Engine(MODEL).run(tasks, in_flight=3)
-    together = {one.session.key: one.answers[0].value_C for one in together}
+    together = {one.open_session.key: one.answers[0].value_C for one in together}
     for seed in range(3):
         alone, _ = solved(asked, seed=seed)
         torch.testing.assert_close(together[str(seed)], alone.answers[0].value_C, atol=1e-4, rtol=0)
@@ -119,7 +119,7 @@ def test_images_share_a_batch():
 def test_additions_are_asked_of_a_pass():
     rows_CN = (torch.arange(25) < 6) | EYE[6:]
     asked = Coalitions(rows_CN)
-    found, _ = solved(Nudged(asked, 0.5), Probed(asked, 0.5))
+    found, _ = solved(FirstOrderQuery(asked, 0.5), FrozenTokenQuery(asked, 0.5))
     torch.testing.assert_close(*(answer.value_C for answer in found.answers), atol=1e-5, rtol=0)
 
 
@@ -150,6 +150,6 @@ def test_the_first_steps_ask_everybody_whatever_the_probe_says():
 
 def test_what_cannot_be_answered_is_refused():
     with pytest.raises(UsageError, match="need masking=token_drop"):
-        solved(Nudged(Coalitions(~EYE), 1.0), masking=Zero())
+        solved(FirstOrderQuery(Coalitions(~EYE), 1.0), masking=Zero())
     with pytest.raises(UsageError, match="the score reads something else"):
-        solved(Nudged(Coalitions(~EYE, features=True), 1.0))
+        solved(FirstOrderQuery(Coalitions(~EYE, features=True), 1.0))

@@ -7,15 +7,15 @@ import pytest
 import torch
 
 from pipeline.errors import UsageError
-from pipeline.game import drive
+from pipeline.game import drive_coroutine
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
-from pipeline.players import prefixes
-from pipeline.scores import Scored
+from pipeline.players import build_prefix_coalitions
+from pipeline.scores import SetValues
 from pipeline.scores.target import Target
 from pipeline.searches.backward import Backward
 from pipeline.searches.greedy import Greedy
-from pipeline.searches.revised import Revised, exchanged
+from pipeline.searches.revised import Revised, swap_neighbours
 from tests.searches.test_backward import SCORES, agrees_with_greedy, along, is_of_its_order
 from tests.searches.test_searches import Curved
 from tests.support.games import moxi
@@ -149,7 +149,7 @@ class Toy:
     def __call__(self, picked_CN):
         self.asked.append(picked_CN)
         value_C = self.game(picked_CN).value_C
-        return Scored(value_C, torch.zeros(len(value_C), dtype=torch.bool))
+        return SetValues(value_C, torch.zeros(len(value_C), dtype=torch.bool))
         yield
 
 
@@ -161,15 +161,15 @@ class Likely(Toy):
 
     def __call__(self, picked_CN):
         scored = yield from super().__call__(picked_CN)
-        return Scored(scored.value_C + self.start, scored.reached_C)
+        return SetValues(scored.value_C + self.start, scored.reached_C)
 
 
 def mended(order, game, promised=0.0, start=0.0, kind=Toy):
     """An order after exchange, and the sets that it asked of."""
     value, tail = kind(game, start), list(order)
-    path = drive(value(prefixes(order, len(order))), pytest.fail)
+    path = drive_coroutine(value(build_prefix_coalitions(order, len(order))), pytest.fail)
     path = [path[i : i + 1] for i in range(len(tail))]
-    drive(exchanged(tail, path, len(tail), value, promised), pytest.fail)
+    drive_coroutine(swap_neighbours(tail, path, len(tail), value, promised), pytest.fail)
     return tail, [set(np.flatnonzero(asked_CN[0]).tolist()) for asked_CN in value.asked[1:]]
 
 

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import pytest
 import torch
 
-from pipeline.game import drive
+from pipeline.game import drive_coroutine
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
-from pipeline.players import prefixes
-from pipeline.searches import Found, Stop
+from pipeline.players import build_prefix_coalitions
+from pipeline.searches import SearchResult, Stop
 from pipeline.searches.backward import Backward
 from pipeline.searches.beam import Beam
 from pipeline.searches.bidirectional import Bidirectional
@@ -127,11 +127,11 @@ def of(n_players):
 
 def test_a_search_ends_once_its_curve_is_short_by_so_much():
     value = Likely(Curved(9, 3, once=False), 0.0)
-    whole = drive(Greedy()(value, of(9), Stop()), pytest.fail)
+    whole = drive_coroutine(Greedy()(value, of(9), Stop()), pytest.fail)
     short_C = (1 - whole.path.value_C.sigmoid()).cumsum(0).tolist()
     for taken, short in enumerate(short_C[:-1], start=1):
         for more, length in ((-1e-9, taken), (1e-9, taken + 1)):
-            found = drive(Greedy()(value, of(9), Stop(short=short + more)), pytest.fail)
+            found = drive_coroutine(Greedy()(value, of(9), Stop(short=short + more)), pytest.fail)
             assert found.order == whole.order[:length]
 
 
@@ -140,13 +140,13 @@ def test_where_f_is_no_log_odds_the_rival_goes_to_its_end():
 
     class Given:
         def __call__(self, value, game, stop):
-            path = yield from value(prefixes([0, 1, 2, 3], 4))
-            return Found(order=[0, 1, 2, 3], path=path)
+            path = yield from value(build_prefix_coalitions([0, 1, 2, 3], 4))
+            return SearchResult(order=[0, 1, 2, 3], path=path)
 
     value = Toy(weighed, 0.0)
-    found = drive(Rivals(search=Given())(value, of(4), Stop()), pytest.fail)
+    found = drive_coroutine(Rivals(search=Given())(value, of(4), Stop()), pytest.fail)
     assert found.order == [3, 2, 1, 0]
-    found = drive(Rivals(rival=Given())(value, of(4), Stop()), pytest.fail)
+    found = drive_coroutine(Rivals(rival=Given())(value, of(4), Stop()), pytest.fail)
     assert found.order == [3, 2, 1, 0]
 
 

@@ -17,10 +17,15 @@ from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.scores.target import Target
-from pipeline.searches.probes.frozen_tokens import Probed
+from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
 from pipeline.searches.probes.kv_frozen import KvFrozen
 from pipeline.searches.probes.stale import Stale
-from pipeline.searches.screened import TOGETHER, ProbeError, Screened, improvement
+from pipeline.searches.screened import (
+    SHARED_VARIANCE_FRACTION,
+    ProbeErrorFilter,
+    Screened,
+    compute_expected_improvement,
+)
 from tests.support.games import moxi, sharpened
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -114,31 +119,33 @@ def test_improvement_is_what_is_hoped_for():
     mean_C, spread_C = np.array([0.0, 1.0, -1.0, 2.0]), np.array([1.0, 2.0, 0.5, 0.0])
     drawn = mean_C + spread_C * np.random.default_rng(0).standard_normal((400_000, 4))
     expected = np.maximum(drawn - 0.5, 0).mean(0)
-    np.testing.assert_allclose(improvement(mean_C, spread_C, 0.5), expected, atol=0.005)
+    np.testing.assert_allclose(
+        compute_expected_improvement(mean_C, spread_C, 0.5), expected, atol=0.005
+    )
 
 
 def test_doubt_is_what_a_gaussian_walk_leaves():
     """As conditioning all errors at once on all that was seen."""
     rng, steps, n = np.random.default_rng(0), 4, 5
-    doubt = ProbeError(n)
-    doubt.move(np.array([0.0, 2.0]))  # a variance of 1
-    shape = np.full((n, n), TOGETHER) + (1 - TOGETHER) * np.eye(n)
+    doubt = ProbeErrorFilter(n)
+    doubt.advance(np.array([0.0, 2.0]))  # a variance of 1
+    shape = np.full((n, n), SHARED_VARIANCE_FRACTION) + (1 - SHARED_VARIANCE_FRACTION) * np.eye(n)
     whole = np.kron(np.minimum.outer(np.arange(steps), np.arange(steps)) + 1, shape)
     seen, wrong = [], []
     for step in range(steps):
         if step:
             doubt._off.clear()  # the rate stays
-            doubt.move(np.zeros(1))
+            doubt.advance(np.zeros(1))
         players = rng.choice(n, 2, replace=False)
         off = rng.standard_normal(2)
-        doubt.see(players, off)
+        doubt.observe(players, off)
         seen += (step * n + players).tolist()
         wrong += off.tolist()
     now = np.arange((steps - 1) * n, steps * n)
     weight = np.linalg.solve(whole[np.ix_(seen, seen)], whole[np.ix_(seen, now)])
     np.testing.assert_allclose(doubt.mean_N, np.array(wrong) @ weight, atol=1e-6)
     left = np.diag(whole[np.ix_(now, now)] - whole[np.ix_(now, seen)] @ weight)
-    np.testing.assert_allclose(doubt.spread(np.arange(n)) ** 2, left, atol=1e-6)
+    np.testing.assert_allclose(doubt.get_std(np.arange(n)) ** 2, left, atol=1e-6)
 
 
 def test_nobody_else_is_verified_where_nothing_is_left_to_win():
@@ -183,12 +190,12 @@ def seen():
     def both(coalitions_CN, masking=TokenDrop(), share=1.0):  # noqa: B008
         def asks():
             asked = Coalitions(coalitions_CN)
-            return (yield asked), (yield Probed(asked, share))
+            return (yield asked), (yield FrozenTokenQuery(asked, share))
 
         def task():
             session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, "")
-            yield from session.meet(masking, 2)
-            yield from session.open(masking)
+            yield from session.evaluate_full_image(masking, 2)
+            yield from session.open_game(masking)
             return (yield from session.play(asks(), masking))[0]
 
         engine = Engine(model)

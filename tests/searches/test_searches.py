@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 import torch
 
-from pipeline.api.presets import preset
+from pipeline.api.presets import build_preset
 from pipeline.errors import UsageError
-from pipeline.game import Coalitions, Outputs, drive, toy
+from pipeline.game import Coalitions, Outputs, build_toy_game, drive_coroutine
 from pipeline.methods.moxi_minus import MoxiMinus
 from pipeline.methods.random import Random
 from pipeline.methods.subset import Subset
@@ -56,17 +56,19 @@ class Curved:
         p_C2 = torch.cat([value_C1, -value_C1], 1).sigmoid()
         entropy_C = -(p_C2 * p_C2.log()).sum(1)
         prediction_C = (value_C1[:, 0] <= 0).long()
-        return Outputs.of((0,), value_C1, value_C1, prediction_C, 2, entropy_C, features_CH)
+        return Outputs.from_tensors(
+            (0,), value_C1, value_C1, prediction_C, 2, entropy_C, features_CH
+        )
 
 
 def explain(method, value, n):
     """What a method finds, and the forwards spent beside the end points."""
-    game, answer = toy(value, n)
+    game, answer = build_toy_game(value, n)
     if isinstance(value, Curved):
         value.forwards = 0
         if isinstance(method, Subset) and len(method.objectives) == 1:
             value.asked = set()  # the last step of a search of one side is asked for, as printed
-    return drive(method.explain(game), answer)
+    return drive_coroutine(method.explain(game), answer)
 
 
 @pytest.mark.parametrize("score", [INSERTION, DELETION, SMDL], ids=["in", "de", "smdl"])
@@ -203,7 +205,7 @@ def test_phase_window_finds_the_orders_of_its_authors_code():
         [9, 1, 5, 2, 8, 4, 6, 10, 7, 11, 3, 0],
         [10, 4, 8, 1, 9, 2, 7, 5, 6, 3, 0, 11],
     ]
-    search = preset("methods", "smdl_phasewin").search
+    search = build_preset("methods", "smdl_phasewin").search
     for seed, order in enumerate(recorded):
         found = explain(Subset(score=BOTH, search=search), Curved(12, seed), 12)
         assert found["insertion"].order == order
@@ -231,7 +233,7 @@ def test_settings_that_are_none_are_named(kind, wrong, named):
 
 def test_coalitions_are_asked_for_in_batches():
     """A search waits for the model once a step, not once a set."""
-    game, answer = toy(Curved(20, once=False), 20)
+    game, answer = build_toy_game(Curved(20, once=False), 20)
     steps = []
 
     def counted(ask):
@@ -239,5 +241,5 @@ def test_coalitions_are_asked_for_in_batches():
         steps.append(ask.sets)
         return answer(ask)
 
-    drive(Subset(score=BOTH, search=Beam(width=4)).explain(game), counted)
+    drive_coroutine(Subset(score=BOTH, search=Beam(width=4)).explain(game), counted)
     assert len(steps) <= 20

@@ -7,8 +7,8 @@ import pytest
 import torch
 
 from pipeline.engine import Engine
-from pipeline.game import drive, toy
-from pipeline.game.reduced_precision import InReducedPrecision, reduced
+from pipeline.game import build_toy_game, drive_coroutine
+from pipeline.game.reduced_precision import ReducedPrecisionQuery, get_reduced_precision_model
 from pipeline.game.session import ImageSession
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
@@ -31,13 +31,13 @@ def game(seed: int, noise: float):
         x_CN = coalitions_CN.double().numpy()
         return torch.from_numpy(x_CN @ once_N + ((x_CN @ pairs_NN) * x_CN).sum(1))
 
-    played, exact = toy(value, N)
-    _, off = toy(lambda x_CN: value(x_CN) + noise * _noise(x_CN), N)
+    played, exact = build_toy_game(value, N)
+    _, off = build_toy_game(lambda x_CN: value(x_CN) + noise * _noise(x_CN), N)
 
     def answer(ask):
-        is_rough = isinstance(ask, InReducedPrecision)
+        is_rough = isinstance(ask, ReducedPrecisionQuery)
         counts["reduced" if is_rough else "exact"] += ask.sets
-        return off(ask.asked) if is_rough else exact(ask)
+        return off(ask.coalitions) if is_rough else exact(ask)
 
     return played, answer, counts
 
@@ -49,7 +49,7 @@ def _noise(coalitions_CN):
 
 
 def found(played, answer, objective="insertion"):
-    return drive(moxi(objective).explain(played), answer)[objective]
+    return drive_coroutine(moxi(objective).explain(played), answer)[objective]
 
 
 @pytest.mark.parametrize("objective", ["insertion", "deletion"])
@@ -99,8 +99,8 @@ def test_a_model_is_verified_by_itself(name, masking, size):
 
         def task():
             session = ImageSession(model, View(x_CHW, model.preprocessing), regions_HW, "")
-            yield from session.meet(masking, 3)
-            played = yield from session.open(masking)
+            yield from session.evaluate_full_image(masking, 3)
+            played = yield from session.open_game(masking)
             return (yield from session.play(moxi("insertion").explain(played), masking))
 
         ((explained, _),) = Engine(model).run([task()], in_flight=1)
@@ -113,8 +113,10 @@ def test_a_model_is_verified_by_itself(name, masking, size):
 
 def test_the_copy_rounds_what_layers_return_and_leaves_the_model_alone(tiny_model):
     x_BCHW = torch.randn(1, 3, 160, 160, generator=torch.Generator().manual_seed(0))
-    other = reduced(tiny_model)
-    assert other is reduced(tiny_model) and other.module is not tiny_model.module
+    other = get_reduced_precision_model(tiny_model)
+    assert (
+        other is get_reduced_precision_model(tiny_model) and other.module is not tiny_model.module
+    )
     with torch.inference_mode():
         plain_BK, rough_BK = tiny_model.logits(x_BCHW), other.logits(x_BCHW)
     assert torch.equal(rough_BK, rough_BK.bfloat16().float())

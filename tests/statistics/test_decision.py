@@ -5,7 +5,7 @@ import pytest
 
 from pipeline.errors import UsageError
 from pipeline.statistics import decision
-from pipeline.statistics.decision import decide, shuffled
+from pipeline.statistics.decision import decide_from_gains, shuffle_images
 
 ALPHA = 0.05
 
@@ -22,8 +22,8 @@ def peeked(runs: int, total: int, rng) -> float:
             lambda: (rng.random(total) < 0.03) * rng.random(total),
         ][kind]()
         x_n, mean = x_n.clip(0, 1), float(x_n.clip(0, 1).mean())
-        low = decision.refuted(x_n, total, mean, ALPHA)
-        high = decision.refuted(1 - x_n, total, 1 - mean, ALPHA)
+        low = decision.find_refutation_time(x_n, total, mean, ALPHA)
+        high = decision.find_refutation_time(1 - x_n, total, 1 - mean, ALPHA)
         wrong += low is not None or high is not None
     return wrong / runs
 
@@ -51,7 +51,7 @@ def stops(effect: float, spread: float, runs: int, total: int = 5000) -> float:
     for _ in range(runs):
         gain_n = rng.normal(effect, spread, total).clip(-1, 1)
         some_n = (1 + gain_n[: int(6 * fixed(effect, spread, total)) + 100]) / 2
-        found.append(decision.refuted(some_n, total, 0.5, ALPHA) or len(some_n))
+        found.append(decision.find_refutation_time(some_n, total, 0.5, ALPHA) or len(some_n))
     return float(np.median(found)) / fixed(effect, spread, total)
 
 
@@ -65,7 +65,7 @@ def test_bounds_close_on_the_truth_and_are_exact_at_the_end():
     gain_n = np.random.default_rng(3).uniform(-0.2, 0.4, 200)
     widths = []
     for n in (0, 10, 50, 150, 200):
-        low, high = decision.interval(gain_n[:n], 200)
+        low, high = decision.compute_confidence_sequence(gain_n[:n], 200)
         assert low <= gain_n.mean() + 1e-6 and gain_n.mean() - 1e-6 <= high
         widths.append(high - low)
     assert widths == sorted(widths, reverse=True) and widths[0] == 2
@@ -74,9 +74,9 @@ def test_bounds_close_on_the_truth_and_are_exact_at_the_end():
 
 def test_blocks_of_values_are_one_sequence(monkeypatch):
     x_n = np.random.default_rng(4).beta(3, 2, 500)
-    whole = decision.refuted(x_n, 1000, 0.5, ALPHA)
-    monkeypatch.setattr(decision, "BLOCK", 7)
-    assert decision.refuted(x_n, 1000, 0.5, ALPHA) == whole is not None
+    whole = decision.find_refutation_time(x_n, 1000, 0.5, ALPHA)
+    monkeypatch.setattr(decision, "BLOCK_SIZE", 7)
+    assert decision.find_refutation_time(x_n, 1000, 0.5, ALPHA) == whole is not None
 
 
 @pytest.mark.parametrize(
@@ -91,27 +91,32 @@ def test_blocks_of_values_are_one_sequence(monkeypatch):
 )
 def test_it_decides_as_the_truth_is(mean, margin, verdict):
     gain_n = np.random.default_rng(5).normal(mean, 0.1, 3000).clip(-1, 1)
-    found = decide(gain_n, 3000, margin=margin, alpha=ALPHA)
+    found = decide_from_gains(gain_n, 3000, margin=margin, alpha=ALPHA)
     assert found.verdict == verdict and found.n < 1500
-    again = decide(gain_n[: found.n], 3000, margin=margin, alpha=ALPHA)
+    again = decide_from_gains(gain_n[: found.n], 3000, margin=margin, alpha=ALPHA)
     assert again == found  # what comes later is not looked at
-    assert decide(gain_n[: found.n - 1], 3000, margin=margin, alpha=ALPHA).verdict is None
+    assert (
+        decide_from_gains(gain_n[: found.n - 1], 3000, margin=margin, alpha=ALPHA).verdict is None
+    )
     if verdict == "better":
         assert found.low > margin - 1e-6
-    assert f"decided on {found.n} of 3000 images: " in found.text()
+    assert f"decided on {found.n} of 3000 images: " in found.format_text()
 
 
 def test_little_is_decided_on_few_and_what_cannot_be_is_refused():
-    found = decide(np.array([0.1, 0.2]), 100, margin=0.0, alpha=ALPHA)
-    assert (found.verdict, found.n) == (None, 2) and "not decided after 2 of 100" in found.text()
-    assert decide(np.array([]), 100, margin=0.0, alpha=ALPHA).verdict is None
+    found = decide_from_gains(np.array([0.1, 0.2]), 100, margin=0.0, alpha=ALPHA)
+    assert (found.verdict, found.n) == (
+        None,
+        2,
+    ) and "not decided after 2 of 100" in found.format_text()
+    assert decide_from_gains(np.array([]), 100, margin=0.0, alpha=ALPHA).verdict is None
     with pytest.raises(UsageError, match="differences beyond 1"):
-        decide(np.array([1.5]), 100, margin=0.0, alpha=ALPHA)
+        decide_from_gains(np.array([1.5]), 100, margin=0.0, alpha=ALPHA)
 
 
 def test_the_order_is_the_seed_s_and_the_names():
     images = [("toy", "s.tar", f"{i}") for i in range(50)]
-    one, other = shuffled(images, 0), shuffled(images, 1)
-    assert sorted(one) == sorted(images) and one != other and one == shuffled(images[::-1], 0)
+    one, other = shuffle_images(images, 0), shuffle_images(images, 1)
+    assert sorted(one) == sorted(images) and one != other and one == shuffle_images(images[::-1], 0)
     few = [image for image in one if int(image[2]) < 20]
-    assert few == shuffled(images[:20], 0)  # more images do not reorder those that are there
+    assert few == shuffle_images(images[:20], 0)  # more images do not reorder those that are there

@@ -7,9 +7,19 @@ import pytest
 from scipy import stats
 
 from pipeline.statistics import bootstrap, certainty
-from pipeline.statistics.certainty import estimate
-from pipeline.statistics.paired import holm, paired, predicted
-from pipeline.statistics.standings import alpha, kendall, profile, ranks, standings
+from pipeline.statistics.certainty import estimate_mean
+from pipeline.statistics.paired import (
+    apply_holm_correction,
+    compare_paired,
+    estimate_two_phase_mean,
+)
+from pipeline.statistics.standings import (
+    compute_kendall_tau,
+    compute_krippendorff_alpha,
+    compute_performance_profile,
+    compute_standings,
+    rank_methods,
+)
 
 COVERS = (0.93, 0.97)
 RUNS = 1000
@@ -27,7 +37,7 @@ def clustered(rng, clusters=40, size=6):
 
 def test_intervals_of_a_mean_cover_it():
     rng = np.random.default_rng(0)
-    found = [estimate(rng.beta(2, 3, 25)) for _ in range(RUNS)]
+    found = [estimate_mean(rng.beta(2, 3, 25)) for _ in range(RUNS)]
     covered = share([e.low for e in found], [e.high for e in found], 0.4)
     assert COVERS[0] <= covered <= COVERS[1], covered
 
@@ -35,8 +45,8 @@ def test_intervals_of_a_mean_cover_it():
 def test_clustered_intervals_cover_where_plain_ones_do_not():
     rng = np.random.default_rng(1)
     every = [clustered(rng) for _ in range(RUNS)]
-    aware = [estimate(values, cluster) for values, cluster in every]
-    plain = [estimate(values) for values, _ in every]
+    aware = [estimate_mean(values, cluster) for values, cluster in every]
+    plain = [estimate_mean(values) for values, _ in every]
     covered = share([e.low for e in aware], [e.high for e in aware], 1)
     assert COVERS[0] <= covered <= COVERS[1], covered
     assert share([e.low for e in plain], [e.high for e in plain], 1) < 0.8
@@ -53,35 +63,36 @@ def test_the_bayesian_bootstrap_covers(n, clusters):
         unit_n = np.repeat(unit_n, 4)
         values_nK = 1 + np.repeat(rng.normal(size=(clusters, RUNS)), 4, 0)
         values_nK += rng.normal(size=values_nK.shape)
-    sums = bootstrap.Sums.nothing(1000, RUNS)
-    sums.add(values_nK, bootstrap.weights(unit_n, 1000, seed=0))
-    band = sums.band(len(set(unit_n.tolist())), 0.95)
+    sums = bootstrap.BootstrapSums.build_empty(1000, RUNS)
+    sums.add(values_nK, bootstrap.draw_unit_weights(unit_n, 1000, seed=0))
+    band = sums.compute_band(len(set(unit_n.tolist())), 0.95)
     covered = share(band.low_G, band.high_G, 1)
     assert COVERS[0] - 0.01 * (n == 10) <= covered <= COVERS[1], covered  # skewed, ten images
 
 
 def test_sums_are_the_same_in_any_order_and_batches():
     rng = np.random.default_rng(3)
-    values_nK, unit_n = rng.random((50, 3)), bootstrap.units((f"i{i}",) for i in range(50))
-    whole, parts = bootstrap.Sums.nothing(40, 3), []
-    whole.add(values_nK, bootstrap.weights(unit_n, 40, seed=1))
+    values_nK, unit_n = rng.random((50, 3)), bootstrap.hash_units((f"i{i}",) for i in range(50))
+    whole, parts = bootstrap.BootstrapSums.build_empty(40, 3), []
+    whole.add(values_nK, bootstrap.draw_unit_weights(unit_n, 40, seed=1))
     for some in np.split(rng.permutation(50), [7, 20]):
-        parts.append(bootstrap.Sums.nothing(40, 3))
-        parts[-1].add(values_nK[some], bootstrap.weights(unit_n[some], 40, seed=1))
+        parts.append(bootstrap.BootstrapSums.build_empty(40, 3))
+        parts[-1].add(values_nK[some], bootstrap.draw_unit_weights(unit_n[some], 40, seed=1))
     added = parts[0] + parts[1] + parts[2]
-    np.testing.assert_allclose(added.drawn(), whole.drawn(), rtol=1e-12)
-    np.testing.assert_allclose(whole.mean(), values_nK.mean(0))
+    np.testing.assert_allclose(added.drawn(), whole.compute_resampled_means(), rtol=1e-12)
+    np.testing.assert_allclose(whole.compute_mean(), values_nK.mean(0))
     assert not np.allclose(
-        bootstrap.weights(unit_n, 40, seed=2), bootstrap.weights(unit_n, 40, seed=1)
+        bootstrap.draw_unit_weights(unit_n, 40, seed=2),
+        bootstrap.draw_unit_weights(unit_n, 40, seed=1),
     )
 
 
 def test_a_unit_draws_its_weights_alone():
-    unit_n, alone = bootstrap.units(("a", "b", "c")), []
+    unit_n, alone = bootstrap.hash_units(("a", "b", "c")), []
     for unit in unit_n:
         rng = np.random.Generator(np.random.Philox(key=np.array([5, unit], np.uint64)))
         alone.append(rng.standard_exponential(7))
-    assert (bootstrap.weights(unit_n, 7, seed=5) == np.stack(alone, 1)).all()
+    assert (bootstrap.draw_unit_weights(unit_n, 7, seed=5) == np.stack(alone, 1)).all()
 
 
 def closed(p_m: np.ndarray) -> np.ndarray:
@@ -99,41 +110,41 @@ def closed(p_m: np.ndarray) -> np.ndarray:
 def test_holm_is_the_closure_of_bonferroni():
     for seed in range(20):
         p_m = np.random.default_rng(seed).random(7) ** 3
-        np.testing.assert_allclose(np.minimum(certainty.steps(p_m), 1), closed(p_m))
+        np.testing.assert_allclose(np.minimum(certainty.apply_holm_steps(p_m), 1), closed(p_m))
 
 
 def test_a_pair_of_methods_by_hand():
-    found = paired(np.array([0.3, 0.1, -0.2, 0.0, 0.4]))
+    found = compare_paired(np.array([0.3, 0.1, -0.2, 0.0, 0.4]))
     assert (found.above, found.below, found.equal) == (3, 1, 1)
     assert found.mean.mean == pytest.approx(0.12)
     assert found.improvement.mean == pytest.approx(0.7)
     assert found.rank_biserial == pytest.approx((1 + 3 + 4 - 2) / 10)
     assert found.cohens_dz == pytest.approx(0.12 / np.std([0.3, 0.1, -0.2, 0, 0.4], ddof=1))
-    even = paired(np.array([-0.1, 0.0, 0.1, 0.2, 0.3]))  # not skewed: Student's t
+    even = compare_paired(np.array([-0.1, 0.0, 0.1, 0.2, 0.3]))  # not skewed: Student's t
     reference = stats.ttest_1samp([-0.1, 0.0, 0.1, 0.2, 0.3], 0)
     bounds = reference.confidence_interval()
     assert (even.mean.low, even.mean.high) == pytest.approx((bounds.low, bounds.high))
     assert even.p == pytest.approx(reference.pvalue)
-    nothing = paired(np.zeros(4))
-    assert (nothing.p, nothing.rank_biserial, nothing.more) == (1.0, 0.0, None)
+    nothing = compare_paired(np.zeros(4))
+    assert (nothing.p, nothing.rank_biserial, nothing.more_images) == (1.0, 0.0, None)
 
 
 def test_so_many_more_images_do_find_the_difference():
     rng = np.random.default_rng(7)
-    first = paired(rng.normal(0.1, 1, 60))
-    assert first.mean.low < 0 < first.mean.high and first.more
+    first = compare_paired(rng.normal(0.1, 1, 60))
+    assert first.mean.low < 0 < first.mean.high and first.more_images
     truth, spread = first.mean.mean, first.mean.error * np.sqrt(60)
-    n = 60 + first.more
+    n = 60 + first.more_images
     reach = 1.96 * spread / np.sqrt(n)
     assert stats.norm.cdf((abs(truth) - reach) / spread * np.sqrt(n)) == pytest.approx(
         0.8, abs=0.01
     )
-    assert paired(rng.normal(1, 1, 60)).more == 0
+    assert compare_paired(rng.normal(1, 1, 60)).more_images == 0
 
 
 def test_p_counts_clusters_and_not_their_images():
     rng = np.random.default_rng(8)
-    apart = [paired(*clustered_about_zero(rng)).p for _ in range(200)]
+    apart = [compare_paired(*clustered_about_zero(rng)).p for _ in range(200)]
     assert np.mean(np.array(apart) < 0.05) < 0.08
 
 
@@ -143,9 +154,9 @@ def clustered_about_zero(rng):
 
 
 def test_p_values_of_several_comparisons():
-    assert holm([0.01, 0.04]).tolist() == [0.02, 0.04]
-    assert holm([0.04, 0.01, 0.03]).tolist() == [0.06, 0.03, 0.06]
-    assert holm([0.01], of=5).tolist() == [0.05]
+    assert apply_holm_correction([0.01, 0.04]).tolist() == [0.02, 0.04]
+    assert apply_holm_correction([0.04, 0.01, 0.03]).tolist() == [0.06, 0.03, 0.06]
+    assert apply_holm_correction([0.01], n_comparisons=5).tolist() == [0.05]
 
 
 def test_standings_say_how_sure_the_first_place_is():
@@ -153,19 +164,26 @@ def test_standings_say_how_sure_the_first_place_is():
     base_n = rng.normal(size=300)
     noise_nM = rng.normal(0, 0.1, (300, 3))
     values_nM = base_n[:, None] + noise_nM + [0.1, 0.09, 0.0]
-    found = standings(values_nM, np.arange(300, dtype=np.uint64), resamples=2000, seed=0)
+    found = compute_standings(values_nM, np.arange(300, dtype=np.uint64), resamples=2000, seed=0)
     assert found.best_M.sum() == pytest.approx(1) and found.best_M[2] < 0.001
     np.testing.assert_allclose(found.ranks_MP.sum(1), 1)
     np.testing.assert_allclose(found.ranks_MP[:, 0], found.best_M)
-    sure = certainty.chance(estimate(values_nM[:, 0] - values_nM[:, 1]))
+    sure = certainty.compute_probability_above(estimate_mean(values_nM[:, 0] - values_nM[:, 1]))
     assert 0.8 < sure < 0.95 and found.best_M[0] == pytest.approx(sure, abs=0.001)
-    alike = standings(values_nM[:, [0, 0]], np.arange(300, dtype=np.uint64), resamples=50, seed=0)
+    alike = compute_standings(
+        values_nM[:, [0, 0]], np.arange(300, dtype=np.uint64), resamples=50, seed=0
+    )
     assert alike.best_M.tolist() == [0.5, 0.5]
 
 
 def test_profiles_fall_from_one_to_nothing():
     at_T = np.array([-1.0, 0.1, 0.2, 5.0])
-    assert profile(np.array([0.1, 0.2, 0.2, 0.4]), at_T).tolist() == [1, 0.75, 0.25, 0]
+    assert compute_performance_profile(np.array([0.1, 0.2, 0.2, 0.4]), at_T).tolist() == [
+        1,
+        0.75,
+        0.25,
+        0,
+    ]
 
 
 def test_alpha_is_that_of_the_book():
@@ -179,24 +197,24 @@ def test_alpha_is_that_of_the_book():
             [1, 2, 3, 3, 2, 4, 4, 1, 2, 5, 1, o],
         ]
     )
-    assert alpha(ratings_RU) == pytest.approx(0.815, abs=5e-4)
-    assert alpha(np.tile([1.0, 2, 3], (5, 1))) == 1
+    assert compute_krippendorff_alpha(ratings_RU) == pytest.approx(0.815, abs=5e-4)
+    assert compute_krippendorff_alpha(np.tile([1.0, 2, 3], (5, 1))) == 1
     chance = np.random.default_rng(0).permuted(np.tile(np.arange(5.0), (4000, 1)), axis=1)
-    assert alpha(chance) == pytest.approx(0, abs=0.01)
+    assert compute_krippendorff_alpha(chance) == pytest.approx(0, abs=0.01)
 
 
 def test_rankings_agree_disagree_or_tell_nothing():
     one = np.array([0.1, 0.2, 0.3])
-    assert kendall(one, one * 2) == 1 and kendall(one, -one) == -1
-    assert np.isnan(kendall(one[:1], one[:1]))
-    assert ranks(np.array([[3.0, 1.0, 3.0]])).tolist() == [[1.5, 3, 1.5]]
+    assert compute_kendall_tau(one, one * 2) == 1 and compute_kendall_tau(one, -one) == -1
+    assert np.isnan(compute_kendall_tau(one[:1], one[:1]))
+    assert rank_methods(np.array([[3.0, 1.0, 3.0]])).tolist() == [[1.5, 3, 1.5]]
 
 
 def two_phases(rng, n=60, rest=600, noise=0.3):
     """A screened value that follows the exact one, and is biased."""
     exact = rng.gamma(3, 0.2, n + rest)
     cheap = 0.7 * exact + 0.2 + noise * rng.normal(0, 0.2, n + rest)
-    return predicted(exact[:n], cheap[:n], cheap[n:])
+    return estimate_two_phase_mean(exact[:n], cheap[:n], cheap[n:])
 
 
 def test_predicted_means_cover_and_are_sharper_than_the_exact_part_alone():
@@ -214,8 +232,8 @@ def test_predicted_means_cover_and_are_sharper_than_the_exact_part_alone():
 def test_a_cheap_method_that_tells_nothing_does_no_harm():
     rng = np.random.default_rng(11)
     exact, cheap = rng.random(80), rng.random(800)
-    found = predicted(exact, cheap[:80], cheap[80:])
+    found = estimate_two_phase_mean(exact, cheap[:80], cheap[80:])
     assert abs(found.tuned) < 0.3
     assert found.high - found.low < 1.03 * (found.alone_high - found.alone_low)
-    alone = predicted(exact, exact, np.array([]))
+    alone = estimate_two_phase_mean(exact, exact, np.array([]))
     assert (alone.mean, alone.low) == (alone.alone, alone.alone_low)

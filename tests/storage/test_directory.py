@@ -7,12 +7,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pipeline.components import fingerprint
+from pipeline.components import compute_fingerprint
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES, SCHEMA
-from pipeline.storage import METADATA_KEY, Committed, RowKind, RunDir, Writer, parts
-from pipeline.storage.writer import recover, register
-from pipeline.system import failures
+from pipeline.storage import METADATA_KEY, CommittedIndex, RowKind, RunDir, Writer, parts
+from pipeline.storage.writer import recover_staging, register_writer
+from pipeline.system import retry
 from tests.support.synthetic import seal
 
 
@@ -32,8 +32,8 @@ def row(key: str, method: str = "m", **more) -> dict:
 def test_files_carry_schema_and_provenance(tmp_path):
     run = RunDir(str(tmp_path), CURVES)
     seal(tmp_path, ([row("a")], {"x": 1}), ([row("b")], {"x": 2}))
-    assert sorted(m["x"] for m in run.metadata()) == [1, 2]  # made two ways: two parts
-    for name in run.sealed():
+    assert sorted(m["x"] for m in run.read_all_metadata()) == [1, 2]  # made two ways: two parts
+    for name in run.list_parts():
         schema = pq.read_schema(run.path("results", name))
         assert schema.remove_metadata() == SCHEMA
         assert METADATA_KEY in schema.metadata
@@ -45,7 +45,7 @@ def test_no_trace_of_a_write_that_failed(tmp_path, monkeypatch):
     def fail(*_):
         raise OSError("disk full")
 
-    monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+    monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     monkeypatch.setattr(os, "fsync", fail)
     with pytest.raises(OSError, match="disk full"):
         Writer(run, "w", {}).stage([row("a")])
@@ -53,16 +53,16 @@ def test_no_trace_of_a_write_that_failed(tmp_path, monkeypatch):
 
 
 def test_fingerprints_address_content():
-    one = fingerprint({"a": 1, "b": [1.0, 2.5]})
-    assert one == fingerprint({"b": [1, 2.5], "a": 1.0})
-    assert one != fingerprint({"a": 1, "b": [1.0, 2.6]})
+    one = compute_fingerprint({"a": 1, "b": [1.0, 2.5]})
+    assert one == compute_fingerprint({"b": [1, 2.5], "a": 1.0})
+    assert one != compute_fingerprint({"a": 1, "b": [1.0, 2.6]})
 
 
 def sealed(run: RunDir, rows: list[dict]) -> str:
     """A part with just these rows; its name."""
-    before = set(run.sealed())
+    before = set(run.list_parts())
     seal(run.out, (rows, {}), kind=run.kind)
-    (name,) = set(run.sealed()) - before
+    (name,) = set(run.list_parts()) - before
     return name
 
 
@@ -112,7 +112,7 @@ def test_what_cannot_be_read_is_one_line_that_names_it(tmp_path):
             assert "\n" not in str(caught.value)
 
     wanted = [("f-m", "insertion")]
-    everybody = (run.read, run.metadata, lambda: Committed.read(run, wanted))
+    everybody = (run.read, run.read_all_metadata, lambda: CommittedIndex.read(run, wanted))
     pq.write_table(pa.table({"key": ["a"]}), other)
     refused("holds no rows of Pixel Quorum", *everybody)
     other.write_bytes(b"PAR1 and nothing else")
@@ -134,7 +134,7 @@ def test_a_store_that_fails_is_not_a_damaged_file(tmp_path, monkeypatch):
 def test_a_part_that_a_store_has_no_more_is_not_damaged():
     run = RunDir("memory://gone", CURVES)
     with pytest.raises(FileNotFoundError):
-        parts.read(run.fs, run.path("results", "x.parquet"))
+        parts.read_table(run.fs, run.path("results", "x.parquet"))
 
 
 def test_a_row_that_lies_in_two_parts_counts_once(tmp_path, caplog):
@@ -155,14 +155,14 @@ def test_orders_say_where_they_lie(tmp_path):
     run = RunDir(str(tmp_path), GROWN)
     both = [row("a", order_fingerprint="o"), row("b", order_fingerprint="o", status="failed")]
     name = sealed(run, [*both, row("a", "n", order_fingerprint="p")])
-    other = Committed.read(run, [("new", "insertion"), ("new", "deletion")], ["o", "o"])
-    held = other.of("s.tar", ["a", "b", "old"])
-    assert np.argwhere(held.holder_nW >= 0).tolist() == [[0, 0]]
-    assert held.parts[held.holder_nW[0, 0]] == (run.out, name)
+    other = CommittedIndex.read(run, [("new", "insertion"), ("new", "deletion")], ["o", "o"])
+    held = other.get_shard_status("s.tar", ["a", "b", "old"])
+    assert np.argwhere(held.order_part_nW >= 0).tolist() == [[0, 0]]
+    assert held.parts[held.order_part_nW[0, 0]] == (run.out, name)
     (found,) = run.read_rows(name, shard="s.tar", key="a", order_fingerprint="o")
     assert found["order"] == [1, 0] and found["method"] == "m"
     assert found["scores"] is None
-    (older,) = set(run.sealed()) - {name}
+    (older,) = set(run.list_parts()) - {name}
     assert run.read_rows(older, order_fingerprint="o") == []
 
 
@@ -181,7 +181,7 @@ def busy(action, times: int):
 @pytest.fixture
 def store(monkeypatch):
     """A run directory in an object store, without pauses between tries."""
-    monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+    monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     run = RunDir("memory://bucket/run", CURVES)
     yield run
     if run.fs.exists("/bucket"):
@@ -190,7 +190,7 @@ def store(monkeypatch):
 
 @pytest.mark.parametrize("call", ["pipe_file", "rm_file", "exists"])
 def test_a_busy_store_loses_no_row(store, monkeypatch, call):
-    writer = Writer(store, register(store), {})
+    writer = Writer(store, register_writer(store), {})
     monkeypatch.setattr(store.fs, call, busy(getattr(store.fs, call), 3))
     for key in "ab":
         writer.stage([row(key)])
@@ -200,20 +200,20 @@ def test_a_busy_store_loses_no_row(store, monkeypatch, call):
 
 
 def test_a_seal_that_fails_for_good_keeps_what_is_staged(store, monkeypatch):
-    writer = Writer(store, register(store), {})
+    writer = Writer(store, register_writer(store), {})
     writer.stage([row("a")])
     with monkeypatch.context() as patch:
         patch.setattr(store.fs, "pipe_file", busy(store.fs.pipe_file, 99))
         with pytest.raises(OSError, match="SlowDown"):
             writer.seal()
-    assert recover(store) == 1
+    assert recover_staging(store) == 1
     assert len(store.read()) == 1
 
 
 def test_what_another_try_will_meet_again_is_not_tried_again():
     ask = Mock(side_effect=PermissionError("read-only"))
     with pytest.raises(PermissionError):
-        failures.retried(ask)
+        retry.call_with_retries(ask)
     assert ask.call_count == 1
 
 

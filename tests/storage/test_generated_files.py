@@ -13,15 +13,15 @@ from hypothesis import strategies as st
 
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES, SCHEMA
-from pipeline.storage import METADATA_KEY, Committed, RunDir, parts, rewrite
-from pipeline.storage.rewrite import Size, compact
-from pipeline.verification import verify
-from tests.support.fuzzing import tries
+from pipeline.storage import METADATA_KEY, CommittedIndex, RunDir, parts, rewrite
+from pipeline.storage.rewrite import PartSizeLimit, compact_parts
+from pipeline.verification import verify_run
+from tests.support.fuzzing import fuzz_settings
 from tests.support.synthetic import curve, made
 
 WANTED = [("f", "insertion"), ("f", "deletion")]
 PROVENANCE = made("f", dataset=None)
-PART = parts.to_bytes(parts.to_table([curve(k, "f") for k in "abc"], PROVENANCE, SCHEMA))
+PART = parts.serialize_table(parts.build_table([curve(k, "f") for k in "abc"], PROVENANCE, SCHEMA))
 edits = st.lists(
     st.tuples(st.integers(0, len(PART) - 1), st.binary(max_size=8), st.integers(0, 8)),
     min_size=1,
@@ -60,16 +60,20 @@ said = st.one_of(
 
 def readers(run: RunDir):
     """Everything that looks at parts, with what it found or None for a UsageError."""
-    name = run.sealed()[0]
+    name = run.list_parts()[0]
     for look in (
         run.read,
         lambda: run.read(["key", "auc_probability"]).to_pylist(),
-        run.metadata,
+        run.read_all_metadata,
         lambda: run.read_rows(name, shard="s.tar", key="a"),
-        lambda: Committed.read(run, WANTED, ["o", "o"]).of("s.tar", ["a", "b"]).rows_nW,
-        lambda: verify(run),
-        lambda: rewrite.discard(run, lambda t: np.zeros(len(t), bool)),
-        lambda: list(compact(run, Size(100))),
+        lambda: (
+            CommittedIndex.read(run, WANTED, ["o", "o"])
+            .get_shard_status("s.tar", ["a", "b"])
+            .row_counts_nW
+        ),
+        lambda: verify_run(run),
+        lambda: rewrite.discard_rows(run, lambda t: np.zeros(len(t), bool)),
+        lambda: list(compact_parts(run, PartSizeLimit(100))),
     ):
         with suppress(UsageError):
             look()
@@ -109,33 +113,33 @@ def plan(tmp_path, content) -> None:
     run = holding(tmp_path, PART)
     run.write(run.path("staging", "results", "rewrite.json"), content)
     try:
-        rewrite.recover(run)
+        rewrite.recover_rewrite(run)
     except UsageError:
-        assert len(run.sealed()) == 2
+        assert len(run.list_parts()) == 2
 
 
 @pytest.mark.thorough
-@tries(50)
+@fuzz_settings(50)
 @given(changes=edits)
 def test_a_damaged_part(tmp_path, changes):
     damaged(tmp_path, changes)
 
 
 @pytest.mark.thorough
-@tries(50)
+@fuzz_settings(50)
 @given(columns=tables, metadata=said)
 def test_a_foreign_part(tmp_path, columns, metadata):
     foreign(tmp_path, columns, metadata)
 
 
-@tries(100)
+@fuzz_settings(100)
 @given(content=said)
 def test_a_foreign_plan(tmp_path, content):
     plan(tmp_path, content)
 
 
 @pytest.mark.thorough
-@tries(100)
+@fuzz_settings(100)
 @given(place=st.integers(4, len(PART) // 4), bit=st.integers(0, 7))
 def test_a_bit_that_flips_is_noticed_or_changes_nothing(tmp_path, place, bit):
     content = bytearray(PART)
@@ -143,7 +147,7 @@ def test_a_bit_that_flips_is_noticed_or_changes_nothing(tmp_path, place, bit):
     run = holding(tmp_path, bytes(content))
     whole = pq.read_table(io.BytesIO(PART))
     try:
-        found = parts.read(run.fs, run.path("results", "a.parquet"))
+        found = parts.read_table(run.fs, run.path("results", "a.parquet"))
     except UsageError:
         return
     assert found.equals(whole)

@@ -8,9 +8,9 @@ import pytest
 from jobs import compact as job
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
-from pipeline.storage import Committed, RunDir, Writer, directory, rewrite
-from pipeline.storage.rewrite import Size, compact, surplus
-from pipeline.storage.writer import recover, register
+from pipeline.storage import CommittedIndex, RunDir, Writer, directory, rewrite
+from pipeline.storage.rewrite import PartSizeLimit, compact_parts, find_duplicate_rows
+from pipeline.storage.writer import recover_staging, register_writer
 from tests.support.synthetic import curve, made, seal
 
 WANTED = [("f", "insertion"), ("f", "deletion"), ("g", "insertion")]
@@ -28,7 +28,7 @@ def filled(out) -> RunDir:
 
 
 def rows(run: RunDir) -> list[dict]:
-    table = run.read().sort_by([(c, "ascending") for c in run.kind.identity])
+    table = run.read().sort_by([(c, "ascending") for c in run.kind.identity_columns])
     return table.to_pylist()
 
 
@@ -63,11 +63,11 @@ def killed_at(monkeypatch):
 
 
 def discarding(run: RunDir) -> None:
-    rewrite.discard(run, lambda t: np.asarray(pc.equal(t["status"], "failed")))
+    rewrite.discard_rows(run, lambda t: np.asarray(pc.equal(t["status"], "failed")))
 
 
 def compacting(run: RunDir) -> None:
-    list(compact(run, Size(100)))
+    list(compact_parts(run, PartSizeLimit(100)))
 
 
 @pytest.mark.thorough
@@ -86,10 +86,10 @@ def test_whenever_it_dies_the_rows_are_the_same(work, after, killed_at, tmp_path
         except Killed:
             patch.undo()
             assert [row for row in rows(run) if row["status"] == "ok"] == ok  # to readers now
-            rewrite.recover(run)
-            rewrite.recover(run)
+            rewrite.recover_rewrite(run)
+            rewrite.recover_rewrite(run)
             assert [row for row in rows(run) if row["status"] == "ok"] == ok
-            assert "rewrite.json" not in run.names("staging", "results")
+            assert "rewrite.json" not in run.list_names("staging", "results")
             work(run)
             assert rows(run) == (ok if work is discarding else every)
         finally:
@@ -99,53 +99,53 @@ def test_whenever_it_dies_the_rows_are_the_same(work, after, killed_at, tmp_path
 
 def test_what_is_discarded_is_gone_and_nothing_else_is_touched(tmp_path):
     run = filled(tmp_path)
-    before = run.sealed()
-    assert rewrite.discard(run, lambda t: np.asarray(pc.equal(t["key"], "b"))) == 2
+    before = run.list_parts()
+    assert rewrite.discard_rows(run, lambda t: np.asarray(pc.equal(t["key"], "b"))) == 2
     assert {row["key"] for row in rows(run)} == {"a", "c", "d"}
-    assert len(set(before) & set(run.sealed())) == 2
-    assert rewrite.discard(run, lambda t: np.ones(len(t), bool)) == 6
-    assert run.sealed() == [] and run.names("staging", "results") == []
+    assert len(set(before) & set(run.list_parts())) == 2
+    assert rewrite.discard_rows(run, lambda t: np.ones(len(t), bool)) == 6
+    assert run.list_parts() == [] and run.list_names("staging", "results") == []
 
 
 def test_small_parts_become_one_for_each_way_they_were_made(tmp_path):
     run = filled(tmp_path)
     before = rows(run)
-    list(compact(run, Size(100)))
-    assert rows(run) == before and surplus(run) == {}
-    assert len(run.sealed()) == 2
-    assert sorted(m["fingerprints"]["moxi"] for m in run.metadata()) == ["f", "g"]
-    for name in run.sealed():
+    list(compact_parts(run, PartSizeLimit(100)))
+    assert rows(run) == before and find_duplicate_rows(run) == {}
+    assert len(run.list_parts()) == 2
+    assert sorted(m["fingerprints"]["moxi"] for m in run.read_all_metadata()) == ["f", "g"]
+    for name in run.list_parts():
         keys = [row["key"] for row in run.read_rows(name)]
         assert keys == sorted(keys)
-    assert list(compact(run, Size(100))) == []
+    assert list(compact_parts(run, PartSizeLimit(100))) == []
 
 
 def test_what_a_writer_says_of_parts_that_are_merged_since_does_not_matter(tmp_path):
     run = RunDir(str(tmp_path), CURVES)
-    writer = Writer(run, register(run), made("f"))
+    writer = Writer(run, register_writer(run), made("f"))
     for key in "ab":
         writer.stage([curve(key, "f")])
         writer.seal()
     writer.stage([curve("c", "f")])
     for _ in range(3):  # its claims stay for a while
-        recover(run)
-        list(compact(run, Size(100)))
-        assert [row["key"] for row in rows(run)] == list("abc") and len(run.sealed()) == 1
+        recover_staging(run)
+        list(compact_parts(run, PartSizeLimit(100)))
+        assert [row["key"] for row in rows(run)] == list("abc") and len(run.list_parts()) == 1
 
 
 def test_readers_look_again_where_a_part_has_gone_meanwhile(tmp_path, monkeypatch):
     run = filled(tmp_path)
-    before, listings = rows(run), [run.sealed()]
-    list(compact(run, Size(100)))
-    listed = RunDir.sealed
+    before, listings = rows(run), [run.list_parts()]
+    list(compact_parts(run, PartSizeLimit(100)))
+    listed = RunDir.list_parts
     monkeypatch.setattr(RunDir, "sealed", lambda r: listings.pop() if listings else listed(r))
     assert rows(run) == before and not listings
 
 
 def test_parts_never_outgrow_their_size(tmp_path):
     run = seal(tmp_path, *(([curve(f"{i:02}", "f")], made("f")) for i in range(10)))
-    list(compact(run, Size(4)))
-    sizes = sorted(len(run.read_rows(name)) for name in run.sealed())
+    list(compact_parts(run, PartSizeLimit(4)))
+    sizes = sorted(len(run.read_rows(name)) for name in run.list_parts())
     assert sizes == [2, 4, 4]
 
 
@@ -154,7 +154,7 @@ def test_a_plan_that_is_none_is_refused(tmp_path):
     for content in (b"{", b"[]", b'{"old": ["../../x"], "new": []}', b'{"old": [1], "new": []}'):
         run.write(run.path("staging", "results", "rewrite.json"), content)
         with pytest.raises(UsageError, match=r"rewrite.json is no plan of a rewrite"):
-            rewrite.recover(run)
+            rewrite.recover_rewrite(run)
 
 
 def test_an_ok_row_wins_over_a_failed_one(tmp_path):
@@ -172,13 +172,13 @@ def test_the_job_says_what_it_did(tmp_path, capsys):
 
 
 def test_committed_rows_are_found_by_shard(tmp_path):
-    committed = Committed.read(filled(tmp_path), WANTED)
-    found = committed.of("s.tar", ["d", "x", "c", "a"])
-    assert found.rows_nW.tolist() == [[1, 0, 0], [0, 0, 0], [2, 0, 0], [1, 1, 1]]
+    committed = CommittedIndex.read(filled(tmp_path), WANTED)
+    found = committed.get_shard_status("s.tar", ["d", "x", "c", "a"])
+    assert found.row_counts_nW.tolist() == [[1, 0, 0], [0, 0, 0], [2, 0, 0], [1, 1, 1]]
     assert found.failed_nW.tolist() == [[True, False, False]] + [[False] * 3] * 3
-    assert found.strange == 2  # b
+    assert found.n_unexpected_rows == 2  # b
     assert committed.shards == {"s.tar"}
-    assert not committed.of("other.tar", ["a"]).rows_nW.any()
+    assert not committed.get_shard_status("other.tar", ["a"]).row_counts_nW.any()
 
 
 def test_orders_are_offered_where_rows_are_missing(tmp_path):
@@ -189,15 +189,24 @@ def test_orders_are_offered_where_rows_are_missing(tmp_path):
         curve("d", "other", order_fingerprint="p"),
     ]
     run = seal(tmp_path, (other, made("other")))
-    (name,) = run.sealed()
+    (name,) = run.list_parts()
     seal(tmp_path, ([curve("c", "f", order_fingerprint="o")], made("f")))
-    committed = Committed.read(run, [("f", "insertion"), ("f", "deletion")], ["o", "o"])
-    found = committed.of("s.tar", list("abcd"))
-    assert (found.rows_nW > 0).tolist() == [[False] * 2, [False] * 2, [True, False], [False] * 2]
-    assert np.argwhere(found.holder_nW >= 0).tolist() == [[0, 0]]
-    assert found.parts[found.holder_nW[0, 0]] == (run.out, name)
+    committed = CommittedIndex.read(run, [("f", "insertion"), ("f", "deletion")], ["o", "o"])
+    found = committed.get_shard_status("s.tar", list("abcd"))
+    assert (found.row_counts_nW > 0).tolist() == [
+        [False] * 2,
+        [False] * 2,
+        [True, False],
+        [False] * 2,
+    ]
+    assert np.argwhere(found.order_part_nW >= 0).tolist() == [[0, 0]]
+    assert found.parts[found.order_part_nW[0, 0]] == (run.out, name)
 
 
 def test_committed_without_rows_or_parts_is_empty(tmp_path):
-    assert not Committed.read(RunDir(str(tmp_path), CURVES), WANTED).of("s", ["a"]).rows_nW.any()
-    assert Committed.read(filled(tmp_path), [("none", "insertion")]).shards == set()
+    assert (
+        not CommittedIndex.read(RunDir(str(tmp_path), CURVES), WANTED)
+        .get_shard_status("s", ["a"])
+        .row_counts_nW.any()
+    )
+    assert CommittedIndex.read(filled(tmp_path), [("none", "insertion")]).shards == set()

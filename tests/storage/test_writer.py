@@ -9,8 +9,14 @@ import pytest
 
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import METADATA_KEY, RunDir, Storage, Writer, parts, writer
-from pipeline.storage.writer import FencedError, forget, recover, register, take_over
-from pipeline.system import failures
+from pipeline.storage.writer import (
+    FencedError,
+    recover_staging,
+    register_writer,
+    remove_writer,
+    take_over_writer,
+)
+from pipeline.system import retry
 from tests.support.synthetic import curve, made
 
 
@@ -20,7 +26,7 @@ class Killed(BaseException):
 
 @pytest.fixture(params=["local", "memory"])
 def run(request, tmp_path, monkeypatch):
-    monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+    monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     monkeypatch.setattr(os, "fsync", lambda _: None)  # no power is lost here
     found = RunDir(str(tmp_path) if request.param == "local" else "memory://bucket/run", CURVES)
     yield found
@@ -29,19 +35,19 @@ def run(request, tmp_path, monkeypatch):
 
 
 def begun(run: RunDir) -> Writer:
-    return Writer(run, register(run), made("f"))
+    return Writer(run, register_writer(run), made("f"))
 
 
 def keys(run: RunDir) -> list[str]:
     """Of every row that lies in parts, however often."""
-    return sorted(row["key"] for name in run.sealed() for row in run.read_rows(name))
+    return sorted(row["key"] for name in run.list_parts() for row in run.read_rows(name))
 
 
 def test_groups_become_a_part_that_says_how_it_was_made(run):
     one = begun(run)
     for key in "ba":
         one.stage([curve(key, "f")])
-    assert keys(run) == [] and len(list(writer.staged(run))) == 2
+    assert keys(run) == [] and len(list(writer.iter_staged_paths(run))) == 2
     one.seal()
     one.seal()  # nothing new
     (name,) = run.sealed()
@@ -107,13 +113,13 @@ def test_whenever_a_writer_dies_and_its_heirs_too_each_row_is_there_once(
         with monkeypatch.context() as patch:
             killing(run, patch, steps_of_heir)
             try:
-                recover(run)
+                recover_staging(run)
             except Killed:
                 continue
     found = keys(run)
     assert sorted(set(found)) == found  # once
     assert set(told) <= set(found) <= set("abcdefg")
-    recover(run)
+    recover_staging(run)
     assert keys(run) == found and run.names("staging", "results") == []
 
 
@@ -121,13 +127,13 @@ def test_images_that_no_writer_staged_are_there_once_whenever_their_heir_dies(ru
     """As an earlier release has left them: a file an image."""
     for steps in range(5):
         for number, key in enumerate("abc"):
-            table = parts.to_table([curve(f"{steps}{key}", "f")], made("f"), CURVES.schema)
+            table = parts.build_table([curve(f"{steps}{key}", "f")], made("f"), CURVES.schema)
             path = run.path("staging", "results", f"{steps:02x}{number:022x}.parquet")
-            run.write(path, parts.to_bytes(table))
+            run.write(path, parts.serialize_table(table))
         with monkeypatch.context() as patch, suppress(Killed):
             killing(run, patch, steps)
-            recover(run)
-        recover(run)
+            recover_staging(run)
+        recover_staging(run)
         assert keys(run) == [f"{step}{key}" for step in range(steps + 1) for key in "abc"]
 
 
@@ -135,24 +141,24 @@ def test_whoever_takes_over_hears_of_images_that_nobody_was_told_of(run):
     one = begun(run)
     one.stage([curve("a", "f"), curve("a", "g")])
     one.seal()
-    reported = one.sealed
+    reported = one.last_claim
     one.stage([curve("b", "f")])
     one.seal()
     one.stage([curve("c", "f")])
-    assert take_over(run, one.name, reported) == {row("b"), row("c")}
+    assert take_over_writer(run, one.name, reported) == {row("b"), row("c")}
     assert keys(run) == ["a", "a", "b", "c"]
-    assert take_over(run, one.name, reported) == {row("b"), row("c")}
+    assert take_over_writer(run, one.name, reported) == {row("b"), row("c")}
     assert keys(run) == ["a", "a", "b", "c"]
 
 
 def test_a_writer_that_was_taken_over_is_fenced_off(run):
     one = begun(run)
     one.stage([curve("a", "f")])
-    assert take_over(run, one.name) == {row("a")}
+    assert take_over_writer(run, one.name) == {row("a")}
     one.stage([curve("b", "f")])  # it does not know yet; the image is somebody else's by now
     with pytest.raises(FencedError, match="was taken over"):
         one.seal()
-    assert recover(run) == 1
+    assert recover_staging(run) == 1
     with pytest.raises(FencedError, match="is over"):
         one.seal()
     assert keys(run) == ["a"]
@@ -169,7 +175,7 @@ def test_of_a_writer_and_its_heir_that_seal_at_once_one_wins(run, monkeypatch):
         before(*claim, closed=closed)
 
     monkeypatch.setattr(writer, "_claimed", first_the_writer)
-    assert take_over(run, one.name) == {row("a")}
+    assert take_over_writer(run, one.name) == {row("a")}
     assert keys(run) == ["a"]
 
 
@@ -193,32 +199,32 @@ def test_a_folder_without_claims_is_of_a_writer_that_is_over(run):
     one = begun(run)
     one.stage([curve("a", "f")])
     one.seal()
-    told = one.sealed
+    told = one.last_claim
     one.stage([curve("b", "f")])
     one.close()  # and nobody hears of it
-    assert take_over(run, one.name, told) == {row("b")}
+    assert take_over_writer(run, one.name, told) == {row("b")}
     one.stage([curve("c", "f")])
-    assert recover(run) == 1
+    assert recover_staging(run) == 1
     assert keys(run) == ["a", "b"] and run.names("staging", "results") == []
 
 
 def test_a_folder_that_could_not_be_removed_holds_nobody_up(tmp_path):
     run = RunDir(str(tmp_path), CURVES)
-    (tmp_path / "staging" / "results" / register(run) / "000000.claim").unlink()
-    assert recover(run) == 1
-    assert run.names("staging", "results") == []
+    (tmp_path / "staging" / "results" / register_writer(run) / "000000.claim").unlink()
+    assert recover_staging(run) == 1
+    assert run.list_names("staging", "results") == []
 
 
 @pytest.mark.thorough
 def test_old_claims_go(run):
     one = begun(run)
-    for number in range(writer.CLAIMS_KEPT + 5):
+    for number in range(writer.MAX_KEPT_CLAIMS + 5):
         one.stage([curve(f"{number:03}", "f")])
         one.seal()
     names = run.names("staging", CURVES.folder, one.name)
-    assert len(names) == writer.CLAIMS_KEPT + 1  # and that of its birth
-    assert take_over(run, one.name, one.sealed - 1) == {row(f"{number:03}")}
-    forget(run, one.name)
+    assert len(names) == writer.MAX_KEPT_CLAIMS + 1  # and that of its birth
+    assert take_over_writer(run, one.name, one.last_claim - 1) == {row(f"{number:03}")}
+    remove_writer(run, one.name)
     assert len(keys(run)) == number + 1
 
 
@@ -228,5 +234,5 @@ def test_a_claim_that_is_being_written_is_waited_for(tmp_path, monkeypatch):
     path = tmp_path / "staging" / "results" / "w" / "000001.claim"
     path.parent.mkdir(parents=True)
     path.touch()
-    monkeypatch.setattr(failures.time, "sleep", lambda pause: path.write_bytes(b'{"closed": true}'))
+    monkeypatch.setattr(retry.time, "sleep", lambda pause: path.write_bytes(b'{"closed": true}'))
     assert writer._read_claim(run, "w", 1) == {"closed": True}

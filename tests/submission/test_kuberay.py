@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from pipeline import submission
 from pipeline.errors import RunError, UsageError
 from pipeline.submission import State, lifecycle
-from pipeline.submission.kuberay import QUEUE, entrypoint, state
-from pipeline.system import failures
+from pipeline.submission.kuberay import QUEUE, build_entrypoint, parse_rayjob_state
+from pipeline.system import retry
 from tests.submission.test_submit import JOB, backend
 
 REAL = subprocess.run
@@ -30,8 +30,8 @@ class Cluster:
         self.created: list[str] = []
         self.room, self.refusals = 0, []
         monkeypatch.setattr(subprocess, "run", self.run)
-        monkeypatch.setattr(submission, "PAUSES_S", (0.0, 0.0))
-        monkeypatch.setattr(failures, "PAUSES_S", (0.0,) * 4)
+        monkeypatch.setattr(submission, "RETRY_DELAYS_S", (0.0, 0.0))
+        monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
 
     def run(self, command, **more):
         if command[0] != "kubectl":
@@ -100,10 +100,10 @@ def until(place, id: str, phase: str) -> State:
 
 def test_a_job_that_waits_for_quota_is_pending_and_sent_once(cluster):
     place, said = backend("kuberay", "submit.queue=research"), []
-    id = lifecycle.submit(place, JOB, JOB.id, again=False, say=said.append)
+    id = lifecycle.submit_job(place, JOB, JOB.id, again=False, log=said.append)
     for _ in range(6):
         assert place.look(id).phase == "pending"
-    assert lifecycle.submit(place, JOB, JOB.id, again=False, say=said.append) == id
+    assert lifecycle.submit_job(place, JOB, JOB.id, again=False, log=said.append) == id
     assert "waits for Kueue to admit it (queue research)" in said[-1]
     cluster.room = 1
     until(place, id, "running")
@@ -118,9 +118,9 @@ def test_stopped_is_gone_however_much_room_there_is(cluster):
     place, said = backend("kuberay", "submit.queue=research"), []
     for room in (0, 1):
         cluster.room = room
-        id = lifecycle.submit(place, JOB, JOB.id, again=False, say=said.append)
+        id = lifecycle.submit_job(place, JOB, JOB.id, again=False, log=said.append)
         until(place, id, "running" if room else "pending")
-        assert lifecycle.stop(place, id, poll_s=0, say=said.append).phase == "stopped"
+        assert lifecycle.stop_job(place, id, poll_s=0, log=said.append).phase == "stopped"
         cluster.room = 1
         assert place.look(id) is None and not cluster.jobs
     assert said[-1] == f"{JOB.id}: stopped"
@@ -129,7 +129,7 @@ def test_stopped_is_gone_however_much_room_there_is(cluster):
 
 def of(stage: str = "", word: str = "", **more) -> State:
     status = {"jobDeploymentStatus": stage, "jobStatus": word, **more}
-    return state({"spec": {}, "status": status})
+    return parse_rayjob_state({"spec": {}, "status": status})
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def of(stage: str = "", word: str = "", **more) -> State:
 def test_every_state_of_the_crd_is_known(stage, phases):
     words = ("", "PENDING", "RUNNING", "STOPPED", "SUCCEEDED", "FAILED")
     assert [of(stage, word).phase for word in words] == phases.split()
-    assert state({"metadata": {}, "spec": None, "status": None}).phase == "pending"
+    assert parse_rayjob_state({"metadata": {}, "spec": None, "status": None}).phase == "pending"
 
 
 def test_what_is_said_of_an_end_and_of_a_word_nobody_knows():
@@ -185,13 +185,13 @@ def test_what_is_said_of_an_end_and_of_a_word_nobody_knows():
 def test_what_kubectl_refuses_comes_with_the_way_on(cluster, said, hint):
     cluster.refusals = [said]
     with pytest.raises(UsageError, match=hint) as caught:
-        lifecycle.submit(backend("kuberay"), JOB, "x", again=False, say=print)
+        lifecycle.submit_job(backend("kuberay"), JOB, "x", again=False, log=print)
     assert said.split(" - ")[0] in str(caught.value) and not cluster.created
 
 
 def test_a_server_that_is_away_for_a_moment_has_ended_no_job(cluster, monkeypatch):
     place, said = backend("kuberay"), []
-    id = lifecycle.submit(place, JOB, "x", again=False, say=said.append)
+    id = lifecycle.submit_job(place, JOB, "x", again=False, log=said.append)
     cluster.refusals = ["Unable to connect to the server: net/http: TLS handshake timeout"]
     assert place.look(id).phase == "pending"
     answers = [RunError("not now")] * 12 + [State(phase="succeeded", code=0)]
@@ -202,15 +202,15 @@ def test_a_server_that_is_away_for_a_moment_has_ended_no_job(cluster, monkeypatc
         return answer
 
     away = SimpleNamespace(look=look)
-    assert lifecycle.wait(away, "x", follow=False, poll_s=0, say=said.append).code == 0
+    assert lifecycle.wait_for_job(away, "x", follow=False, poll_s=0, log=said.append).code == 0
     assert said[-2:] == [
         "x: no answer at the moment (not now); the job may go on, asking again",
         "x: succeeded, exit status 0",
     ]
-    monkeypatch.setattr(lifecycle, "AWAY_S", -1.0)
+    monkeypatch.setattr(lifecycle, "MAX_OUTAGE_S", -1.0)
     answers = [RunError("not now")] * 12
     with pytest.raises(RunError, match="run the same command again to wait for it"):
-        lifecycle.wait(away, "x", follow=False, poll_s=0, say=said.append)
+        lifecycle.wait_for_job(away, "x", follow=False, poll_s=0, log=said.append)
 
 
 def test_an_order_whose_answer_is_lost_is_not_given_twice(cluster):
@@ -223,7 +223,7 @@ def test_an_order_whose_answer_is_lost_is_not_given_twice(cluster):
         raise RunError("kubectl create: unexpected EOF")
 
     cluster.create = lost
-    assert lifecycle.submit(place, JOB, "x", again=False, say=said.append) == "x"
+    assert lifecycle.submit_job(place, JOB, "x", again=False, log=said.append) == "x"
     assert said == ["x: it is there already"] and cluster.created == ["x"]
 
 
@@ -263,7 +263,9 @@ WORDS = st.text(st.sampled_from("ab \"'\\$`{},*&;()~#\n=é"), max_size=9)
 def test_a_command_passes_three_shells_unchanged(words):
     """The submitter's, `ray job submit`, which is `list2cmdline`, and the driver's."""
     printf = "printf '%s\\0'"
-    first = REAL(["bash", "-c", f"{printf} {entrypoint(words)}"], capture_output=True, text=True)
+    first = REAL(
+        ["bash", "-c", f"{printf} {build_entrypoint(words)}"], capture_output=True, text=True
+    )
     joined = list2cmdline(first.stdout.split("\0")[:-1])
     last = REAL(["sh", "-c", f"{printf} {joined}"], capture_output=True, text=True)
     assert last.stdout.split("\0")[:-1] == words
@@ -271,6 +273,6 @@ def test_a_command_passes_three_shells_unchanged(words):
 
 def test_a_plain_command_stays_readable():
     plain = [sys.executable, "-m", "jobs.evaluate", "out=s3://bucket/run"]
-    assert entrypoint(plain) == shlex.join(plain)
+    assert build_entrypoint(plain) == shlex.join(plain)
     with pytest.raises(UsageError, match="a tab cannot be sent"):
-        entrypoint(["a\tb"])
+        build_entrypoint(["a\tb"])

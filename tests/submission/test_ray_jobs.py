@@ -16,11 +16,11 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 
-from pipeline.components import component
-from pipeline.config import CONF
+from pipeline.components import build_component
+from pipeline.config import CONF_DIR
 from pipeline.errors import UsageError
 from pipeline.submission import Job, State, lifecycle
-from pipeline.system.failures import ray_token
+from pipeline.system.credentials import read_ray_token
 from tests.submission.test_submit import Slow
 from tests.support.processes import ROOT
 
@@ -141,7 +141,9 @@ def there(head, monkeypatch):
     def backend(**changed):
         settings = {"address": head.address, "working_dir": None, "include": [], "most_mb": 50}
         settings |= {"gpus": 0, "growing": False, "pip": [], "env": {}} | changed
-        return component({"_target_": "pipeline.submission.ray.RayJobs", **settings}, "submit")
+        return build_component(
+            {"_target_": "pipeline.submission.ray.RayJobs", **settings}, "submit"
+        )
 
     return backend
 
@@ -189,11 +191,11 @@ def test_the_same_again_is_found(head):
 def test_the_drivers_own_exit_status_arrives(head, there):
     ray, said = there(), []
     ends = Ends(name="evaluate", overrides=[], settings={}, metadata={"revision": "abc"})
-    assert lifecycle.submit(ray, ends, "ends", again=False, say=said.append) == "ends"
-    found = lifecycle.wait(ray, "ends", follow=False, poll_s=0.5, say=said.append)
+    assert lifecycle.submit_job(ray, ends, "ends", again=False, log=said.append) == "ends"
+    found = lifecycle.wait_for_job(ray, "ends", follow=False, poll_s=0.5, log=said.append)
     assert found.code == found.exit_status == 3
     assert "  so far 1" in said and "failed with exit code 3" in said[-1]
-    assert lifecycle.submit(ray, ends, "ends", again=False, say=said.append) == "ends-2"
+    assert lifecycle.submit_job(ray, ends, "ends", again=False, log=said.append) == "ends-2"
     command = "python -m jobs.submit submit=ray poll_s=0.5 -- jobs.evaluate dataset.name=x "
     command += "dataset.shards=/data/none.tar out=/data/x"
     done = head.run(command)
@@ -203,18 +205,18 @@ def test_the_drivers_own_exit_status_arrives(head, there):
 def test_stop_stops(there):
     ray, said = there(), []
     slow = Slow(name="evaluate", overrides=[], settings={}, metadata={})
-    id = lifecycle.submit(ray, slow, "slow", again=False, say=said.append)
+    id = lifecycle.submit_job(ray, slow, "slow", again=False, log=said.append)
     while "ready" not in ray.log(id):
         time.sleep(0.3)
     assert ray.look(id) == State(phase="running")
-    assert lifecycle.stop(ray, id, poll_s=0.3, say=said.append).phase == "stopped"
+    assert lifecycle.stop_job(ray, id, poll_s=0.3, log=said.append).phase == "stopped"
     assert "drained" in ray.log(id)
 
 
 def test_without_the_token_nothing_is_told(head, there, monkeypatch, tmp_path):
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "none"))
     monkeypatch.delenv("RAY_AUTH_TOKEN", raising=False)
-    assert ray_token() is None
+    assert read_ray_token() is None
     with pytest.raises(UsageError, match="Unauthorized: Missing authentication token"):
         there().look("ends")
     monkeypatch.setenv("RAY_AUTH_TOKEN", "0" * 64)
@@ -245,4 +247,4 @@ def test_the_images_health_check_is_one(head):
 
 def test_every_file_of_the_group_is_told_of_in_the_docs():
     text = (ROOT / "docs" / "clusters.md").read_text()
-    assert all(f"submit={path.stem}" in text for path in (CONF / "submit").glob("*.yaml"))
+    assert all(f"submit={path.stem}" in text for path in (CONF_DIR / "submit").glob("*.yaml"))

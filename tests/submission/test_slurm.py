@@ -105,7 +105,7 @@ def submitted(slurm, tmp_path):
     def submit(code: str, *overrides: str):
         place = backend("slurm", f"submit.folder={tmp_path}", "submit.gpus=0", *overrides)
         job = Script(name="evaluate", overrides=[code], settings={}, metadata={})
-        return place, lifecycle.submit(place, job, "one", again=False, say=print)
+        return place, lifecycle.submit_job(place, job, "one", again=False, log=print)
 
     return submit
 
@@ -127,7 +127,7 @@ time.sleep(300)
 
 
 def ended(place, id: str) -> State:
-    return lifecycle.wait(place, id, follow=False, poll_s=0.5, say=print)
+    return lifecycle.wait_for_job(place, id, follow=False, poll_s=0.5, log=print)
 
 
 def test_a_job_of_ours_runs_and_is_found_again(slurm, tmp_path):
@@ -163,7 +163,7 @@ def test_what_is_cancelled_is_not_queued_anew(submitted, tmp_path):
     while "begun" not in place.log(id):
         time.sleep(0.2)
     assert place.look(id).phase == "running"
-    assert lifecycle.stop(place, id, poll_s=0.5, say=print).phase == "stopped"
+    assert lifecycle.stop_job(place, id, poll_s=0.5, log=print).phase == "stopped"
     assert "drained" in place.log(id)
     time.sleep(8)  # longer than a job that was queued anew would wait
     assert place.look(id).phase == "stopped"

@@ -8,7 +8,7 @@ import pytest
 from pipeline import submission
 from pipeline.errors import RunError
 from pipeline.submission import State, lifecycle, slurm
-from pipeline.submission.slurm import NUMBER, state
+from pipeline.submission.slurm import NUMBER, parse_slurm_state
 from tests.submission.test_submit import JOB, backend
 
 
@@ -24,16 +24,20 @@ from tests.submission.test_submit import JOB, backend
     }.items(),
 )
 def test_every_state_is_known(phase, words):
-    assert {state(f"{word} None\n").phase for word in words.split()} == {phase}
+    assert {parse_slurm_state(f"{word} None\n").phase for word in words.split()} == {phase}
 
 
 def test_who_cancelled_it_and_why_it_waits_is_told():
-    assert state("PENDING Priority") == State(phase="pending", message="Priority")
-    assert state("CANCELLED by 1000").message.startswith("Slurm says CANCELLED by 1000; what was")
-    assert state("SOMETHING_NEW").message == "Slurm says SOMETHING_NEW"
-    assert state("CLUSTER: gpu\nRUNNING None") == State(phase="running")
-    assert state("COMPLETED None\nPENDING Resources").phase == "pending"  # jobs of an array
-    assert state("") is None
+    assert parse_slurm_state("PENDING Priority") == State(phase="pending", message="Priority")
+    assert parse_slurm_state("CANCELLED by 1000").message.startswith(
+        "Slurm says CANCELLED by 1000; what was"
+    )
+    assert parse_slurm_state("SOMETHING_NEW").message == "Slurm says SOMETHING_NEW"
+    assert parse_slurm_state("CLUSTER: gpu\nRUNNING None") == State(phase="running")
+    assert (
+        parse_slurm_state("COMPLETED None\nPENDING Resources").phase == "pending"
+    )  # jobs of an array
+    assert parse_slurm_state("") is None
 
 
 @pytest.mark.parametrize(
@@ -57,7 +61,7 @@ class Controller:
     def __init__(self, monkeypatch, **answers: list[str | tuple[int, str]]):
         self.answers, self.asked = answers, []
         monkeypatch.setattr(subprocess, "run", self.run)
-        monkeypatch.setattr(submission, "PAUSES_S", (0.0, 0.0))
+        monkeypatch.setattr(submission, "RETRY_DELAYS_S", (0.0, 0.0))
 
     def run(self, command, **more):
         self.asked.append(command)
@@ -78,7 +82,7 @@ def place(tmp_path):
 
 
 def send(place) -> str:
-    return lifecycle.submit(place, JOB, "x", again=False, say=print)
+    return lifecycle.submit_job(place, JOB, "x", again=False, log=print)
 
 
 def test_a_requeued_job_is_not_over_whatever_it_has_left_behind(place, tmp_path, monkeypatch):
@@ -105,7 +109,7 @@ def test_a_job_that_the_queue_has_forgotten_is_asked_of_the_accounts(place, monk
     asked = Controller(monkeypatch, sbatch=["7;gpu"], squeue=[GONE], sacct=accounts).asked
     send(place)
     assert place.look("x").phase == "pending"  # it was sent a moment ago
-    monkeypatch.setattr(slurm, "YOUNG_S", -1.0)
+    monkeypatch.setattr(slurm, "REGISTRATION_DELAY_S", -1.0)
     assert [place.look("x").phase for _ in range(4)] == ["failed"] * 3 + ["succeeded"]
     assert all("--clusters=gpu" in command for command in asked if command[0] != "sbatch")
 

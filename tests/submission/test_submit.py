@@ -19,15 +19,15 @@ from hypothesis import strategies as st
 from omegaconf import OmegaConf
 
 from jobs import submit
-from jobs.submit import composed, translated
-from pipeline.components import component
-from pipeline.config import CONF
+from jobs.submit import compose_job, translate_arguments
+from pipeline.components import build_component
+from pipeline.config import CONF_DIR
 from pipeline.errors import RunError, UsageError
 from pipeline.submission import Job, State, lifecycle
-from pipeline.submission.kuberay import state
-from pipeline.submission.package import lacking, packed
+from pipeline.submission.kuberay import parse_rayjob_state
+from pipeline.submission.package import build_package, find_unpackaged_files
 from pipeline.submission.ray import _too_small
-from pipeline.system.failures import ray_token
+from pipeline.system.credentials import read_ray_token
 from tests.support.processes import ROOT, job
 
 GOLDEN = ROOT / "tests" / "fixtures" / "submit"
@@ -49,7 +49,7 @@ OPTIONS = {
 
 def backend(name: str, *overrides: str):
     given = [f"submit={name.split('_')[0]}", *overrides]
-    return component(submit.main.settings(given)["submit"], "submit")
+    return build_component(submit.main.settings(given)["submit"], "submit")
 
 
 def preview(name: str, tmp_path: Path) -> str:
@@ -75,7 +75,9 @@ def test_a_dry_run_prints_what_would_be_sent(name, tmp_path):
 
 
 def test_every_back_end_has_such_a_test():
-    assert {p.stem for p in (CONF / "submit").glob("*.yaml")} == {n.split("_")[0] for n in OPTIONS}
+    assert {p.stem for p in (CONF_DIR / "submit").glob("*.yaml")} == {
+        n.split("_")[0] for n in OPTIONS
+    }
 
 
 @pytest.mark.parametrize("name", ["kuberay", "kuberay_queue", "cronjob"])
@@ -118,7 +120,7 @@ PRINTED = st.characters(codec="utf-8", exclude_categories=["Cc", "Cs"])
 @settings(deadline=None)
 @given(st.lists(st.text(PRINTED, max_size=12) | st.text("$\\{}'\"=,[] ", max_size=6), min_size=1))
 def test_any_command_line_arrives_as_it_was_typed(words):
-    (override,) = translated(["--", *words])
+    (override,) = translate_arguments(["--", *words])
     read = OverridesParser.create().parse_override(override).value()
     assert OmegaConf.to_container(OmegaConf.create({"command": read}), resolve=True) == {
         "command": words
@@ -129,13 +131,13 @@ def test_any_command_line_arrives_as_it_was_typed(words):
     "word", ["out=${dataset.name}", r"\${x}", r"a\\${x}", "'", "\\", "\\'", ""]
 )
 def test_hard_words(word):
-    assert submit.main.settings(translated(["--", word]))["command"] == [word]
+    assert submit.main.settings(translate_arguments(["--", word]))["command"] == [word]
 
 
 def test_flags_are_settings():
     flags = ["--wait", "--no-wait", "--follow", "--status"]
-    assert translated(flags) == ["wait=true", "wait=false", "follow=true", "action=status"]
-    assert translated(["--dry-run", "submit=ray"]) == ["action=dry_run", "submit=ray"]
+    assert translate_arguments(flags) == ["wait=true", "wait=false", "follow=true", "action=status"]
+    assert translate_arguments(["--dry-run", "submit=ray"]) == ["action=dry_run", "submit=ray"]
 
 
 DEMO = ["dataset=demo", "out=/shared/run"]
@@ -152,7 +154,7 @@ DEMO = ["dataset=demo", "out=/shared/run"]
     ],
 )
 def test_a_job_may_be_named_as_one_runs_it(command):
-    found = composed(command, backend("ray"))
+    found = compose_job(command, backend("ray"))
     assert found.name == "evaluate"
     assert found.overrides == [*DEMO, "cluster.address=auto"]
     assert found.settings["cluster"]["address"] == "auto"
@@ -176,22 +178,22 @@ def test_a_job_may_be_named_as_one_runs_it(command):
 )
 def test_what_cannot_work_is_refused_before_anything_is_sent(name, command, said):
     with pytest.raises(UsageError, match=said):
-        composed(command, backend(name))
+        compose_job(command, backend(name))
 
 
 def test_a_sweep_is_checked_by_its_first_cell():
     command = ["evaluate", "-m", *DEMO, "players=patch2,patch7", "masking=zero,blur"]
-    found = composed(command, backend("ray"))
+    found = compose_job(command, backend("ray"))
     assert "players=patch2,patch7" in found.overrides and "-m" in found.overrides
     with pytest.raises(UsageError, match="players/no does not exist"):
-        composed([*command[:4], "players=no,patch7"], backend("ray"))
+        compose_job([*command[:4], "players=no,patch7"], backend("ray"))
 
 
 def test_kuberay_asks_for_the_workers_that_it_may_grow_to():
     given = backend("kuberay", "submit.max_workers=3", "submit.gpus=2")
-    found = composed(["evaluate", *DEMO, "cluster.gpus_per_actor=0.5"], given)
+    found = compose_job(["evaluate", *DEMO, "cluster.gpus_per_actor=0.5"], given)
     assert found.overrides[-2:] == ["cluster.address=auto", "cluster.actors=12"]
-    alone = composed(["aggregate", "out=s3://bucket/run"], given)
+    alone = compose_job(["aggregate", "out=s3://bucket/run"], given)
     assert alone.overrides == ["out=s3://bucket/run"]
 
 
@@ -224,30 +226,34 @@ def checkout(tmp_path) -> Path:
 
 
 def test_a_package_holds_the_code_and_not_the_data(checkout):
-    package = packed(str(checkout), [], 50)
+    package = build_package(str(checkout), [], 50)
     assert set(package.files) == {"jobs/x.py", "pipeline/data/y.py", ".gitignore", "new.py"}
     names = zipfile.ZipFile(BytesIO(package.content)).namelist()
     assert names == sorted(package.files)
     os.utime(checkout / "new.py", (1, 1))
-    assert packed(str(checkout), [], 50) == package
-    more = packed(str(checkout), ["data/demo"], 50)
+    assert build_package(str(checkout), [], 50) == package
+    more = build_package(str(checkout), ["data/demo"], 50)
     assert set(more.files) - set(package.files) == {"data/demo/a.tar", "data/demo/names.txt"}
     assert more.name != package.name
     asked = {
         "dataset": {"shards": ["data/demo/*.tar", "s3://x/y.tar"], "names": "data/demo/names.txt"},
         "more": {"keys": "tests/b.tar", "there": "jobs/x.py", "nowhere": "data/none/x.tar"},
     }
-    assert list(lacking(asked, package)) == [
+    assert list(find_unpackaged_files(asked, package)) == [
         "dataset.shards=data/demo/*.tar (data/demo/a.tar is not in the package)",
         "dataset.names=data/demo/names.txt (data/demo/names.txt is not in the package)",
         "more.keys=tests/b.tar (tests/b.tar is not in the package)",
     ]
-    assert len(list(lacking(asked, more))) == 1
+    assert len(list(find_unpackaged_files(asked, more))) == 1
 
 
 def test_outside_of_git_hidden_files_stay(checkout):
     subprocess.run(["rm", "-r", str(checkout / ".git")], check=True)
-    assert set(packed(str(checkout), [], 50).files) == {"jobs/x.py", "pipeline/data/y.py", "new.py"}
+    assert set(build_package(str(checkout), [], 50).files) == {
+        "jobs/x.py",
+        "pipeline/data/y.py",
+        "new.py",
+    }
 
 
 def test_what_is_too_large_or_not_there_is_named(checkout):
@@ -256,9 +262,9 @@ def test_what_is_too_large_or_not_there_is_named(checkout):
     with pytest.raises(
         UsageError, match=r"2\.0 MB are more than .* the biggest: weights 2\.0 MB, "
     ):
-        packed(str(checkout), [], 1)
+        build_package(str(checkout), [], 1)
     with pytest.raises(UsageError, match=r"submit\.include: data/none is no file or folder below"):
-        packed(str(checkout), ["data/none"], 50)
+        build_package(str(checkout), ["data/none"], 50)
 
 
 def test_another_host_is_asked_nothing_without_a_token(monkeypatch, tmp_path):
@@ -281,7 +287,7 @@ def test_the_tokens_file_is_its_owners_alone(monkeypatch, tmp_path):
     path.chmod(0o644)
     monkeypatch.delenv("RAY_AUTH_TOKEN", raising=False)
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(path))
-    assert ray_token() == "secret"
+    assert read_ray_token() == "secret"
     with pytest.raises(RunError, match="nobody answers"):
         backend("ray", "submit.address=http://127.0.0.1:1").look("x")
     assert path.stat().st_mode & 0o777 == 0o600
@@ -332,7 +338,9 @@ def test_an_id_is_used_once_and_what_runs_or_has_finished_is_found():
 
     def submitted(again: bool = False, **states: State) -> tuple[str, list[str]]:
         backend = Scripted(**states)
-        return lifecycle.submit(backend, JOB, "x", again=again, say=said.append), backend.started
+        return lifecycle.submit_job(
+            backend, JOB, "x", again=again, log=said.append
+        ), backend.started
 
     assert submitted() == ("x", ["x"])
     assert submitted(x=failed) == ("x-2", ["x-2"])
@@ -345,16 +353,16 @@ def test_an_id_is_used_once_and_what_runs_or_has_finished_is_found():
 def test_waiting_ends_with_the_last_lines_and_the_status():
     said: list[str] = []
     backend = Scripted(x=State(phase="failed", code=-9, message="killed"))
-    found = lifecycle.wait(backend, "x", follow=False, poll_s=0.1, say=said.append)
+    found = lifecycle.wait_for_job(backend, "x", follow=False, poll_s=0.1, log=said.append)
     assert found.exit_status == 137
     assert said[0] == "  10" and said[-1] == "x: failed, exit status -9: killed"
     with pytest.raises(RunError, match="y: it is gone"):
-        lifecycle.wait(backend, "y", follow=True, poll_s=0.1, say=said.append)
+        lifecycle.wait_for_job(backend, "y", follow=True, poll_s=0.1, log=said.append)
 
 
 def test_what_kuberay_says_is_understood():
     def of(**status) -> State:
-        return state({"spec": {}, "status": status})
+        return parse_rayjob_state({"spec": {}, "status": status})
 
     assert of() == State(phase="pending")
     assert of(jobDeploymentStatus="Running", jobStatus="RUNNING") == State(phase="running")
@@ -386,13 +394,13 @@ def test_a_job_in_the_background(tmp_path):
 
 
 def test_a_background_job_is_stopped_and_its_lost_process_noticed(tmp_path):
-    local = component(
+    local = build_component(
         {"_target_": "pipeline.submission.local.Local", "folder": str(tmp_path)}, "submit"
     )
     slow = Slow(name="demo", overrides=["out=x"], settings={}, metadata={})
     said: list[str] = []
-    for end in (lambda: lifecycle.stop(local, "x", poll_s=0.1, say=said.append), None):
-        id = lifecycle.submit(local, slow, "x", again=False, say=said.append)
+    for end in (lambda: lifecycle.stop_job(local, "x", poll_s=0.1, log=said.append), None):
+        id = lifecycle.submit_job(local, slow, "x", again=False, log=said.append)
         while "ready" not in local.log(id):
             time.sleep(0.05)
         assert local.look(id) == State(phase="running")

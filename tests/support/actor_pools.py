@@ -37,7 +37,7 @@ class Crew:
         self.given[member.name] += [lease.image[1] for lease in leases]
         return object()
 
-    reported = ActorPool.reported
+    reported = ActorPool.record_report
 
     def end(self, member):
         del self.members[member.name]

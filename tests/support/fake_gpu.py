@@ -116,7 +116,11 @@ def on_gpu(model: Model) -> Iterator[Model]:
     """The model on such a card, with all that is found out about it once, while it is loaded."""
     found = [model._parts, model.feature_map, transformer := model.transformer]
     if transformer is not None:
-        found += [transformer._drops_tokens, transformer.reads, transformer.is_pooled]
+        found += [
+            transformer._can_drop_tokens,
+            transformer.head_token_slices,
+            transformer.uses_attention_pool,
+        ]
     gpu = Gpu()
 
     def moved(tensor: Tensor) -> Tensor:

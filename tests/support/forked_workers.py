@@ -21,11 +21,11 @@ from pathlib import Path
 from subprocess import Popen
 from tempfile import TemporaryDirectory
 
-from pipeline.run.settings import ENVIRONMENT
+from pipeline.run.settings import WORKER_ENVIRONMENT
 
 IMPORTED = """
     pipeline.run.image_pipeline pipeline.models.timm pipeline.models.tokens
-    pipeline.evaluation.build pipeline.undesirable.image
+    pipeline.evaluation.build pipeline.undesirable.build
     torch.fx.experimental.symbolic_shapes
     grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
 """.split()
@@ -43,7 +43,7 @@ def forked_workers(*places: str) -> Iterator[dict[str, str]]:
         door.bind(name := f"{folder}/workers")
         door.listen()
         serve = [sys.executable, "-m", __name__, str(door.fileno())]
-        env = os.environ | ENVIRONMENT | {"OMP_NUM_THREADS": "1"}
+        env = os.environ | WORKER_ENVIRONMENT | {"OMP_NUM_THREADS": "1"}
         with Popen(
             serve, pass_fds=[door.fileno()], env=env, cwd=Path(__file__).parents[2]
         ) as server:

@@ -7,7 +7,7 @@ from hypothesis import HealthCheck, settings
 TIMES = 30 if os.environ.get("FUZZ") else 1
 
 
-def tries(count: int) -> settings:
+def fuzz_settings(count: int) -> settings:
     """So many examples, or thirty times as many where FUZZ is set."""
     return settings(
         max_examples=count * TIMES,

@@ -4,9 +4,9 @@ import torch
 
 from pipeline.engine import Engine
 from pipeline.game.session import ImageSession
-from pipeline.masking import Shown
+from pipeline.masking import ImageCoalitions
 from pipeline.methods.subset import Subset
-from pipeline.players import View, prefixes
+from pipeline.players import View, build_prefix_coalitions
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
 
@@ -61,7 +61,7 @@ def moxi(objective: str, **stop) -> Subset:
 
 def coalitions(order: list[int], n_players: int, objective: str) -> torch.Tensor:
     """What is visible after each pick."""
-    picked_CN = prefixes(order, n_players)
+    picked_CN = build_prefix_coalitions(order, n_players)
     return picked_CN if objective == "insertion" else ~picked_CN
 
 
@@ -75,7 +75,7 @@ def prepared(model, masking, image_CHW, regions_HW):
 def logits(model, masking, ready, coalitions_CN):
     """Logits (C, K) of coalitions of a prepared image."""
     with torch.inference_mode():
-        return model.classify(masking.encode(model, [Shown(ready, coalitions_CN)]))
+        return model.classify(masking.encode(model, [ImageCoalitions(ready, coalitions_CN)]))
 
 
 def table_game(n_players: int, seed: int = 0):

@@ -12,13 +12,13 @@ WNIDS = ("n01440764", "n01443537", "n01484850")
 """The first three of ImageNet's classes."""
 
 
-def photograph(number: int, size: tuple[int, int] = (48, 40)) -> bytes:
+def make_jpeg(number: int, size: tuple[int, int] = (48, 40)) -> bytes:
     """A JPEG of its own."""
     pixels = np.random.default_rng(number).integers(0, 256, (size[1] // 8, size[0] // 8, 3))
     return encode(Image.fromarray(pixels.astype(np.uint8).repeat(8, 0).repeat(8, 1)))
 
 
-def written(root: Path, files: dict[str, str | bytes]) -> Path:
+def write_files(root: Path, files: dict[str, str | bytes]) -> Path:
     """Files below a folder."""
     for name, content in files.items():
         path = root / name
@@ -31,7 +31,7 @@ def cub(root: Path, each: int = 2) -> Path:
     """`each` birds of three species; the first of each is for training."""
     names = [f"{b}/{b[4:]}_{i:04}_{i}.jpg" for b in BIRDS for i in range(each)]
     ids = list(enumerate(names, 1))
-    return written(
+    return write_files(
         root,
         {
             "README": "",
@@ -41,7 +41,7 @@ def cub(root: Path, each: int = 2) -> Path:
             "train_test_split.txt": "".join(f"{i} {int(i % each == 1)}\n" for i, _ in ids),
             "bounding_boxes.txt": "".join(f"{i} {i}.0 2.0 20.5 10.0\n" for i, _ in ids),
         }
-        | {f"images/{name}": photograph(i) for i, name in ids},
+        | {f"images/{name}": make_jpeg(i) for i, name in ids},
     )
 
 
@@ -51,7 +51,7 @@ FACES = {"000001.jpg": (2880, "1 -1"), "000002.jpg": (2937, "-1 -1"), "000003.jp
 def celeba(root: Path) -> Path:
     """Three faces of two people, in the folders of the distribution."""
     header = "3\nSmiling Young \n"
-    return written(
+    return write_files(
         root,
         {
             "Anno/identity_CelebA.txt": "".join(f"{n} {p}\n" for n, (p, _) in FACES.items()),
@@ -62,7 +62,7 @@ def celeba(root: Path) -> Path:
             "Eval/list_eval_partition.txt": "".join(f"{n} {i}\n" for i, n in enumerate(FACES)),
         }
         | {
-            f"Img/{folder}/{name}": photograph(i)
+            f"Img/{folder}/{name}": make_jpeg(i)
             for i, name in enumerate(FACES)
             for folder in ("img_align_celeba", "img_celeba")
         },
@@ -73,7 +73,7 @@ def vggface2(root: Path) -> Path:
     """Two people for training, one, of the smallest id, for testing."""
     images = ["train/n000002/0001_01", "train/n000002/0002_01", "train/n000003/0001_02"]
     images += ["test/n000001/0001_01"]
-    return written(
+    return write_files(
         root,
         {
             "identity_meta.csv": "Class_ID, Name, Sample_Num, Flag, Gender\n"
@@ -82,7 +82,7 @@ def vggface2(root: Path) -> Path:
             'n000003, "A._A._Gill", 205, 1, m\n',
             "bb_landmark/loose_bb_test.csv": 'NAME_ID,X,Y,W,H\n"n000001/0001_01",5,6,20,21\n',
         }
-        | {f"{name}.jpg": photograph(i) for i, name in enumerate(images)},
+        | {f"{name}.jpg": make_jpeg(i) for i, name in enumerate(images)},
     )
 
 
@@ -99,7 +99,7 @@ def imagenet(root: Path) -> Path:
     kinds = [(n, "O") for n in ("ILSVRC2012_ID", "WNID", "words", "num_children")]
     validation = [f"ILSVRC2012_val_{i:08}" for i in range(1, 5)]
     found = [WNIDS[3 - i] for i in truth]
-    written(
+    write_files(
         root,
         {
             "ILSVRC2012_validation_ground_truth.txt": "".join(f"{i}\n" for i in truth),
@@ -111,9 +111,9 @@ def imagenet(root: Path) -> Path:
                 for v, w in list(zip(validation, found, strict=True))[::-1]
             ),
         }
-        | {f"val/{v}.JPEG": photograph(i) for i, v in enumerate(validation)}
+        | {f"val/{v}.JPEG": make_jpeg(i) for i, v in enumerate(validation)}
         | {
-            f"train/{w}/{w}_{i}.JPEG": photograph(10 * j + i)
+            f"train/{w}/{w}_{i}.JPEG": make_jpeg(10 * j + i)
             for j, w in enumerate(WNIDS)
             for i in (7, 18)
         },
@@ -125,5 +125,5 @@ def imagenet(root: Path) -> Path:
 def pets(root: Path, splits: tuple[str, ...] = ("",)) -> Path:
     """Two cats and a dog in folders of their names, in each split."""
     names = ("cat/1.jpg", "cat/more/2.PNG", "dog/1.jpeg")
-    files = {f"{s}/{n}".lstrip("/"): photograph(i) for s in splits for i, n in enumerate(names)}
-    return written(root, files | {"cat/._1.jpg": b"of a Mac"} if splits == ("",) else files)
+    files = {f"{s}/{n}".lstrip("/"): make_jpeg(i) for s in splits for i, n in enumerate(names)}
+    return write_files(root, files | {"cat/._1.jpg": b"of a Mac"} if splits == ("",) else files)

@@ -59,7 +59,7 @@ REFUSED = {
 """What a refusal says of the parts that cannot be explained."""
 
 
-class Odd(nn.Module):
+class OddClassifier(nn.Module):
     """Each part is drawn from a table above; `output`: what `explain` is to be told."""
 
     def __init__(self, draw: Random):
@@ -96,7 +96,7 @@ FORMS = ("module", "module", "module", "double", "compiled", "traced", "frozen",
 FORMS += ("quantised",)
 
 
-def shaped(module: Odd, form: str) -> tuple[nn.Module, Odd]:
+def convert_module(module: OddClassifier, form: str) -> tuple[nn.Module, OddClassifier]:
     """A module as people have it, and what knows its meaning."""
     if form == "module":
         return module, module  # in training mode, as it was made

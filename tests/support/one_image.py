@@ -49,6 +49,6 @@ def rows_of(work: CurvesWork, sample: Sample, known=None) -> tuple[dict, int]:
     """One image's rows by method and objective, and the forwards that they took."""
     known = known or {}
     engine = Engine(work.model)
-    ready = work.read(sample, work.wanted, known)  # type: ignore[arg-type]
-    (rows,) = engine.run([work.explain(ready, work.wanted, known)], in_flight=1)
+    ready = work.prepare_image(sample, work.expected_rows, known)  # type: ignore[arg-type]
+    (rows,) = engine.run([work.compute_rows(ready, work.expected_rows, known)], in_flight=1)
     return {(row["method"], row["objective"]): row for row in rows}, engine.counters.forwards

@@ -10,7 +10,7 @@ from timm.models.eva import Eva
 from torch import nn
 from torchvision.models import VisionTransformer
 
-from pipeline.api.modules import answering
+from pipeline.api.modules import adapt_module
 from pipeline.models import Model
 
 SIZE = (3, 16, 16)
@@ -157,7 +157,7 @@ FAMILIES = {
 }
 
 
-def family(name: str) -> Family:
+def build_family(name: str) -> Family:
     """With weights large enough for attention, positions and biases to matter."""
     with torch.random.fork_rng():
         torch.manual_seed(0)
@@ -169,21 +169,21 @@ def family(name: str) -> Family:
     return found
 
 
-def model(module: nn.Module) -> Model:
+def wrap_as_model(module: nn.Module) -> Model:
     """As `explain` makes it."""
-    wrapped, output = answering(module, SIZE, None)
+    wrapped, output = adapt_module(module, SIZE, None)
     preprocessing = {"input_size": SIZE, "mean": (0.5,) * 3, "std": (0.5,) * 3}
     return Model(module=wrapped, preprocessing=preprocessing, output=output)
 
 
-def images(n: int) -> torch.Tensor:
+def make_images(n: int) -> torch.Tensor:
     return torch.randn(n, *SIZE, generator=torch.Generator().manual_seed(1))
 
 
-def maps_are(by_hand, method, module) -> None:
+def assert_heatmaps_match(by_hand, method, module) -> None:
     """Two images' maps are `by_hand(module, image_1CHW, target)`, the heat of each patch."""
-    x_BCHW, targets = images(2), [1, 3]
-    found_BHW = method.heatmaps(model(module), x_BCHW, targets)
+    x_BCHW, targets = make_images(2), [1, 3]
+    found_BHW = method.heatmaps(wrap_as_model(module), x_BCHW, targets)
     for found_HW, image_CHW, target in zip(found_BHW, x_BCHW, targets, strict=True):
         heat_L = by_hand(module, image_CHW[None], target)
         found_L = found_HW[::4, ::4].flatten()

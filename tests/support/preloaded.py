@@ -11,8 +11,8 @@ from tests.support.forked_workers import IMPORTED as BY_WORKERS
 
 IMPORTED = """
     pytest tests.support.processes jobs.evaluate jobs.undesirable jobs.aggregate jobs.reevaluate
-    pipeline.run.session pipeline.run.driver pipeline.tracking.live
-    pipeline.sweep.running pipeline.sweep.comparison pipeline.reevaluation.judging
+    pipeline.run.session pipeline.run.driver pipeline.tracking.progress
+    pipeline.sweep.running pipeline.sweep.comparison pipeline.reevaluation.nightly
     pipeline.evaluation.report.section pipeline.undesirable.section
     pipeline.report.page pipeline.statistics.decision
 """.split()

@@ -13,12 +13,12 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from pipeline.api.presets import settings
-from pipeline.components import component, content, fingerprint
-from pipeline.config import CONF
-from pipeline.config.mistakes import jobs_of
-from pipeline.data import addressed
-from pipeline.studies.work import computing
+from pipeline.api.presets import load_preset_settings
+from pipeline.components import build_component, compute_fingerprint, describe_component
+from pipeline.config import CONF_DIR
+from pipeline.config.error_messages import read_experiment_jobs
+from pipeline.data import get_dataset_fingerprint_settings
+from pipeline.studies.work import select_model_identity
 
 KEPT = Path(__file__).parents[1] / "fixtures" / "preset_fingerprints.json"
 GROUPS = ("answer", "dataset", "judge", "masking", "methods", "model", "players")
@@ -29,14 +29,18 @@ def address(role: str, node: Any) -> str:
     """Of components by what they are; of data and models, which are not opened, by what their
     settings add to an address."""
     if role == "dataset":
-        return fingerprint(addressed(node))
-    return fingerprint(computing(node) if role == "model" else content(component(node)))
+        return compute_fingerprint(get_dataset_fingerprint_settings(node))
+    return compute_fingerprint(
+        select_model_identity(node)
+        if role == "model"
+        else describe_component(build_component(node))
+    )
 
 
 def preset(place: str) -> str:
     """Of a file of conf/."""
     group, name = place.split("/")
-    found = settings(group, name)
+    found = load_preset_settings(group, name)
     return address(group, found[name] if group == "methods" else found)
 
 
@@ -46,17 +50,17 @@ def experiment(found: dict[str, Any]) -> str:
         role: address(role, found[role]) for role in ROLES if role != "methods" and found.get(role)
     }
     methods = {name: address("methods", node) for name, node in found["methods"].items()}
-    return fingerprint(parts | {"methods": methods})
+    return compute_fingerprint(parts | {"methods": methods})
 
 
 if __name__ == "__main__":
     places = [
         f"{path.parent.name}/{path.stem}"
         for group in GROUPS
-        for path in (CONF / group).glob("*.yaml")
+        for path in (CONF_DIR / group).glob("*.yaml")
     ]
     made = {place: preset(place) for place in places}
-    for path in (CONF / "experiment").glob("*.yaml"):
-        main = import_module(f"jobs.{jobs_of(path)[0]}").main
+    for path in (CONF_DIR / "experiment").glob("*.yaml"):
+        main = import_module(f"jobs.{read_experiment_jobs(path)[0]}").main
         made[f"experiment/{path.stem}"] = experiment(main.settings([f"experiment={path.stem}"]))
     KEPT.write_text(json.dumps(made, indent=1, sort_keys=True) + "\n")

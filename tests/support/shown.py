@@ -10,33 +10,37 @@ import numpy as np
 from pipeline.report import Section
 
 
-def held(html: str, name: str) -> Any:
+def read_json_element(html: str, name: str) -> Any:
     """One of the page's JSON elements."""
     pattern = rf'<script type="application/json" id="{name}">(.*?)</script>'
     (found,) = re.findall(pattern, html, re.DOTALL)
     return json.loads(found)
 
 
-def index(html: str) -> list[dict]:
+def read_image_index(html: str) -> list[dict]:
     """What the page lists of its images."""
-    return held(html, "data")["index"]
+    return read_json_element(html, "data")["index"]
 
 
-def images(html: str) -> list[dict]:
+def read_inline_images(html: str) -> list[dict]:
     """Photographs and items of the images that lie in the page."""
-    return [held(html, f"image-{entry['place']}") for entry in index(html) if not entry["chunk"]]
+    return [
+        read_json_element(html, f"image-{entry['place']}")
+        for entry in read_image_index(html)
+        if not entry["chunk"]
+    ]
 
 
-def views(section: Section) -> list[dict]:
+def list_views(section: Section) -> list[dict]:
     """Photographs of a section with their items."""
-    return [vars(view) for exhibit in section.exhibits for view in exhibit.views]
+    return [vars(view) for exhibit in section.gallery_entries for view in exhibit.views]
 
 
-def items(section: Section) -> list[dict]:
+def list_items(section: Section) -> list[dict]:
     """What is drawn over the photographs of a section."""
-    return [item for view in views(section) for item in view["items"]]
+    return [item for view in list_views(section) for item in view["items"]]
 
 
-def numbers(text: str, kind: str = "<u2") -> np.ndarray:
+def decode_numbers(text: str, kind: str = "<u2") -> np.ndarray:
     """Coded numbers as they are stored."""
     return np.frombuffer(base64.b64decode(text), kind)

@@ -86,10 +86,10 @@ class Cluster:
         self.driver_s = 0.0
         self.free = 0.0  # when the driver has heard all that has come
         for shard in range(-(-len(cost_n) // SHARD)):
-            self.schedule.offer(Span(shard, 0, min(SHARD, len(cost_n) - shard * SHARD)))
+            self.schedule.add_span(Span(shard, 0, min(SHARD, len(cost_n) - shard * SHARD)))
         for _ in range(actors):
             self.at(self.rng.uniform(0, start_s), self._start)
-        self.schedule.coming = actors
+        self.schedule.starting_actors = actors
         if kill_every_s:
             self.at(kill_every_s, self._kill_some)
         self.at(1.0, self._look)
@@ -100,7 +100,7 @@ class Cluster:
     def run(self) -> float:
         """The time at which all is done."""
         now = 0.0
-        while self.events and not self.schedule.finished:
+        while self.events and not self.schedule.is_finished:
             now, _, what, args = heapq.heappop(self.events)
             what(now, *args)
         for actor in self.actors.values():
@@ -116,22 +116,22 @@ class Cluster:
         name = f"a{next(self.count)}"
         slow = 5.0 if self.rng.random() < self.stragglers else 1.0
         actor = self.actors[name] = Simulated(name, slow, now)
-        self.schedule.coming = max(0, self.schedule.coming - 1)
-        self.schedule.up(name, self.window, now)
+        self.schedule.starting_actors = max(0, self.schedule.starting_actors - 1)
+        self.schedule.add_actor(name, self.window, now)
         self._call(now, actor)
 
     def _call(self, now: float, actor: Simulated) -> None:
         began = time.perf_counter()
-        spans = self.schedule.give(actor.name, now)
+        spans = self.schedule.assign_images(actor.name, now)
         seat = self.schedule.states[actor.name]
         self.driver_s += time.perf_counter() - began
-        images = [image for span in spans for image in span.images()]
+        images = [image for span in spans for image in span.list_images()]
         actor.put(now, [(i, self._cost(i)) for i in images])
         actor.calling = bool(seat.held)
         if not actor.calling:
             return
         self._poisoned(now, actor)
-        due = actor.answers(now, *self.schedule.next_report(actor.name))
+        due = actor.answers(now, *self.schedule.plan_next_report(actor.name))
         self.at(due + LATENCY_S, self._arrive, actor.name)
 
     def _arrive(self, now: float, name: str) -> None:
@@ -145,7 +145,7 @@ class Cluster:
         done = actor.advance(now)
         self._did(now, actor, done)
         began = time.perf_counter()
-        self.schedule.heard(name, done, now)
+        self.schedule.record_report(name, done, now)
         self.driver_s += time.perf_counter() - began
         self._call(now, actor)
 
@@ -174,9 +174,11 @@ class Cluster:
         durable = actor.advance(now)
         self._did(now, actor, durable)
         self.present.append((actor.up, now))
-        given_up = self.schedule.down(name, durable, guilty=True, among=among)
+        given_up = self.schedule.remove_actor(
+            name, durable, blame_images=True, likely_culprits=among
+        )
         self.given_up += [] if given_up is None else [given_up]
-        self.schedule.coming += 1
+        self.schedule.starting_actors += 1
         self.at(now + self.start_s, self._start)
 
     def _kill_some(self, now: float) -> None:
@@ -191,9 +193,9 @@ class Cluster:
             for a in self.actors.values()
             if a.queue and a.head < now
         }
-        heard = {name: now - seat.heard for name, seat in self.schedule.states.items()}
+        heard = {name: now - seat.last_report_at for name, seat in self.schedule.states.items()}
         oldest = {name: max(0.0, s - heard[name]) for name, s in oldest.items()}
-        for name in self.schedule.late(oldest, now):
+        for name in self.schedule.find_overdue_actors(oldest, now):
             self._die(now, name, (self.actors[name].queue[0][0],))
         for actor in list(self.actors.values()):
             if not actor.calling:

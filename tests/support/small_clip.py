@@ -10,7 +10,7 @@ import transformers
 SIZE, WIDTH, MERGES = 32, 16, 1000
 
 
-def saved(folder: Path) -> dict[str, Any]:
+def save_small_models(folder: Path) -> dict[str, Any]:
     """A small CLIP and SigLIP of transformers, in folders of these names, with a part of
     open_clip's words."""
     words = open_clip.tokenizer.SimpleTokenizer()
@@ -43,12 +43,12 @@ def saved(folder: Path) -> dict[str, Any]:
         ),
     }
     for name, (model, processor) in made.items():
-        for part in (trained(model), processor, tokenizer):
+        for part in (randomise_weights(model), processor, tokenizer):
             part.save_pretrained(folder / name)
     return {name: model for name, (model, _) in made.items()}
 
 
-def trained(model):
+def randomise_weights(model):
     """Weights of a size that tells texts apart, and a scale that is nobody's default."""
     generator = torch.Generator().manual_seed(0)
     with torch.no_grad():

@@ -15,7 +15,7 @@ NAMES += ["ConvNextV2"]
 SIDE = 64
 
 
-def network(name: str) -> nn.Module:
+def build_cnn(name: str) -> nn.Module:
     """In double precision, for images of SIDE pixels."""
     torch.manual_seed(0)
     if name.startswith("test_"):
@@ -23,7 +23,7 @@ def network(name: str) -> nn.Module:
     elif name == "shufflenet":
         module = torchvision.models.ShuffleNetV2([1, 1, 1], [8, 16, 32, 64, 64], num_classes=5)
     else:
-        module = small_transformers.network(name)
+        module = small_transformers.build_classifier(name)
     for path, values in [*module.named_parameters(), *module.named_buffers()]:
         if path.endswith("running_var"):
             nn.init.uniform_(values, 0.5, 1.5)
@@ -39,7 +39,7 @@ def is_bias(path: str) -> bool:
     return path.endswith(("bias", "running_mean"))
 
 
-def logits(module: nn.Module, x_BCHW: Tensor) -> Tensor:
+def compute_logits(module: nn.Module, x_BCHW: Tensor) -> Tensor:
     """Of transformers' models as well."""
     given = module(x_BCHW)
     return getattr(given, "logits", given)

@@ -63,13 +63,13 @@ class Maps(nn.Module):
         return {"0": near, "1": self.far(near)}
 
 
-def of_torchvision(kind: str, least: float = 0.0) -> Any:
+def build_torchvision_detector(kind: str, least: float = 0.0) -> Any:
     """Reports all boxes of a probability above `least`."""
     torch.manual_seed(0)
     if kind == "ssd":
         boxes = DefaultBoxGenerator([[2], [2]])
         sure = {"score_thresh": least, "detections_per_img": 10**5, "topk_candidates": 10**5}
-        return spread(SSD(Maps(), boxes, (SIZE, SIZE), CLASSES, **sure))
+        return randomise_weights(SSD(Maps(), boxes, (SIZE, SIZE), CLASSES, **sure))
     sizes = (24,) if kind == "fcos" else (16, 32, 64)
     anchors = AnchorGenerator((sizes,), ((1.0,) if kind == "fcos" else (0.5, 1.0, 2.0),))
     own: dict[str, Any] = {"min_size": SIZE, "max_size": SIZE}
@@ -91,10 +91,10 @@ def of_torchvision(kind: str, least: float = 0.0) -> Any:
         made.roi_heads.mask_predictor = MaskRCNNPredictor(8, 8, CLASSES)
     if kind == "fcos":
         nn.init.constant_(made.head.regression_head.bbox_reg.bias, 2.0)  # boxes of some size
-    return spread(made)
+    return randomise_weights(made)
 
 
-def of_transformers(kind: str) -> Any:
+def build_transformers_detector(kind: str) -> Any:
     """transformers' own module."""
     torch.manual_seed(0)
     config = getattr(transformers, f"{kind}Config")
@@ -106,10 +106,10 @@ def of_transformers(kind: str) -> Any:
     made = getattr(transformers, f"{kind}ForObjectDetection")(
         config(**settings, num_labels=CLASSES)
     )
-    return spread(made)
+    return randomise_weights(made)
 
 
-def spread(made: nn.Module) -> nn.Module:
+def randomise_weights(made: nn.Module) -> nn.Module:
     """Weights as large as trained ones: outputs depend on the image. Boxes stay near anchors."""
     generator = torch.Generator().manual_seed(0)
     with torch.no_grad():
@@ -143,7 +143,7 @@ class Sees(nn.Module):
         return {"cls_logits": logits_BA2, "bbox_regression": logits_BA2.repeat(1, 1, 2) * 0}
 
 
-def of_bright_squares(colours: Sequence[float] = (1.0, 1.0, 1.0)) -> Any:
+def build_bright_square_detector(colours: Sequence[float] = (1.0, 1.0, 1.0)) -> Any:
     """Finds squares of 12 pixels that are bright in these colours."""
     boxes = DefaultBoxGenerator([[]], scales=[1 / 8, 1 / 8])
     plain: dict[str, Any] = {"image_mean": [0.0] * 3, "image_std": [1.0] * 3}

@@ -6,7 +6,7 @@ import torch
 import transformers
 from torch import Tensor, nn
 
-from pipeline.models.layers import classifier
+from pipeline.models.layers import find_classifier_path
 
 VIT = {"hidden_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2, "patch_size": 8}
 VIT_MLP = VIT | {"intermediate_size": 64}
@@ -51,14 +51,14 @@ LARGE = "Bit EfficientNet MobileNetV1 MobileNetV2 PvtV2 RegNet Segformer SwiftFo
 HIDDEN, NOISE, MARK = range(3)
 
 
-def side(family: str) -> int:
+def get_image_side(family: str) -> int:
     """Of its images."""
     return 128 if family in LARGE else 64
 
 
-def network(family: str) -> Any:
+def build_classifier(family: str) -> Any:
     """transformers' own module, with weights as large as trained ones."""
-    size: Any = [64, 64] if family == "Hiera" else side(family)
+    size: Any = [64, 64] if family == "Hiera" else get_image_side(family)
     settings = {"image_size": size, "architectures": []} | (QUICK | SLOW)[family]
     config = getattr(transformers, f"{family}Config")(**settings, num_labels=3)
     module = transformers.AutoModelForImageClassification.from_config(config).eval()
@@ -71,13 +71,13 @@ def network(family: str) -> Any:
         for norm in norms:
             norm.train().momentum = 1.0
         if norms:
-            module(pictures(torch.ones(16, 4), side(family)))
+            module(make_images(torch.ones(16, 4), get_image_side(family)))
     module.eval()
-    _plant(module, side(family))
+    _plant(module, get_image_side(family))
     return module
 
 
-def pictures(quarters_B4: Tensor, length: int) -> Tensor:
+def make_images(quarters_B4: Tensor, length: int) -> Tensor:
     """Normalised images (B, 3, length, length) of which each quarter is HIDDEN, NOISE or a MARK."""
     x_BCHW = torch.randn(
         len(quarters_B4), 3, length, length, generator=torch.Generator().manual_seed(length)
@@ -96,10 +96,10 @@ def _plant(module: Any, length: int) -> None:
     """Fit the classifier, by least squares, to pictures with and without a mark."""
     quarters_B4 = torch.randint(0, 2, (192, 4), generator=torch.Generator().manual_seed(1))
     quarters_B4[torch.arange(96), torch.arange(96) % 4] = MARK
-    head, seen = module.get_submodule(classifier(module)), []
+    head, seen = module.get_submodule(find_classifier_path(module)), []
     hook = head.register_forward_pre_hook(lambda _, given: seen.append(given[0]))
     with torch.no_grad():
-        module(pictures(quarters_B4, length))
+        module(make_images(quarters_B4, length))
         hook.remove()
         features_BD = seen[0].double()
         mean_D = features_BD.mean(0)

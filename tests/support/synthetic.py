@@ -4,7 +4,7 @@ import numpy as np
 
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RowKind, RunDir, Writer
-from pipeline.storage.writer import register
+from pipeline.storage.writer import register_writer
 
 PREPROCESSING = {
     "input_size": [3, 8, 8],
@@ -73,7 +73,7 @@ def seal(out, *parts: tuple[list[dict], dict], kind: RowKind = CURVES) -> RunDir
     """A run directory of these parts."""
     run = RunDir(str(out), kind)
     for rows, metadata in parts:
-        writer = Writer(run, register(run), metadata)
+        writer = Writer(run, register_writer(run), metadata)
         writer.stage(rows)
         writer.close()
     return run

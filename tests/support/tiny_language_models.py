@@ -45,7 +45,7 @@ def template(mark: str) -> str:
 
 
 def llava() -> tuple[Any, Any]:
-    return reader.network(32), reader.processor()
+    return reader.build_reader(32), reader.build_processor()
 
 
 def qwen2_vl() -> tuple[Any, Any]:
@@ -160,7 +160,7 @@ KINDS: dict[str, Callable[[], tuple[Any, Any]]] = {
 }
 
 
-def made(kind: str) -> tuple[Any, Any]:
+def build_language_model(kind: str) -> tuple[Any, Any]:
     """The network in eval mode, with larger weights than usual, so that answers depend on images,
     and its processor."""
     with torch.random.fork_rng(devices=[]):

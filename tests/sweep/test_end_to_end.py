@@ -13,8 +13,8 @@ from PIL import Image
 from jobs import aggregate
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RunDir
-from pipeline.storage.writer import staged
-from pipeline.verification import verify
+from pipeline.storage.writer import iter_staged_paths
+from pipeline.verification import verify_run
 from tests.support.files import encode, write_tar
 from tests.support.processes import Started, job, killed
 
@@ -56,7 +56,7 @@ def killed_once(process: Started, when) -> str:
 def identities(out: Path) -> Counter:
     """Of every row that lies in parts."""
     run = RunDir(str(out), CURVES)
-    rows = [row for name in run.sealed() for row in run.read_rows(name)]
+    rows = [row for name in run.list_parts() for row in run.read_rows(name)]
     assert all(row["status"] == "ok" for row in rows)
     return Counter((r["key"], r["fingerprint"], r["objective"]) for r in rows)
 
@@ -67,7 +67,7 @@ def test_a_sweep_computes_each_row_once_and_resumes_and_grows(shard, tmp_path, s
     asked = given(shard, out, "players.grid=2,4", METHODS)
     run = RunDir(str(out), CURVES)
     begun = Started("evaluate", "-m", *asked, "masking=zero,blur", env=forked)
-    cut = killed_once(begun, lambda: len([*staged(run), *run.sealed()]) >= 3)
+    cut = killed_once(begun, lambda: len([*iter_staged_paths(run), *run.list_parts()]) >= 3)
     assert "error" not in cut
     done = job("evaluate", "-m", *asked, "masking=zero,blur", env=forked)
     found = identities(out)
@@ -84,7 +84,7 @@ def test_a_sweep_computes_each_row_once_and_resumes_and_grows(shard, tmp_path, s
     assert len(lines) == 12 and all(line.endswith("ok") for line in lines)
     assert len(json.loads((out / "sweep.json").read_text())["cells"]) == 12
 
-    before = {part: (out / "results" / part).read_bytes() for part in run.sealed()}
+    before = {part: (out / "results" / part).read_bytes() for part in run.list_parts()}
     more = job("evaluate", "-m", *asked, "masking=zero,blur,mean,nothing", shared_ray, check=False)
     assert more.returncode == 1, more.stdout + more.stderr
     new = 2 * ROWS * IMAGES
@@ -94,14 +94,14 @@ def test_a_sweep_computes_each_row_once_and_resumes_and_grows(shard, tmp_path, s
     assert more.stdout.count("error: masking/nothing does not exist") == 6
     assert {part: (out / "results" / part).read_bytes() for part in before} == before
     spent = json.loads((out / "progress.json").read_text())
-    rows = [r for name in set(run.sealed()) - set(before) for r in run.read_rows(name)]
+    rows = [r for name in set(run.list_parts()) - set(before) for r in run.read_rows(name)]
     assert {r["masking"] for r in rows} == {"mean"} and len(rows) == new
     # each order searched once, each judged once, end points of 2 families of cells an image
     searched = {(r["key"], r["order_fingerprint"]): r["evaluations"] for r in rows}
     assert spent["spent"]["forwards"] <= spent["forwards"]
     assert spent["spent"]["forwards"] >= sum(searched.values())
 
-    assert not any(tally.count for tally in verify(run).tallies().values())
+    assert not any(tally.count for tally in verify_run(run).get_tallies().values())
     settings = [f"out={out}", "tracking=disabled", "resamples=10", "gallery=0"]
     aggregate.main.job(aggregate.main.settings(settings))
     assert len((out / "sweep.csv").read_text().splitlines()) == 1 + 18

@@ -13,31 +13,31 @@ import pytest
 from PIL import Image
 
 from jobs import aggregate, evaluate
-from pipeline.config.sweeps import parsed
+from pipeline.config.sweeps import parse_sweep
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.errors import RunError, UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.run.image_pipeline import ImagePipeline
-from pipeline.run.outcome import Outcome, RowCounts, counted
-from pipeline.run.worklist import Stamps, Worklist, resumed
-from pipeline.storage import Committed, RunDir, Storage, Writer, parts
-from pipeline.storage.writer import recover, register
-from pipeline.studies import CellScore, build, study_called
-from pipeline.studies.work import load, provenance
+from pipeline.run.outcome import Outcome, RowCounts, count_rows
+from pipeline.run.worklist import ShardStamps, Worklist, prepare_worklist
+from pipeline.storage import CommittedIndex, RunDir, Storage, Writer, parts
+from pipeline.storage.writer import recover_staging, register_writer
+from pipeline.studies import CellScore, build_work, load_study
+from pipeline.studies.work import build_provenance, load_configured_model
 from pipeline.sweep import (
-    FILE,
+    CELL_RECORDS_FILE,
     Axis,
     CellRecord,
     comparison,
-    named,
-    remember,
-    remembered,
+    format_options,
+    load_cell_records,
     running,
+    save_cell_records,
 )
 from pipeline.sweep.adaptive import Adaptive
-from pipeline.sweep.grid import combinations
-from pipeline.system.failures import told
+from pipeline.sweep.grid import iterate_combinations
+from pipeline.system.failures import format_failure_summary
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
 
@@ -52,12 +52,12 @@ def cache(tmp_path, monkeypatch):
 def sweep(*given: str):
     mine = {one.partition("=")[0] for one in given}
     rest = [one for one in DATA if one.partition("=")[0] not in mine]
-    return parsed([*rest, *given], evaluate.main._composed)
+    return parse_sweep([*rest, *given], evaluate.main._composed)
 
 
 def grid(*given: str) -> list:
     found = sweep(*given)
-    return [found.compose(options) for options in combinations(found.axes)]
+    return [found.compose(options) for options in iterate_combinations(found.axes)]
 
 
 @pytest.mark.thorough
@@ -81,7 +81,7 @@ def test_a_command_line_is_every_combination_of_what_it_sweeps():
 def test_globs_and_choices_are_hydras():
     assert sweep("masking=glob(*dr*)").axes == [Axis(option="masking", values=["token_drop"])]
     assert sweep("masking=choice(zero,blur)").axes[0].values == ["zero", "blur"]
-    twice = list(combinations([Axis(option="x", values=["1", "1"])]))
+    twice = list(iterate_combinations([Axis(option="x", values=["1", "1"])]))
     assert twice == [{"x": "1"}]
     (axis,) = sweep("methods.rise.keep=tag(log,interval(0.1,0.9))", "methods=[rise]").axes
     assert axis == Axis(option="methods.rise.keep", low=0.1, high=0.9, log=True)
@@ -116,8 +116,8 @@ def test_a_sweep_of_nothing_is_told():
 
 
 def test_how_a_sweep_is_made_is_its_own_setting():
-    assert sweep("masking=zero,blur", "sweep.fail_fast=true").how["fail_fast"] is True
-    found = sweep("masking=nowhere,nothing", "sweep=optuna", "sweep.trials=3").how
+    assert sweep("masking=zero,blur", "sweep.fail_fast=true").strategy["fail_fast"] is True
+    found = sweep("masking=nowhere,nothing", "sweep=optuna", "sweep.trials=3").strategy
     assert found["trials"] == 3  # although no cell can be composed
 
 
@@ -156,10 +156,12 @@ def shard(tmp_path) -> str:
 
 def scanned(out, work) -> Worklist:
     run = RunDir(str(out), CURVES)
-    stamps = Stamps(run)
-    worklist = resumed(run, work, work.data.indexed(), stamps, retry=False, say=print)
+    stamps = ShardStamps(run)
+    worklist = prepare_worklist(
+        run, work, work.data.select_samples(), stamps, retry=False, log=print
+    )
     worklist.scan(stamps)
-    worklist.wait()
+    worklist.wait_for_missing_rows()
     return worklist
 
 
@@ -167,11 +169,11 @@ def test_what_two_runs_ask_for_is_counted_once_for_both(tmp_path, shard):
     works = [toy(shard, "one", limit=1), toy(shard, "one", limit=3), toy(shard, "one", "two")]
     rows = [curve(key, "one") for key in "abca"] + [curve("a", "two")]
     run = seal(tmp_path / "run", (rows, made("one")))
-    asked = [(work, list(work.data.indexed())) for work in works]
-    found = [counted(run, one) for one in asked]
-    assert found[0] == RowCounts(expected=1, there=1, duplicates=1)
-    assert found[1] == counted(run, *asked[:2]) == RowCounts(expected=3, there=3, duplicates=1)
-    assert found[2] == counted(run, *asked) == RowCounts(expected=8, there=4, duplicates=1)
+    asked = [(work, list(work.data.select_samples())) for work in works]
+    found = [count_rows(run, one) for one in asked]
+    assert found[0] == RowCounts(expected=1, present=1, duplicates=1)
+    assert found[1] == count_rows(run, *asked[:2]) == RowCounts(expected=3, present=3, duplicates=1)
+    assert found[2] == count_rows(run, *asked) == RowCounts(expected=8, present=4, duplicates=1)
     assert str(found[2]) == "8 expected, 4 rows, 1 duplicates"
 
 
@@ -185,22 +187,22 @@ def test_rows_that_failed_before_are_told_like_those_that_fail_now(tmp_path, sha
     run = seal(tmp_path / "run", (earlier, made("one")))
     seal(run.out, ([curve("b", "one"), failed("c", "cut off")], made("one")))  # b is mended
     one, both = (
-        counted(run, (work, work.data.indexed()))
+        count_rows(run, (work, work.data.select_samples()))
         for work in (toy(shard, "one"), toy(shard, "one", "two"))
     )
-    assert both.failures == one.failures == {"cut off": 2} and both.there == 4
-    again = Outcome(counted=one, max_failed=0.7)
-    assert again.trouble is None and again.failed == "2 of 3 rows failed: cut off (2)"
-    assert "max_failed=0.5: " in str(Outcome(counted=one, max_failed=0.5).trouble)
-    assert Outcome(counted=both, max_failed=0.5).trouble is None  # of two methods
+    assert both.failures == one.failures == {"cut off": 2} and both.present == 4
+    again = Outcome(row_counts=one, max_failed=0.7)
+    assert again.failure is None and again.failure_summary == "2 of 3 rows failed: cut off (2)"
+    assert "max_failed=0.5: " in str(Outcome(row_counts=one, max_failed=0.5).failure)
+    assert Outcome(row_counts=both, max_failed=0.5).failure is None  # of two methods
 
 
 def test_an_image_that_is_durable_in_part_lacks_the_rest(tmp_path, shard):
     worklist = scanned(tmp_path / "run", toy(shard, "one", "two"))
-    (lease, *_) = worklist.leases(worklist.take())
-    assert not worklist.settle(lease.image, {("s.tar", "a", "one", "insertion")})
-    assert worklist.wanted(lease.image) == [("two", "insertion")]
-    assert worklist.settle(lease.image, {("s.tar", "a", "two", "insertion")})
+    (lease, *_) = worklist.build_leases(worklist.take_spans())
+    assert not worklist.mark_durable_rows(lease.image, {("s.tar", "a", "one", "insertion")})
+    assert worklist.get_missing_rows(lease.image) == [("two", "insertion")]
+    assert worklist.mark_durable_rows(lease.image, {("s.tar", "a", "two", "insertion")})
 
 
 def photograph(seed: int) -> bytes:
@@ -217,20 +219,26 @@ def test_an_order_is_searched_once_and_judged_for_every_cell(tmp_path):
     given += ["model.name=test_resnet", "model.weights=random", "+model.kwargs.num_classes=10"]
     given += ["players=patch2", "methods=[moxi_insertion]"]
     found = [cell.settings for cell in grid(*given, "masking@curve_masking=zero,blur,mean")]
-    model = load(found[0], "cpu")
+    model = load_configured_model(found[0], "cpu")
     engine, run, forwards = Engine(model), RunDir(found[0]["out"], CURVES), []
     for settings in found:
-        work = build("curves", settings, model=model)
+        work = build_work("curves", settings, model=model)
         worklist = scanned(run.out, work)
-        writer = Writer(run, register(run), provenance(settings, work))
+        writer = Writer(run, register_writer(run), build_provenance(settings, work))
         line = ImagePipeline(
-            work, engine, writer, in_engine=2, threads=1, deadline_s=60, fatal=pytest.fail
+            work,
+            engine,
+            writer,
+            images_in_engine=2,
+            threads=1,
+            deadline_s=60,
+            on_fatal_error=pytest.fail,
         )
-        line.put(worklist.leases(worklist.take()))
+        line.add_leases(worklist.build_leases(worklist.take_spans()))
         done: list = []
         while len(done) < 2:
-            done += line.report(low=10**6, patience_s=0.2).done
-        forwards.append(line.report().counters.forwards)
+            done += line.wait_for_report(low=10**6, patience_s=0.2).done
+        forwards.append(line.wait_for_report().counters.forwards)
         line.close()
     rows = run.read().to_pylist()
     assert len({r["curve_masking"] for r in rows}) == 3
@@ -240,25 +248,25 @@ def test_an_order_is_searched_once_and_judged_for_every_cell(tmp_path):
         assert len({tuple(r["order"]) for r in mine}) == 1
         assert len({r["seconds"] for r in mine}) == 1  # one search, whoever judges its order
     assert forwards[0] > forwards[1] == forwards[2] == 2 * (2 + 3)  # ends, and between them
-    configs = {m["fingerprints"]["moxi_insertion"]: m["config"] for m in run.metadata()}
+    configs = {m["fingerprints"]["moxi_insertion"]: m["config"] for m in run.read_all_metadata()}
     for settings in found:  # a part says how its own rows were made
         assert json.loads(json.dumps(settings)) in configs.values()
 
 
 def test_groups_that_were_made_in_several_ways_become_several_parts(tmp_path):
     run = RunDir(str(tmp_path), CURVES)
-    writer = Writer(run, register(run), made("f"))
+    writer = Writer(run, register_writer(run), made("f"))
     for key, made_of in (("a", "f"), ("b", "g"), ("c", "f")):
         writer.metadata = made(made_of)  # as a worker of an earlier release changed it
         writer.stage([curve(key, made_of)])
     writer.seal()
     writer.metadata = made("g")
     writer.stage([curve("d", "g")])
-    assert len(run.sealed()) == 2
-    recover(run)  # as the next run would, had this one been killed here
+    assert len(run.list_parts()) == 2
+    recover_staging(run)  # as the next run would, had this one been killed here
     held = {}
-    for part in run.sealed():
-        (print_,) = parts.metadata(run.fs, run.path("results", part))["fingerprints"].values()
+    for part in run.list_parts():
+        (print_,) = parts.read_metadata(run.fs, run.path("results", part))["fingerprints"].values()
         keys = [r["key"] for r in run.read_rows(part)]
         assert all(r["fingerprint"] == print_ for r in run.read_rows(part))
         held.setdefault(print_, []).extend(keys)
@@ -274,22 +282,24 @@ def test_groups_that_were_made_in_several_ways_become_several_parts(tmp_path):
 def test_a_closing_table_names_each_cell_and_what_ended_it():
     axes = sweep("masking=zero,nothing,blur").axes
     (good, bad, late) = grid("masking=zero,nothing,blur")
-    rows = RowCounts(expected=4, there=4, failures=Counter({"no image": 2}))
-    failed = Outcome(images=4, counted=rows, max_failed=0.05)
-    done = Outcome(images=4, rows=4, counted=RowCounts(expected=4, there=4))
-    ended = [running.Ended(cell=good, outcome=done), running.Ended(cell=bad)]
+    rows = RowCounts(expected=4, present=4, failures=Counter({"no image": 2}))
+    failed = Outcome(images=4, row_counts=rows, max_failed=0.05)
+    done = Outcome(images=4, computed_rows=4, row_counts=RowCounts(expected=4, present=4))
+    ended = [running.CellResult(cell=good, outcome=done), running.CellResult(cell=bad)]
     swept = running.SweepResult(
-        ended=[*ended, running.Ended(cell=late, outcome=failed)], total=done
+        cells=[*ended, running.CellResult(cell=late, outcome=failed)], total=done
     )
-    lines = swept.table().splitlines()
+    lines = swept.format_table().splitlines()
     assert lines[2].split()[0] == "masking=zero" and lines[2].endswith("ok")
     assert "4/4" in lines[2] and "error: masking/nothing does not exist" in lines[3]
-    assert told(rows.failures, 4) in lines[4] and isinstance(failed.trouble, RunError)
-    assert swept.status == 1 and len(axes) == 1
-    assert running.SweepResult(ended=ended[:1], total=done).status == 0
-    assert running.SweepResult(ended=ended[1:], total=done).status == 2
+    assert format_failure_summary(rows.failures, 4) in lines[4] and isinstance(
+        failed.failure, RunError
+    )
+    assert swept.exit_status == 1 and len(axes) == 1
+    assert running.SweepResult(cells=ended[:1], total=done).exit_status == 0
+    assert running.SweepResult(cells=ended[1:], total=done).exit_status == 2
     assert (
-        running.SweepResult(ended=[], total=Outcome()).status == 0
+        running.SweepResult(cells=[], total=Outcome()).exit_status == 0
     )  # a search that was done before
 
 
@@ -298,9 +308,9 @@ def test_what_cannot_begin_is_known_before_anything_does(tmp_path, more, status)
     """A first bad cell ends the sweep; without a good one there is nothing to begin."""
     maskings = "masking=nothing,zero" if more else "masking=nothing,nowhere"
     found = sweep(maskings, f"out={tmp_path / 'run'}", *more)
-    swept = running.run("curves", CURVES, found, dict, pytest.fail)
-    assert swept.status == status and not (tmp_path / "run").exists()
-    said = swept.table().splitlines()[2:]
+    swept = running.run_sweep("curves", CURVES, found, dict, pytest.fail)
+    assert swept.exit_status == status and not (tmp_path / "run").exists()
+    said = swept.format_table().splitlines()[2:]
     assert "masking/nothing does not exist" in said[0]
     assert said[1].endswith("not begun") == bool(more)
 
@@ -315,9 +325,9 @@ def swept_run(tmp_path):
         found.append(([row | {"auc_probability": auc}], made(print_)))
         held.append(CellRecord({"masking": masking, "players.grid": size}, {"moxi": print_}))
     run = seal(tmp_path, *found)
-    remember(Storage(run.out), held[:3])
-    remember(Storage(run.out), held[2:])
-    assert remembered(Storage(run.out)) == held
+    save_cell_records(Storage(run.out), held[:3])
+    save_cell_records(Storage(run.out), held[2:])
+    assert load_cell_records(Storage(run.out)) == held
     return run
 
 
@@ -339,33 +349,33 @@ def test_an_aggregated_sweep_has_a_row_a_cell_and_maps(tmp_path, capsys):
 
 def test_the_best_cell_of_a_map_is_framed():
     scores = {
-        p: CellScore(fingerprint=p, name="deletion AUC", value=v, n=1, larger=False)
+        p: CellScore(fingerprint=p, name="deletion AUC", value=v, n=1, more_is_better=False)
         for p, v in (("a", 0.3), ("b", 0.1), ("c", float("nan")))
     }
     held = [CellRecord({"x": x, "y": y}, {"m": p}) for x, y, p in ("12a", "34b", "14c")]
-    found = comparison.lines(held, list(scores.values()))
+    found = comparison.match_scores_to_cells(held, list(scores.values()))
     assert comparison._best([line.scores["deletion AUC"] for line in found]) == 1
-    table = comparison.table(found)
+    table = comparison.build_sweep_table(found)
     assert table.rows[1] == ["3", "4", "0.1000 *", "1"] and table.rows[2][2] == "-"
     assert comparison._maps(found).count("3px") >= 0 and comparison._maps(found[:1]) is None
 
 
 def test_what_is_left_of_a_cell_whose_rows_were_replaced_is_no_cell():
     scores = [
-        CellScore(fingerprint=p, name="insertion AUC", value=0.5, n=1, larger=True)
+        CellScore(fingerprint=p, name="insertion AUC", value=0.5, n=1, more_is_better=True)
         for p in ("a", "c")
     ]
     before, now = {"one": "a", "two": "gone"}, {"one": "a", "two": "c"}
     held = [CellRecord({"x": "1"}, prints) for prints in (before, now)]
     held.append(CellRecord({"x": "2"}, {"one": "a"}))
-    found = comparison.lines(held, scores)
+    found = comparison.match_scores_to_cells(held, scores)
     assert [(line.options["x"], len(line.scores)) for line in found] == [("1", 2), ("2", 1)]
 
 
 def test_a_damaged_record_is_told(tmp_path):
-    (tmp_path / FILE).write_text("[")
+    (tmp_path / CELL_RECORDS_FILE).write_text("[")
     with pytest.raises(UsageError, match=r"sweep.json is damaged; remove it"):
-        remembered(Storage(str(tmp_path)))
+        load_cell_records(Storage(str(tmp_path)))
 
 
 # A search among cells.
@@ -403,7 +413,7 @@ def searched(out, kill_at: int | None = None, trials: int = 12, **settings) -> l
 
 def test_a_search_that_was_killed_goes_on_as_it_would_have(tmp_path):
     whole = searched(tmp_path / "whole")
-    assert len(whole) == 12 and len({named(o) for o in whole}) == 12
+    assert len(whole) == 12 and len({format_options(o) for o in whole}) == 12
     assert all(1 <= int(o["k"]) <= 64 and 0 <= float(o["p"]) <= 1 for o in whole)
     one, two = searched(tmp_path / "cut", kill_at=5), searched(tmp_path / "cut", kill_at=4)
     three = searched(tmp_path / "cut")
@@ -438,15 +448,17 @@ def test_another_space_or_other_settings_are_another_search(tmp_path):
 )
 def test_a_search_goes_where_the_judge_says_it_is_better(given, asked, direction):
     settings = evaluate.main.settings([*DATA, *given])
-    assert Adaptive(**asked).directed(study_called("curves"), settings).direction == direction
+    assert (
+        Adaptive(**asked).resolve_direction(load_study("curves"), settings).direction == direction
+    )
 
 
 def test_a_search_over_both_objectives_needs_a_direction():
     settings = evaluate.main.settings(DATA)
     with pytest.raises(UsageError, match="more auc_probability is better of insertion"):
-        Adaptive(facet=None).directed(study_called("curves"), settings)
-    masks = study_called("masks")
-    assert Adaptive(measure="phi", facet=0).directed(masks, {}).direction == "maximize"
+        Adaptive(facet=None).resolve_direction(load_study("curves"), settings)
+    masks = load_study("masks")
+    assert Adaptive(measure="phi", facet=0).resolve_direction(masks, {}).direction == "maximize"
 
 
 def test_what_a_cell_is_worth_is_the_mean_of_its_rows(tmp_path):
@@ -454,11 +466,11 @@ def test_what_a_cell_is_worth_is_the_mean_of_its_rows(tmp_path):
     rows += [curve("c", "f", status="failed", auc_probability=None), curve("a", "g")]
     run = seal(tmp_path, (rows, made("f")))
     how = Adaptive(facet="insertion")
-    assert how.worth(run, {"moxi": "f"}) == pytest.approx(0.3)
-    assert how.worth(run, {"moxi": "none"}) is None
-    assert Adaptive(facet="deletion").worth(run, {"moxi": "f"}) is None
+    assert how.compute_trial_value(run, {"moxi": "f"}) == pytest.approx(0.3)
+    assert how.compute_trial_value(run, {"moxi": "none"}) is None
+    assert Adaptive(facet="deletion").compute_trial_value(run, {"moxi": "f"}) is None
     with pytest.raises(UsageError, match=r"sweep.measure=order: use one of auc_probability"):
         Adaptive(measure="order").check(run, ["moxi"])
     with pytest.raises(UsageError, match=r"sweep.method=x: it is not among methods"):
         Adaptive(method="x").check(run, ["moxi"])
-    assert Committed.read(run, [("f", "insertion")]).shards == {"s.tar"}
+    assert CommittedIndex.read(run, [("f", "insertion")]).shards == {"s.tar"}

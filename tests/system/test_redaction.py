@@ -10,8 +10,9 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
-from pipeline.data.urls import shard_names
-from pipeline.system.failures import HIDDEN, Guarded, redacted
+from pipeline.data.shard_listing import derive_shard_names
+from pipeline.system.credentials import REDACTED, redact_secrets
+from pipeline.system.terminal import GuardedStream
 from tests.support.processes import ROOT, job
 
 SECRET = "fAke+Secret/0123456789abcdefghij"
@@ -31,9 +32,9 @@ SECRET = "fAke+Secret/0123456789abcdefghij"
     ],
 )
 def test_credentials_in_text_are_hidden(text):
-    said = redacted(text)
-    assert SECRET not in said and SECRET.replace("/", "") not in said and HIDDEN in said
-    assert redacted(said) == said
+    said = redact_secrets(text)
+    assert SECRET not in said and SECRET.replace("/", "") not in said and REDACTED in said
+    assert redact_secrets(said) == said
     assert said[:2] == text[:2]
 
 
@@ -50,7 +51,7 @@ def test_credentials_in_text_are_hidden(text):
     ],
 )
 def test_what_only_looks_like_one_stays(text):
-    assert redacted(text) == text
+    assert redact_secrets(text) == text
 
 
 def test_settings_by_their_names_and_the_environments_values(monkeypatch):
@@ -63,9 +64,12 @@ def test_settings_by_their_names_and_the_environments_values(monkeypatch):
         "nested": [{"secret_token": "abc", "token": 7, "name": f"x {SECRET} y"}, "plain-enough"],
         "path": "/root/.ray/auth_token is short",
     }
-    assert redacted(given) == {
-        "api_key": HIDDEN,
-        "nested": [{"secret_token": HIDDEN, "token": 7, "name": f"x {HIDDEN} y"}, "plain-enough"],
+    assert redact_secrets(given) == {
+        "api_key": REDACTED,
+        "nested": [
+            {"secret_token": REDACTED, "token": 7, "name": f"x {REDACTED} y"},
+            "plain-enough",
+        ],
         "path": "/root/.ray/auth_token is short",
     }
 
@@ -73,10 +77,10 @@ def test_settings_by_their_names_and_the_environments_values(monkeypatch):
 def test_a_guarded_stream_is_a_stream(monkeypatch):
     monkeypatch.setenv("HF_TOKEN", SECRET)
     below = io.StringIO()
-    stream = Guarded(below)
+    stream = GuardedStream(below)
     print("a", SECRET, file=stream, flush=True)
     stream.writelines([SECRET, "\n"])
-    assert below.getvalue() == f"a {HIDDEN}\n{HIDDEN}\n" and not stream.isatty()
+    assert below.getvalue() == f"a {REDACTED}\n{REDACTED}\n" and not stream.isatty()
 
 
 def test_a_reader_that_leaves_early_ends_no_job():
@@ -84,14 +88,14 @@ def test_a_reader_that_leaves_early_ends_no_job():
     read, write = os.pipe()
     os.close(read)
     with os.fdopen(write, "w") as below:
-        stream = Guarded(below)
+        stream = GuardedStream(below)
         print("x" * 100_000, file=stream)
         print("more", file=stream, flush=True)
 
 
 def test_letters_that_a_terminal_lacks_are_spelt_out():
     below = io.TextIOWrapper(io.BytesIO(), "ascii", newline="\n")
-    print("out=猫", file=Guarded(below), flush=True)
+    print("out=猫", file=GuardedStream(below), flush=True)
     assert below.buffer.getvalue() == b"out=\\u732b\n"
 
 
@@ -119,8 +123,8 @@ def test_so_does_the_list_of_jobs(output):
 
 def test_a_shard_is_called_the_same_whoever_has_signed_its_url():
     urls = [f"https://host/x.tar?X-Amz-Date={i}&X-Amz-Signature={SECRET}" for i in range(2)]
-    assert shard_names(urls[:1]) == shard_names(urls[1:]) == ["x.tar"]
-    assert shard_names(["https://host/get?id=1", "https://host/get?id=2"]) == [
+    assert derive_shard_names(urls[:1]) == derive_shard_names(urls[1:]) == ["x.tar"]
+    assert derive_shard_names(["https://host/get?id=1", "https://host/get?id=2"]) == [
         "get?id=1",
         "get?id=2",
     ]

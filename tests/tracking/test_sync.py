@@ -15,8 +15,8 @@ from pipeline import studies, tracking
 from pipeline.errors import RunError, UsageError
 from pipeline.storage import Storage
 from pipeline.tracking import charts, records
-from pipeline.tracking.records import Record
-from pipeline.tracking.sync import sync
+from pipeline.tracking.records import RunRecord
+from pipeline.tracking.sync import upload_offline_runs
 from pipeline.tracking.wandb_run import WandbRun
 from tests.support.synthetic import curve, made, seal
 
@@ -61,8 +61,8 @@ def place(request, tmp_path):
         place.fs.makedirs(place.path("wandb", f"offline-run-1-{id}", "files"), exist_ok=True)
         place.fs.pipe_file(place.path("wandb", f"offline-run-1-{id}", f"run-{id}.wandb"), b"run")
         place.fs.pipe_file(place.path("wandb", f"offline-run-1-{id}", "files", "x"), b"x")
-    records.write(place, Record(id="aa", artifact="rows-x"))
-    records.write(place, Record(id="bb", job="aggregate", uses=["rows-x"]))
+    records.write_record(place, RunRecord(id="aa", artifact="rows-x"))
+    records.write_record(place, RunRecord(id="bb", job="aggregate", uses=["rows-x"]))
     yield place
     if request.param == "store":
         fsspec.filesystem("memory").rm(place.path(), recursive=True)
@@ -74,11 +74,11 @@ def test_runs_are_uploaded_once_and_linked(place, monkeypatch):
     settings = {"out": place.out, "project": "p", "entity": "team"}
     server.takes = lambda name: name.endswith("aa")
     with pytest.raises(RunError, match=r"^1 of 2 runs were not uploaded: no such project; run"):
-        sync(settings)
+        upload_offline_runs(settings)
     assert not server.linked
     server.takes = lambda name: True
-    assert sync(settings) == (1, 1)
-    assert sync(settings) == (0, 2)
+    assert upload_offline_runs(settings) == (1, 1)
+    assert upload_offline_runs(settings) == (0, 2)
     assert server.uploaded == ["offline-run-1-aa", "offline-run-1-bb"]
     assert server.linked == [("team/p/bb", "team/p/rows-x:latest")]
 
@@ -114,10 +114,10 @@ def test_an_online_run_that_is_not_uploaded_is_kept_and_found(
     out = f"memory://{away}" if store else str(tmp_path / "run")
     tracked = {"mode": "online", "project": "p", "entity": None, "group": None, "tags": []}
     for _ in range(2):
-        tracking.log_cell({"out": out, "tracking": tracked}, {"model": "a"}, {"auc": 0.5})
+        tracking.log_sweep_cell({"out": out, "tracking": tracked}, {"model": "a"}, {"auc": 0.5})
     assert f"pixel-quorum sync out={out} uploads it" in caplog.text
     server = Server(monkeypatch)
-    assert sync({"out": out, "project": "p", "entity": None}) == (1, 0)
+    assert upload_offline_runs({"out": out, "project": "p", "entity": None}) == (1, 0)
     assert len(server.uploaded) == 1
     if store:
         fsspec.filesystem("memory").rm(f"/{away}", recursive=True)
@@ -131,7 +131,9 @@ def test_what_a_store_does_not_take_stays_here(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(fsspec.filesystem("memory"), "put", refuse)
     tracked = {"mode": "offline", "project": "p", "entity": None, "group": None, "tags": []}
-    tracking.log_cell({"out": "memory://full", "tracking": tracked}, {"model": "a"}, {"auc": 0.5})
+    tracking.log_sweep_cell(
+        {"out": "memory://full", "tracking": tracked}, {"model": "a"}, {"auc": 0.5}
+    )
     (run,) = tmp_path.glob("*/wandb/offline-run-*")
     assert f"read-only; the W&B run stays in {run}" in caplog.text
 
@@ -140,28 +142,28 @@ def test_lineage_that_fails_is_a_warning_and_no_run_a_usage_error(tmp_path, monk
     server = Server(monkeypatch)
     settings = {"out": str(tmp_path), "project": "p", "entity": None}
     with pytest.raises(UsageError, match=r"no offline run there; evaluate and"):
-        sync(settings)
+        upload_offline_runs(settings)
     folder = tmp_path / "wandb" / "offline-run-1-bb"
     folder.mkdir(parents=True)
     (folder / "run-bb.wandb").touch()
-    records.write(Storage(str(tmp_path)), Record(id="bb", job="aggregate", uses=["gone"]))
+    records.write_record(Storage(str(tmp_path)), RunRecord(id="bb", job="aggregate", uses=["gone"]))
     monkeypatch.setattr(wandb, "login", lambda **how: False)
     with pytest.raises(UsageError, match="wandb login"):
-        sync(settings)
+        upload_offline_runs(settings)
     monkeypatch.setattr(wandb, "login", lambda **how: True)
     monkeypatch.setattr(server, "artifact", lambda name: 1 / 0)
-    assert sync(settings) == (1, 0)
+    assert upload_offline_runs(settings) == (1, 0)
     assert "uploaded, but without lineage" in caplog.text
 
 
 def test_a_preset_is_published_once_and_an_older_one_stays(monkeypatch):
     server = Server(monkeypatch)
-    server.charts = {f"team/{charts.PRESET}": "older"}
+    server.charts = {f"team/{charts.PRESET_NAME}": "older"}
     for entity in ("team", "other", "other"):
-        charts.publish(entity)
+        charts.publish_preset(entity)
     assert server.charts == {
-        f"team/{charts.PRESET}": "older",
-        f"other/{charts.PRESET}": charts.SPEC,
+        f"team/{charts.PRESET_NAME}": "older",
+        f"other/{charts.PRESET_NAME}": charts.VEGA_SPEC,
     }
 
 
@@ -170,7 +172,7 @@ def test_tensorboard_holds_curves_numbers_and_progress(tmp_path):
     tracked = {"mode": "tensorboard", "samples": 0}
     settings = {"subset": "all", "grid": 3, "resamples": 20, "confidence": 0.95, "seed": 0}
     settings |= {"out": place.out, "tracking": tracked}
-    found = studies.findings(settings)
+    found = studies.summarize_run(settings)
     for _ in range(2):
         tracking.log_aggregation(settings, found)
     (folder,) = (tmp_path / "run" / "tensorboard").iterdir()
@@ -187,7 +189,7 @@ def test_tensorboard_holds_curves_numbers_and_progress(tmp_path):
     for name, value in one.numbers.items():
         assert board.Scalars(name)[0].value == pytest.approx(value)
     assert "summary/text_summary" in board.Tags()["tensors"]
-    assert not (tmp_path / "run" / records.FOLDER).exists()
+    assert not (tmp_path / "run" / records.RECORDS_DIRECTORY).exists()
 
 
 def test_files_in_a_store_are_named_without_asking_it(monkeypatch):
@@ -198,7 +200,7 @@ def test_files_in_a_store_are_named_without_asking_it(monkeypatch):
         is_local=False, out="s3://b/run", path=lambda name: f"b/run/{name}", fs=fs
     )
     run = SimpleNamespace(log_artifact=logged.append)
-    WandbRun.artifact(
+    WandbRun.log_artifact(
         SimpleNamespace(_online=False, _place=place, run=run), "x", "rows", ["results", "masks"], []
     )
     (entries,) = (made.manifest.entries for made in logged)

@@ -19,12 +19,12 @@ from wandb.sdk.lib import wbauth
 from pipeline import statistics, studies, tracking
 from pipeline.engine import Counters
 from pipeline.errors import UsageError
-from pipeline.findings.rows import EVIDENCE, TRIALS, VERSION
+from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from pipeline.run.outcome import Outcome, RowCounts
 from pipeline.statistics import Band
 from pipeline.studies import Chart
-from pipeline.tracking import charts, described, records
-from pipeline.tracking.live import Follower
+from pipeline.tracking import charts, metadata, records
+from pipeline.tracking.progress import ProgressWatcher
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
 
@@ -49,10 +49,10 @@ TOLD = {
 }
 OUTCOME = Outcome(
     images=2,
-    computed=2,
+    computed_images=2,
     seconds=9.0,
     counters=Counters(forwards=7, seconds=1.5),
-    counted=RowCounts(there=4, failures=Counter({"no image": 1})),
+    row_counts=RowCounts(present=4, failures=Counter({"no image": 1})),
 )
 
 
@@ -72,9 +72,9 @@ def inspected(run: Path) -> dict:
 
 def evaluated(out: Path, settings: dict) -> None:
     """An evaluation that works for a moment."""
-    with tracking.Evaluation(settings) as tracked:
+    with tracking.EvaluationTracker(settings) as tracked:
         (out / "progress.json").write_text(json.dumps(TOLD))
-        tracked.tell(OUTCOME)
+        tracked.log_outcome(OUTCOME)
 
 
 @pytest.fixture(scope="module")
@@ -98,9 +98,9 @@ def run(tmp_path_factory):
     config = parts[0][1]["config"] | {"out": place.out, "tracking": OFFLINE}
     config["model"] = config["model"] | {"kwargs": {"api_key": "hush"}}
     settings = AGGREGATE | {"out": place.out, "tracking": OFFLINE}
-    found = studies.findings(settings)
+    found = studies.summarize_run(settings)
     for one in found:
-        statistics.save(place, one.name, one.summary)
+        statistics.save_summary(place, one.name, one.rows)
     place.write(place.path("report", "index.html"), b"<html>")
     for _ in range(2):
         evaluated(folder / "run", config)
@@ -139,7 +139,7 @@ def illustrated(one: dict, study: str) -> tuple[list[dict], dict]:
 @pytest.mark.thorough
 def test_an_evaluation_can_be_watched_and_says_what_it_spent(run, evaluation):
     about = evaluation["run"][0]
-    assert about["run_id"] == described.evaluation(run.config)
+    assert about["run_id"] == metadata.compute_evaluation_id(run.config)
     assert (about["project"], about["run_group"]) == ("p", "run")
     assert about["tags"] == ["nightly"] and about["entity"] == "team"
     config = evaluation["state"]["config"]
@@ -212,10 +212,10 @@ def test_a_run_without_findings_has_no_table_of_them(tmp_path):
     row = {"dataset": "toy", "shard": "s.tar", "key": "a", "objective": "insertion"}
     rows = [row | {"prediction": 1, "fingerprint": "f", "status": "ok"}]
     run = seal(tmp_path, (rows, made("f")), kind=EVIDENCE)
-    noted = {"version": VERSION, "groups": [], "evidence": "f"}
-    run.write(run.path(TRIALS), json.dumps(noted).encode())
+    noted = {"version": ROWS_VERSION, "groups": [], "evidence": "f"}
+    run.write(run.path(MANIFEST_PATH), json.dumps(noted).encode())
     settings = AGGREGATE | {"out": run.out, "tracking": OFFLINE}
-    tracking.log_aggregation(settings, studies.findings(settings))
+    tracking.log_aggregation(settings, studies.summarize_run(settings))
     (folder,) = tmp_path.glob("wandb/offline-run-*")
     assert not {"findings", "findings/images"} & inspected(folder)["state"]["summary"].keys()
 
@@ -227,9 +227,9 @@ def test_numbers_say_which_way_is_better_and_panels_are_few(run, aggregation):
     assert len(found.numbers) == 2 * 2 * 2 * 3
     for name, value in found.numbers.items():
         told = summary[name]
-        if name in found.aims:
-            told = told[found.aims[name]]
-            assert found.aims[name] == ("max" if name.startswith("insertion/") else "min")
+        if name in found.directions:
+            told = told[found.directions[name]]
+            assert found.directions[name] == ("max" if name.startswith("insertion/") else "min")
         assert told == pytest.approx(value)
     assert not any(name.startswith("curve/") or name == "fraction" for name in summary)
     hidden = [metric for metric in aggregation["metric"] if metric["options"].get("hidden")]
@@ -255,7 +255,7 @@ def test_artifacts_refer_to_results_and_report_and_know_each_other(run, evaluati
     assert set(files) == {"report/index.html", "summary.parquet", "summary.csv"}
     assert files["report/index.html"] == f"file://{run.place.path('report', 'index.html')}"
     assert aggregation["state"]["config"]["evaluation_runs"] == [evaluation["run"][0]["run_id"]]
-    (record,) = [one for one in records.read(run.place) if one.job == "aggregate"]
+    (record,) = [one for one in records.read_records(run.place) if one.job == "aggregate"]
     assert record.artifact == report["name"] and list(record.uses) == [rows["name"]]
 
 
@@ -263,12 +263,12 @@ def test_artifacts_refer_to_results_and_report_and_know_each_other(run, evaluati
 def test_the_same_again_is_the_same_run_and_aggregations_compare(run, evaluation, aggregation):
     jobs = Counter(one["run"][0]["job_type"] for one in run.runs)
     assert jobs == {"evaluate": 2, "aggregate": 1}  # offline runs of one id do not merge
-    id = described.evaluation(run.config)
+    id = metadata.compute_evaluation_id(run.config)
     ids = {one["run"][0]["run_id"] for one in run.runs if one["run"][0]["job_type"] == "evaluate"}
     assert ids == {id, f"{id}-2"}
     elsewhere = run.config | {"cluster": {"actors": 9}, "tracking": {}, "max_failed": 1}
-    assert described.evaluation(elsewhere) == id
-    assert described.evaluation(run.config | {"target": "label"}) != id
+    assert metadata.compute_evaluation_id(elsewhere) == id
+    assert metadata.compute_evaluation_id(run.config | {"target": "label"}) != id
     both = [one["state"]["config"] for one in (evaluation, aggregation)]
     assert both[0]["players"] == both[1]["players"] and both[0]["masking"] == both[1]["masking"]
     assert both[1]["aggregate"]["resamples"] == 20
@@ -296,7 +296,7 @@ def test_online_the_aggregation_goes_on_with_the_evaluation_s_run(tmp_path, monk
     settings = AGGREGATE | {"out": place.out, "tracking": online}
     evaluated(tmp_path / "run", config)
     for more in ({}, {}, {"resamples": 30}):
-        tracking.log_aggregation(settings | more, studies.findings(settings | more))
+        tracking.log_aggregation(settings | more, studies.summarize_run(settings | more))
     evaluated(tmp_path / "run", config)
     first, resumed, other, again = Told.opened
     assert first.id == resumed.id == again.id != other.id
@@ -311,14 +311,14 @@ def test_a_run_that_fails_ends_as_failed_and_nothing_computed_is_nothing_told(
     monkeypatch.setattr(Told, "opened", [])
     settings = {"out": str(tmp_path), "tracking": OFFLINE}
     (tmp_path / "progress.json").write_text(json.dumps(TOLD))  # an earlier run's
-    with tracking.Evaluation(settings) as tracked:
-        tracked.tell(SimpleNamespace(computed=0))
+    with tracking.EvaluationTracker(settings) as tracked:
+        tracked.log_outcome(SimpleNamespace(computed=0))
     assert not Told.opened
     closed = []
     monkeypatch.setattr(Told, "close", lambda self, failed: closed.append(failed), raising=False)
 
     def fail():
-        with tracking.Evaluation(settings):
+        with tracking.EvaluationTracker(settings):
             (tmp_path / "progress.json").write_text(json.dumps(TOLD | {"done": 2}))
             raise OSError("no space left")
 
@@ -334,11 +334,11 @@ def test_what_goes_wrong_with_tracking_is_a_warning(tmp_path, monkeypatch, caplo
     monkeypatch.setattr(wandb, "init", refuse)
     place = seal(tmp_path / "run", ([curve("a", "f")], made("f")))
     settings = AGGREGATE | {"out": place.out, "tracking": OFFLINE}
-    tracking.log_aggregation(settings, studies.findings(settings))
+    tracking.log_aggregation(settings, studies.summarize_run(settings))
     assert "nothing tracked, results are complete on disk: no network" in caplog.text
     evaluated(tmp_path / "run", settings)
     assert "nothing more is tracked, results are not touched: no network" in caplog.text
-    assert not records.read(place)
+    assert not records.read_records(place)
 
 
 def test_a_verdict_that_is_no_pass_is_an_alert(tmp_path, monkeypatch):
@@ -357,30 +357,34 @@ def test_a_verdict_that_is_no_pass_is_an_alert(tmp_path, monkeypatch):
         ("alert", "it is a inconclusive", "because", "WARN"),
     ]
     assert Told.opened[0].heard[0][1]["auc/moxi_low"] == 0.0
-    tracking.log_cell(settings, {"masking": "zero"}, {"moxi": 0.5})
+    tracking.log_sweep_cell(settings, {"masking": "zero"}, {"moxi": 0.5})
     assert Told.opened[-1].config == {"sweep": {"masking": "zero"}}
 
 
 def test_a_follower_tells_what_is_new_once(tmp_path):
     heard = []
-    follower = Follower(str(tmp_path), heard.append, every_s=0.01)
+    follower = ProgressWatcher(str(tmp_path), heard.append, every_s=0.01)
     follower.start()
     for done in (1, 2):
         (tmp_path / "progress.json").write_text(json.dumps({"done": done}))
         while len(heard) < done:
             assert follower.is_alive()
-    assert follower.leave() and heard == [{"done": 1}, {"done": 2}]
+    assert follower.stop() and heard == [{"done": 1}, {"done": 2}]
 
 
 def test_settings_of_several_evaluations_become_those_of_one():
     one = {"players": {"grid": 7}, "masking": {"_target_": "Zero"}, "tags": [1]}
     other = {"players": {"grid": 14}, "masking": {"_target_": "Blur", "sigma": 3}, "tags": [1]}
-    assert described.merged([one, other]) == {
+    assert metadata.merge_settings([one, other]) == {
         "players": {"grid": "7, 14"},
         "masking": {"_target_": "Zero, Blur", "sigma": 3},
         "tags": [1],
     }
-    assert dict(described.flat(one)) == {"players.grid": 7, "masking._target_": "Zero", "tags": [1]}
+    assert dict(metadata.flatten_settings(one)) == {
+        "players.grid": 7,
+        "masking._target_": "Zero",
+        "tags": [1],
+    }
 
 
 def test_charts_stay_below_w_and_b_s_limit_and_the_preset_reads_their_columns():
@@ -389,12 +393,12 @@ def test_charts_stay_below_w_and_b_s_limit_and_the_preset_reads_their_columns():
     chart = Chart(
         name="a", quantity="b", axis="c", x_G=x_G, lines={f"line {i}": line for i in range(150)}
     )
-    drawn = charts.drawn(chart, None)
-    assert drawn.spec.spec_name == charts.PLAIN
-    assert 7_000 < len(drawn.table.data) <= charts.MOST_ROWS
+    drawn = charts.build_custom_chart(chart, None)
+    assert drawn.spec.spec_name == charts.FALLBACK_PRESET
+    assert 7_000 < len(drawn.table.data) <= charts.MAX_CHART_ROWS
     assert {row[0] for row in drawn.table.data} >= {0.0, 1.0}
-    fields = set(re.findall(r"\$\{field:(\w+)\}", json.dumps(charts.SPEC)))
-    strings = set(re.findall(r"\$\{string:(\w+)\}", json.dumps(charts.SPEC)))
+    fields = set(re.findall(r"\$\{field:(\w+)\}", json.dumps(charts.VEGA_SPEC)))
+    strings = set(re.findall(r"\$\{string:(\w+)\}", json.dumps(charts.VEGA_SPEC)))
     assert fields == set(charts.COLUMNS) == set(drawn.spec.fields)
     assert strings == set(drawn.spec.string_fields)
 
@@ -421,13 +425,15 @@ def test_what_w_and_b_does_not_take_in_a_name_is_left_out_and_no_two_become_one(
             "x" * 130,
             "x" * 131,
         ]
-        made = [described.fit(kind, name) for name in names]
+        made = [metadata.sanitize_name(kind, name) for name in names]
         assert len({*made}) == len(names)
         assert all(re.fullmatch(legal, name, re.ASCII) for name in made)
-    assert described.fit("project", "my project") == described.fit("tag", "my project")
+    assert metadata.sanitize_name("project", "my project") == metadata.sanitize_name(
+        "tag", "my project"
+    )
     odd = {"project": "a/b", "group": "ü" * 200, "tags": ["x" * 65, "", "fine"]}
     settings = {"out": str(tmp_path / ("猫:" * 40)), "tracking": OFFLINE | odd}
-    tracking.log_cell(settings, {"model": "a"}, {"auc*": 0.5})
+    tracking.log_sweep_cell(settings, {"model": "a"}, {"auc*": 0.5})
     (run,) = tmp_path.glob("*/wandb/offline-run-*")
     assert inspected(run)["state"]["summary"]["auc*"] == 0.5
 
@@ -482,7 +488,7 @@ ONLINE = {"tracking": OFFLINE | {"mode": "online"}}
 @pytest.mark.parametrize("way", ["key", "netrc", "token"])
 def test_every_login_of_w_and_b_counts(logged_out, way, tmp_path, monkeypatch):
     with pytest.raises(UsageError, match=r"^tracking=online: .* wandb login"):
-        tracking.check(ONLINE)
+        tracking.check_tracker_available(ONLINE)
     if way == "key":
         monkeypatch.setenv("WANDB_API_KEY", "0" * 40)
     elif way == "netrc":
@@ -492,7 +498,7 @@ def test_every_login_of_w_and_b_counts(logged_out, way, tmp_path, monkeypatch):
     else:
         (tmp_path / "token").write_text("a.b.c")
         monkeypatch.setenv("WANDB_IDENTITY_TOKEN_FILE", str(tmp_path / "token"))
-    tracking.check(ONLINE)
+    tracking.check_tracker_available(ONLINE)
 
 
 def test_a_login_that_cannot_work_is_one_line(logged_out, monkeypatch):
@@ -500,17 +506,17 @@ def test_a_login_that_cannot_work_is_one_line(logged_out, monkeypatch):
     with pytest.raises(
         UsageError, match=r"^tracking=online: W&B: WANDB_API_KEY invalid: .*offline"
     ):
-        tracking.check(ONLINE)
+        tracking.check_tracker_available(ONLINE)
     monkeypatch.setenv("WANDB_MODE", "offline")
     with pytest.raises(UsageError, match="tracking=online: WANDB_MODE=offline keeps W&B from"):
-        tracking.check(ONLINE)
+        tracking.check_tracker_available(ONLINE)
 
 
 def test_what_cannot_work_is_refused_before_anything_is_computed(monkeypatch):
-    tracking.check({"tracking": OFFLINE})
+    tracking.check_tracker_available({"tracking": OFFLINE})
     board = {"tracking": OFFLINE | {"mode": "tensorboard"}, "out": "memory://x"}
     with pytest.raises(UsageError, match=r"^tracking=tensorboard: out=memory://x is a store"):
-        tracking.check(board)
+        tracking.check_tracker_available(board)
     monkeypatch.setattr(tracking, "find_spec", lambda name: None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[tensorboard\]'"):
-        tracking.check(board)
+        tracking.check_tracker_available(board)

@@ -12,13 +12,13 @@ from jobs.evidential import main
 from pipeline.errors import UsageError
 from pipeline.models.timm import TimmModel
 from pipeline.training.features import (
-    Head,
-    Training,
-    alpha,
-    divergence,
-    split,
-    squared_error,
-    uncertainty,
+    EvidentialHead,
+    HeadTraining,
+    compute_dirichlet_alpha,
+    compute_kl_divergence,
+    compute_squared_error,
+    compute_uncertainty,
+    split_train_test,
 )
 from tests.support.files import encode, write_tar
 
@@ -30,10 +30,12 @@ SMALL = {"input_size": [3, 32, 32], "mean": [0.3] * 3, "std": [0.4] * 3}
 def test_the_loss_is_that_of_a_case_worked_by_hand():
     """alpha = (2, 1, 1): S = 4, p = (2, 1, 1) / 4; errors 1/4 + 2/16, variance 10/16/5."""
     alpha_BK, target_BK = torch.tensor([[2.0, 1.0, 1.0]]), torch.tensor([[1.0, 0.0, 0.0]])
-    assert_close(squared_error(alpha_BK, target_BK), torch.tensor([0.375 + 0.125]))
-    assert_close(uncertainty(alpha_BK), torch.tensor([0.75]))
+    assert_close(compute_squared_error(alpha_BK, target_BK), torch.tensor([0.375 + 0.125]))
+    assert_close(compute_uncertainty(alpha_BK), torch.tensor([0.75]))
     rest_BK = torch.tensor([[0.0, 1.0, 0.0]])  # of the true class, 2 would be removed evidence
-    assert_close(squared_error(alpha_BK, rest_BK), torch.tensor([0.25 + 0.5625 + 0.0625 + 0.125]))
+    assert_close(
+        compute_squared_error(alpha_BK, rest_BK), torch.tensor([0.25 + 0.5625 + 0.0625 + 0.125])
+    )
 
 
 def test_squared_error_is_the_expectation_over_the_distribution():
@@ -41,23 +43,25 @@ def test_squared_error_is_the_expectation_over_the_distribution():
     torch.manual_seed(0)
     drawn_nK = Dirichlet(alpha_K).sample((200_000,))
     expected = ((target_K - drawn_nK) ** 2).sum(1).mean()
-    found = squared_error(alpha_K[None], target_K[None])[0]
+    found = compute_squared_error(alpha_K[None], target_K[None])[0]
     assert_close(found, expected, atol=3e-3, rtol=0)
 
 
 def test_divergence_is_that_from_the_uniform_distribution():
     target_BK = torch.eye(4)[:3]
-    assert_close(divergence(torch.ones(3, 4), target_BK), torch.zeros(3), atol=1e-6, rtol=0)
+    assert_close(
+        compute_kl_divergence(torch.ones(3, 4), target_BK), torch.zeros(3), atol=1e-6, rtol=0
+    )
     alpha_BK = torch.rand(3, 4) * 5 + 1
     without_BK = torch.where(target_BK == 1, 1.0, alpha_BK)
     expected = kl_divergence(Dirichlet(without_BK), Dirichlet(torch.ones(3, 4)))
-    assert_close(divergence(alpha_BK, target_BK), expected, atol=1e-5, rtol=1e-5)
+    assert_close(compute_kl_divergence(alpha_BK, target_BK), expected, atol=1e-5, rtol=1e-5)
     right = torch.tensor([[50.0, 1.0, 1.0, 1.0]])  # evidence of the true class alone costs nothing
-    assert_close(divergence(right, torch.eye(4)[:1]), torch.zeros(1), atol=1e-6, rtol=0)
+    assert_close(compute_kl_divergence(right, torch.eye(4)[:1]), torch.zeros(1), atol=1e-6, rtol=0)
 
 
 def test_evidence_is_bounded():
-    alpha_BK = alpha(torch.tensor([[-1e6, 0.0, 3.0, 1e6]]), scale=2.0)
+    alpha_BK = compute_dirichlet_alpha(torch.tensor([[-1e6, 0.0, 3.0, 1e6]]), scale=2.0)
     expected = torch.tensor([[-10.0, 0.0, 6.0, 10.0]]).exp() + 1
     assert_close(alpha_BK, expected)
 
@@ -87,17 +91,20 @@ def test_a_head_knows_digits_and_when_it_does_not(digits, backbone):
 
     x_MCHW, labels_M = digits
     features_MD = torch.cat([features(part) for part in x_MCHW.split(250)])
-    train, test = split(1000, held_out=0.2, seed=0)
-    training = Training(epochs=30, annealing=5)
+    train, test = split_train_test(1000, held_out=0.2, seed=0)
+    training = HeadTraining(epochs=30, annealing=5)
     head, losses = training.fit(features_MD[train], labels_M[train], 10)
     assert losses[-1] < 0.9 * losses[5]
-    alpha_BK = head.alpha(features_MD[test])
-    right_B, doubt_B = alpha_BK.argmax(1) == labels_M[test], uncertainty(alpha_BK)
+    alpha_BK = head.compute_alpha(features_MD[test])
+    right_B, doubt_B = alpha_BK.argmax(1) == labels_M[test], compute_uncertainty(alpha_BK)
     assert right_B.double().mean() > 0.75
     assert doubt_B[~right_B].mean() > doubt_B[right_B].mean() + 0.1
     noise = torch.rand(50, 3, 32, 32, generator=torch.Generator().manual_seed(0))
     for other in (noise, torch.zeros(1, 3, 32, 32)):
-        assert uncertainty(head.alpha(features(other))).mean() > doubt_B[right_B].mean()
+        assert (
+            compute_uncertainty(head.compute_alpha(features(other))).mean()
+            > doubt_B[right_B].mean()
+        )
     again, _ = training.fit(features_MD[train], labels_M[train], 10)
     assert torch.equal(again.weight_KD, head.weight_KD)
 
@@ -107,10 +114,12 @@ def test_a_head_takes_features_as_they_are():
     features_MD, labels_M = torch.randn(60, 3), torch.arange(60) % 2
     features_MD[:, 0] += 2 * labels_M
     moved_MD = torch.cat([features_MD * 7 - 3, torch.full((60, 1), 5.0)], 1)
-    training = Training(epochs=5, batch=16)
+    training = HeadTraining(epochs=5, batch=16)
     one, _ = training.fit(features_MD, labels_M, 2)
     other, _ = training.fit(moved_MD, labels_M, 2)
-    assert_close(one.alpha(features_MD), other.alpha(moved_MD), atol=1e-3, rtol=1e-3)
+    assert_close(
+        one.compute_alpha(features_MD), other.compute_alpha(moved_MD), atol=1e-3, rtol=1e-3
+    )
     assert other.weight_KD[:, 3].tolist() == [0.0, 0.0]
 
 
@@ -136,8 +145,8 @@ def test_the_job_writes_what_a_reader_needs(digits, backbone, tmp_path, capsys):
         metadata = file.metadata()
     assert weight_KD.shape == (10, 256) and bias_K.shape == (10,)
     assert metadata == {"scale": "5.0", "classes": "10", "weights_hash": backbone.weights_hash}
-    head = Head(weight_KD, bias_K, float(metadata["scale"]))
-    assert head.alpha(torch.zeros(1, 256)).isfinite().all()
+    head = EvidentialHead(weight_KD, bias_K, float(metadata["scale"]))
+    assert head.compute_alpha(torch.zeros(1, 256)).isfinite().all()
     with pytest.raises(UsageError, match=r"held_out=0\.01: of 40 images that leaves none"):
         main.job(main.settings([*given, "held_out=0.01"]))
     with pytest.raises(UsageError, match=r"out=a\.pt: give the path"):

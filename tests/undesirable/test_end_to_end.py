@@ -7,12 +7,12 @@ import duckdb
 import numpy as np
 import pytest
 
+from pipeline.components.limits import MASK_CONTROLS
 from pipeline.storage import RunDir
-from pipeline.undesirable.facts import CONTROLS
 from pipeline.undesirable.rows import MASKS
-from pipeline.undesirable.statistics import aggregate as aggregate_masks
+from pipeline.undesirable.statistics import aggregate_mask_rows as aggregate_masks
 from tests.support.processes import job
-from tests.support.shown import images
+from tests.support.shown import read_inline_images
 
 METHODS = ("undesirable_base", "f_tc", "f_ntc")
 SMALL = "+model.preprocessing.input_size=[3,56,56]"
@@ -82,7 +82,7 @@ def test_rows_hold_masks_and_what_they_do(finished):
         assert row["loss_ones"] == pytest.approx(score - row["probability_before"], abs=1e-5)
         assert row["fractions"] == sorted(row["fractions"], reverse=True)
         assert row["undesirable"] == pytest.approx(row["fractions"][11], abs=1e-6)
-        assert all(0 < row[f"residual_{name}"] < 1 for name in CONTROLS)
+        assert all(0 < row[f"residual_{name}"] < 1 for name in MASK_CONTROLS)
     blurred = {(r["key"], round(r["residual_full_blur"], 4)) for r in found}
     assert len(blurred) == len({r["key"] for r in found}) == 2
 
@@ -113,7 +113,9 @@ def test_only_what_is_new_is_computed_and_the_report_shows_masks(finished, given
     assert "f_ntc" in said and "undesirable_base" in said
     page = (finished / "report" / "index.html").read_text()
     assert "Undesirable pixels" in page and "Areas under the curves" not in page
-    items = [i for image in images(page) for view in image["views"] for i in view["items"]]
+    items = [
+        i for image in read_inline_images(page) for view in image["views"] for i in view["items"]
+    ]
     assert len(items) == 2 * 4 and all(item["blur"].startswith("data:image") for item in items)
     assert "probability" in page
     with open(finished / "undesirable.csv") as file:

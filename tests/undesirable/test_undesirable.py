@@ -8,19 +8,27 @@ import numpy as np
 import pytest
 import torch
 
+from pipeline.components.limits import MASK_CONTROLS
 from pipeline.data import Sample
 from pipeline.engine import Engine, ObjectRows, Request
 from pipeline.errors import UsageError
-from pipeline.methods import Heatmaps, Wanted, play
+from pipeline.methods import HeatmapProgram, HeatmapRow, play
 from pipeline.methods.subset import Subset
-from pipeline.methods.undesirable import Loss, Undesirable, optimise
+from pipeline.methods.undesirable import MaskLoss, Undesirable, optimise_masks
 from pipeline.models import Model
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
-from pipeline.undesirable.facts import MASKED, SAME_AREA, control, converged, of_area, phi, residual
-from pipeline.undesirable.image import MasksWork
-from pipeline.undesirable.programs import MaskedImage, MaskedLogits, Optimise, Wish
-from pipeline.undesirable.statistics import alike
+from pipeline.undesirable.build import MasksWork
+from pipeline.undesirable.controls import (
+    SAME_AREA_CONTROLS,
+    build_control_mask,
+    compute_phi,
+    compute_residual,
+    has_converged,
+    scale_to_area,
+)
+from pipeline.undesirable.programs import MaskedImage, MaskedLogits, MaskRequest, OptimiseMasks
+from pipeline.undesirable.statistics import measure_mask_similarity
 from tests.support.games import table_game
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -55,7 +63,7 @@ def small(**settings) -> Undesirable:
 
 
 def run(model, variants, pictures, targets, seeds=None):
-    return optimise(model, pictures, targets, variants, seeds or [0] * len(variants))
+    return optimise_masks(model, pictures, targets, variants, seeds or [0] * len(variants))
 
 
 def test_without_gamma_the_variants_are_one(model):
@@ -90,7 +98,7 @@ def test_at_ones_only_the_score_is_left_and_gradients_are_finite(
     mask_Bcc = torch.ones(2, 28, 28, requires_grad=True)
     seen = variant.perturb(pictures, variant.blur(pictures), mask_Bcc)
     assert torch.equal(seen, pictures)
-    loss_B = Loss([variant] * 2, [3, 4], plain_BK)(mask_Bcc, model.module(seen))
+    loss_B = MaskLoss([variant] * 2, [3, 4], plain_BK)(mask_Bcc, model.module(seen))
     p_B = plain_BK.softmax(1)[[0, 1], [3, 4]]
     expected = 1 - p_B if anchor == "target" else -p_B
     torch.testing.assert_close(loss_B, expected, atol=2e-6, rtol=0)
@@ -117,7 +125,7 @@ def test_the_loss_is_the_printed_one(anchor):
     if anchor == "target":
         expected += 0.7 * abs(now[2] - plain[2])
     tensors = [torch.tensor(x[None], dtype=torch.float32) for x in (mask, now, plain)]
-    found = Loss([variant], [2], tensors[2])(tensors[0], tensors[1])
+    found = MaskLoss([variant], [2], tensors[2])(tensors[0], tensors[1])
     assert float(found) == pytest.approx(expected, abs=1e-3)  # roots have room of 1e-4
 
 
@@ -135,7 +143,7 @@ def test_each_anchor_holds_its_own_logits(model):
     drift = {}
     for anchor in ANCHORS:
         found = run(model, [small(anchor=anchor, gamma=0.1, steps=60)] * 6, pictures, targets)
-        change_BK = found.logits_BK - found.plain_BK
+        change_BK = found.logits_BK - found.original_logits_BK
         own_B = change_BK[range(6), targets]
         drift[anchor] = (own_B.abs().mean(), ((change_BK.sum(1) - own_B) / 5).abs().mean())
     assert drift["target"][0] < 0.7 * drift["others"][0]
@@ -145,13 +153,13 @@ def test_each_anchor_holds_its_own_logits(model):
 def test_the_mask_of_least_loss_is_kept(model):
     variant = small(decay="none", rate=0.3)
     found = run(model, [variant] * 3, images(3), [0, 1, 2])
-    loss_of = Loss([variant] * 3, [0, 1, 2], found.plain_BK)
+    loss_of = MaskLoss([variant] * 3, [0, 1, 2], found.original_logits_BK)
     pictures = images(3)
     with torch.no_grad():
-        seen = variant.perturb(pictures, variant.blur(pictures), found.best_Bcc)
-        best_B = loss_of(found.best_Bcc, model.module(seen))
-    torch.testing.assert_close(best_B, found.best_B, atol=1e-5, rtol=0)
-    every_BT = torch.cat([found.loss_BT, found.final_B[:, None]], 1)
+        seen = variant.perturb(pictures, variant.blur(pictures), found.best_mask_Bcc)
+        best_B = loss_of(found.best_mask_Bcc, model.module(seen))
+    torch.testing.assert_close(best_B, found.best_loss_B, atol=1e-5, rtol=0)
+    every_BT = torch.cat([found.loss_BT, found.final_loss_B[:, None]], 1)
     torch.testing.assert_close(best_B, every_BT.min(1).values, atol=1e-5, rtol=0)
     assert found.mask_Bcc.min() >= 0 and found.mask_Bcc.max() <= 1
 
@@ -170,15 +178,15 @@ def test_one_optimisation_needs_one_kind_of_batch(model):
 @pytest.mark.thorough
 def test_a_budget_splits_the_batch_and_changes_nothing(model):
     wishes = [
-        Wish(x, i, small(anchor=a), i)
+        MaskRequest(x, i, small(anchor=a), i)
         for i, (x, a) in enumerate(zip(images(3), ANCHORS, strict=True))
     ]
-    program = Optimise(small().batch)
+    program = OptimiseMasks(small().shared_settings)
 
     def ask(rows):
         return (yield Request(program, ObjectRows(rows)))
 
-    class Small(Optimise):
+    class Small(OptimiseMasks):
         def launch(self, model, pieces, spent):
             if sum(map(len, pieces)) > 1:
                 raise torch.OutOfMemoryError("too large")
@@ -187,7 +195,7 @@ def test_a_budget_splits_the_batch_and_changes_nothing(model):
     whole = Engine(model, tokens_per_batch=10_000)
     ((found, seconds, *_),) = whole.run([ask(wishes)], in_flight=1)
     assert seconds > 0 and whole.counters.forwards == 3 * small().most_forwards(0)
-    program = Small(small().batch)
+    program = Small(small().shared_settings)
     halved = Engine(model, tokens_per_batch=10_000)
     ((again, *_),) = halved.run([ask(wishes)], in_flight=1)
     for one, other in zip(found, again, strict=True):
@@ -196,10 +204,10 @@ def test_a_budget_splits_the_batch_and_changes_nothing(model):
 
 def test_as_a_heatmap_method_it_maps_what_is_kept(model):
     variant = small()
-    rows = ObjectRows([Wanted(images(1)[0], 0)])
-    answers = Heatmaps(variant).launch(model, [rows], lambda forwards: None)
+    rows = ObjectRows([HeatmapRow(images(1)[0], 0)])
+    answers = HeatmapProgram(variant).launch(model, [rows], lambda forwards: None)
     mask_Bcc = run(model, [variant], images(1), [0]).mask_Bcc
-    torch.testing.assert_close(answers[0], variant.enlarge(mask_Bcc, (40, 40))[0])
+    torch.testing.assert_close(answers[0], variant.upsample_mask(mask_Bcc, (40, 40))[0])
 
 
 @pytest.mark.parametrize(
@@ -216,9 +224,9 @@ def test_settings_out_of_range_are_named(wrong):
 
 def test_residual_keeps_what_the_probability_loses():
     logits_K = torch.tensor([60.0, 0.0, 0.0])
-    assert residual(logits_K, 0) == pytest.approx(2 * math.exp(-60), rel=1e-9)
-    assert residual(logits_K, 1) == pytest.approx(1.0)
-    assert phi(0.4, 0.1) == pytest.approx(75.0)
+    assert compute_residual(logits_K, 0) == pytest.approx(2 * math.exp(-60), rel=1e-9)
+    assert compute_residual(logits_K, 1) == pytest.approx(1.0)
+    assert compute_phi(0.4, 0.1) == pytest.approx(75.0)
 
 
 def test_looks_agree_with_the_model(model):
@@ -247,46 +255,48 @@ def test_blur_is_the_printed_kernel():
 def test_controls_of_the_same_area_keep_every_value():
     mask_cc = torch.rand(6, 6, generator=torch.Generator().manual_seed(0))
     saliency_cc = torch.rand(6, 6, generator=torch.Generator().manual_seed(1))
-    for name in SAME_AREA:
-        found = control(name, mask_cc, saliency_cc, np.random.default_rng(0))
+    for name in SAME_AREA_CONTROLS:
+        found = build_control_mask(name, mask_cc, saliency_cc, np.random.default_rng(0))
         assert torch.equal(found.flatten().sort().values, mask_cc.flatten().sort().values)
         assert not torch.equal(found, mask_cc)
-    inverse = control("inverse_saliency", mask_cc, saliency_cc, np.random.default_rng(0))
+    inverse = build_control_mask("inverse_saliency", mask_cc, saliency_cc, np.random.default_rng(0))
     assert torch.equal(
         inverse.flatten().argsort(stable=True), saliency_cc.flatten().argsort(stable=True)
     )
-    assert control("full_blur", mask_cc, saliency_cc, np.random.default_rng(0)).sum() == 0
-    assert set(SAME_AREA) < set(MASKED)
+    assert (
+        build_control_mask("full_blur", mask_cc, saliency_cc, np.random.default_rng(0)).sum() == 0
+    )
+    assert set(SAME_AREA_CONTROLS) < set(MASK_CONTROLS)
 
 
 def test_controls_are_scaled_to_the_area_of_the_mask():
     """Border cells cover half as many pixels; cells that are full stay so."""
     how = small()
-    shares_cc = how.per_cell(torch.full((1, 40, 40), 1 / 1600))[0]
+    shares_cc = how.sum_per_cell(torch.full((1, 40, 40), 1 / 1600))[0]
     assert float(shares_cc.sum()) == pytest.approx(1)
     assert float(shares_cc[0, 0]) < 0.6 * float(shares_cc[0, 3]) < 0.4 * float(shares_cc[3, 3])
     for seed, sharpness in ((0, 1), (1, 4), (2, 20)):
         generator = torch.Generator().manual_seed(seed)
         mask_cc = (sharpness * torch.rand(7, 7, generator=generator)).clamp(max=1)
-        blurred_HW = 1 - how.enlarge(mask_cc[None], (40, 40))[0]
+        blurred_HW = 1 - how.upsample_mask(mask_cc[None], (40, 40))[0]
         area = float(blurred_HW.mean())
         for name in ("random", "shifted"):
-            moved_cc = control(name, mask_cc, mask_cc, np.random.default_rng(seed))
-            found_cc = of_area(moved_cc, area, shares_cc)
-            again_HW = 1 - how.enlarge(found_cc[None], (40, 40))[0]
+            moved_cc = build_control_mask(name, mask_cc, mask_cc, np.random.default_rng(seed))
+            found_cc = scale_to_area(moved_cc, area, shares_cc)
+            again_HW = 1 - how.upsample_mask(found_cc[None], (40, 40))[0]
             assert float(again_HW.mean()) == pytest.approx(area, abs=1e-6)
             assert found_cc.min() >= 0 and found_cc.max() <= 1
             assert torch.equal(found_cc == 1, moved_cc == 1)
-    full_cc = of_area(torch.eye(7), 1.0, shares_cc)  # more than it can cover
+    full_cc = scale_to_area(torch.eye(7), 1.0, shares_cc)  # more than it can cover
     assert torch.equal(full_cc, torch.eye(7))
-    assert torch.equal(of_area(torch.ones(7, 7), 0.0, shares_cc), torch.ones(7, 7))
+    assert torch.equal(scale_to_area(torch.ones(7, 7), 0.0, shares_cc), torch.ones(7, 7))
 
 
 def test_where_the_mask_is_one_its_enlargement_is():
     for cells, side in ((7, 40), (28, 64), (28, 224), (5, 33)):
         for align in (True, False):
             how = small(cells=cells, align_corners=align)
-            ones_HW = how.enlarge(torch.ones(1, cells, cells), (side, side))[0]
+            ones_HW = how.upsample_mask(torch.ones(1, cells, cells), (side, side))[0]
             assert torch.equal(ones_HW, torch.ones(side, side))
 
 
@@ -294,14 +304,14 @@ def test_the_best_iterate_is_told_with_its_step(model):
     """Under noise too, where the least noisy loss need not be it."""
     for noise in (0.0, 0.3):
         found = run(model, [small(noise=noise)] * 4, images(4), [0, 1, 2, 3], seeds=[1, 2, 3, 4])
-        for i, step in enumerate(found.step_B.tolist()):
-            same = torch.equal(found.best_Bcc[i], found.mask_Bcc[i])
+        for i, step in enumerate(found.best_step_B.tolist()):
+            same = torch.equal(found.best_mask_Bcc[i], found.mask_Bcc[i])
             assert same or step < 30
             if not noise:
-                losses_T = torch.cat([found.loss_BT[i], found.final_B[i : i + 1]])
-                assert float(losses_T[step]) == float(found.best_B[i]) == float(losses_T.min())
+                losses_T = torch.cat([found.loss_BT[i], found.final_loss_B[i : i + 1]])
+                assert float(losses_T[step]) == float(found.best_loss_B[i]) == float(losses_T.min())
             if step == 30:
-                assert float(found.best_B[i]) == float(found.final_B[i])
+                assert float(found.best_loss_B[i]) == float(found.final_loss_B[i])
 
 
 def greedy(stop: str = "flip", **settings) -> Subset:
@@ -358,7 +368,7 @@ def test_one_bad_variant_does_not_take_the_others_along(model):
         greedy_grid=4,
     )
     sample = Sample(shard="s", key="k", encoded=b"", label=None)
-    task = work.explain((sample, images(1)[0]), work.wanted, {})
+    task = work.compute_rows((sample, images(1)[0]), work.expected_rows, {})
     (found,) = Engine(model).run([task], in_flight=1)
     status = {row["method"]: row["status"] for row in found}
     assert status == {"good": "ok", "bad": "failed"}
@@ -379,7 +389,7 @@ def test_images_at_different_stages_share_batches(model):
 
     def task(i: int, image_CHW):
         sample = Sample(shard="s", key=str(i), encoded=b"", label=i)
-        return work.explain((sample, image_CHW), work.wanted, {})
+        return work.compute_rows((sample, image_CHW), work.expected_rows, {})
 
     def rows(in_flight: int, budget: int) -> list[dict]:
         engine = Engine(model, tokens_per_batch=budget)
@@ -399,14 +409,14 @@ def test_images_at_different_stages_share_batches(model):
 def test_alike():
     one, other = np.ones(49), np.ones(49)
     one[[8, 9, 15, 16]] = other[[8, 9, 15, 16]] = 0
-    assert alike(np.stack([one, other]), side=56) == pytest.approx((1.0, 1.0))
+    assert measure_mask_similarity(np.stack([one, other]), side=56) == pytest.approx((1.0, 1.0))
     other = np.roll(one, 28)
-    overlap, r = alike(np.stack([one, other]), side=56)
+    overlap, r = measure_mask_similarity(np.stack([one, other]), side=56)
     assert overlap == 0 and r < 0
-    nothing = alike(np.ones((2, 49)), side=56)
+    nothing = measure_mask_similarity(np.ones((2, 49)), side=56)
     assert np.isnan(nothing).all()
 
 
 def test_converged_means_that_the_loss_has_settled():
-    assert converged(torch.linspace(1, 0, 100).clamp_min(0.4))
-    assert not converged(torch.linspace(1, 0, 20))
+    assert has_converged(torch.linspace(1, 0, 100).clamp_min(0.4))
+    assert not has_converged(torch.linspace(1, 0, 20))

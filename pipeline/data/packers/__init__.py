@@ -16,9 +16,9 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Protocol, Self
 
 from pipeline.data import IMAGE_EXTENSIONS
-from pipeline.data.tars import BLOCK, printable, split_name
+from pipeline.data.tar_scan import TAR_BLOCK_BYTES, escape_member_name, split_member_name
 from pipeline.errors import UsageError
-from pipeline.system.failures import one_line
+from pipeline.system.error_messages import format_one_line
 
 Box = tuple[float, float, float, float]
 """Left, top, right, bottom in pixels of the file itself, from its upper left corner."""
@@ -70,7 +70,7 @@ class Reader(Protocol):
         ...
 
 
-def key_of(path: str | PurePosixPath) -> str:
+def derive_key(path: str | PurePosixPath) -> str:
     """The key of an image file by its path below the images' folder: without the extension, and
     other dots of its name are underscores, since a WebDataset key ends at the first dot."""
     place = PurePosixPath(path)
@@ -84,7 +84,7 @@ _WORD = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedSample:
     """One sample: its entry, bytes of the image, what its json holds; `stamp` changes with the
     image."""
 
@@ -103,16 +103,20 @@ class Planned:
         """Bytes in a tar, headers included."""
         others = map(len, self.entry.members.values())
         parts = (self.size, len(self.json), 1 if self.cls else None, *others)
-        return sum(BLOCK + -(-part // BLOCK) * BLOCK for part in parts if part is not None)
+        return sum(
+            TAR_BLOCK_BYTES + -(-part // TAR_BLOCK_BYTES) * TAR_BLOCK_BYTES
+            for part in parts
+            if part is not None
+        )
 
 
-def looked_at(
+def inspect_entries(
     reader: Reader,
     class_names: Sequence[str],
     told: Callable[[int], None] = lambda images: None,
     *,
     in_place: bool = False,
-) -> Iterator[Planned | Entry]:
+) -> Iterator[PlannedSample | Entry]:
     """Samples as planned; entries whose image is not there as they are. `in_place`: no tar will
     hold them, so `1.png` may lie beside `1.jpg`; its key is `1_png`."""
     keys: dict[str, Entry] = {}
@@ -123,7 +127,11 @@ def looked_at(
                 if in_place and keys.get(entry.key, entry).image != entry.image:
                     entry = replace(entry, key=f"{entry.key}_{entry.extension}")
                 _check(entry, keys)
-                yield entry if seen is None else Planned(entry, *seen, _json(entry, class_names))
+                yield (
+                    entry
+                    if seen is None
+                    else PlannedSample(entry, *seen, _json(entry, class_names))
+                )
             told(len(some))
 
 
@@ -163,8 +171,8 @@ def _check(entry: Entry, keys: dict[str, Entry]) -> None:
     try:
         raw = f"{entry.key}.{entry.extension}".encode()
     except UnicodeEncodeError as error:
-        raise UsageError(f"{where!r}: the name is no UTF-8 ({one_line(error)})") from None
-    same = split_name(printable(raw)) == (entry.key, entry.extension)
+        raise UsageError(f"{where!r}: the name is no UTF-8 ({format_one_line(error)})") from None
+    same = split_member_name(escape_member_name(raw)) == (entry.key, entry.extension)
     if not same or entry.key.startswith("__") or entry.key.startswith("/"):
         raise UsageError(f"{where}: {entry.key!r} cannot be a key; rename the file")
     other = keys.setdefault(entry.key, entry)
@@ -177,13 +185,13 @@ def _check(entry: Entry, keys: dict[str, Entry]) -> None:
         )
 
 
-def check_word(what: str, word: str) -> None:
+def check_file_name_part(what: str, word: str) -> None:
     """Refuse what a file's name should not hold."""
     if not _WORD.fullmatch(word):
         raise UsageError(f"{what}={word!r}: use letters, digits, '.', '-' and '_', as in a file")
 
 
-def lost(missing: Sequence[Entry]) -> str:
+def format_missing_images(missing: Sequence[Entry]) -> str:
     """What to say of images that are not there."""
     first = missing[0]
     named = f", which {first.origin} names" if first.origin else ""

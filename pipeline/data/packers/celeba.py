@@ -6,18 +6,17 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from pipeline.data.packers import Entry, key_of
-from pipeline.data.packers.folder import folder, located
+from pipeline.data.labels import parse_integer, parse_number
+from pipeline.data.packers import Entry, derive_key
+from pipeline.data.packers.folder import locate_in_distribution, require_directory
 from pipeline.data.packers.lines import (
-    WORDS,
-    Keyed,
-    box,
-    choice,
-    keyed,
-    lines,
-    malformed,
-    number,
-    whole,
+    WORD_PATTERN,
+    KeyedAnnotations,
+    box_from_xywh,
+    build_choice_parser,
+    build_line_error,
+    read_keyed_annotations,
+    read_numbered_lines,
 )
 from pipeline.errors import UsageError
 
@@ -48,16 +47,21 @@ class CelebA:
 
     def entries(self) -> Iterator[Entry]:
         """In the order of list_eval_partition.txt. Raises UsageError for what is wrong."""
-        root = folder(self.root)
-        images = folder(located(root, self.images, *_FOLDERS))
+        root = require_directory(self.root)
+        images = require_directory(locate_in_distribution(root, self.images, *_FOLDERS))
         expected = "<image> <0, 1 or 2>"
-        path = located(root, "list_eval_partition.txt", *_FOLDERS)
-        splits = keyed(path, (choice("0", "1", "2"),), expected)
-        path = located(root, "identity_CelebA.txt", *_FOLDERS)
-        people = keyed(path, (whole,), "<image> <number of the person>")
-        path = located(root, "list_attr_celeba.txt", *_FOLDERS)
+        path = locate_in_distribution(root, "list_eval_partition.txt", *_FOLDERS)
+        splits = read_keyed_annotations(path, (build_choice_parser("0", "1", "2"),), expected)
+        path = locate_in_distribution(root, "identity_CelebA.txt", *_FOLDERS)
+        people = read_keyed_annotations(path, (parse_integer,), "<image> <number of the person>")
+        path = locate_in_distribution(root, "list_attr_celeba.txt", *_FOLDERS)
         names, attributes = _listed(path, "-1 or 1", _sign)
-        boxes = self.boxes and _listed(located(root, self.boxes, *_FOLDERS), "a number", number)[1]
+        boxes = (
+            self.boxes
+            and _listed(
+                locate_in_distribution(root, self.boxes, *_FOLDERS), "a number", parse_number
+            )[1]
+        )
         if self.target not in ("identity", *names):
             known = ", ".join(names)
             raise UsageError(f"source.target={self.target}: use identity or one of {known}")
@@ -69,10 +73,10 @@ class CelebA:
             signs = dict(zip(names, attributes.of(name, origin), strict=True))
             yield Entry.of_file(
                 images / name,
-                key_of(name),
+                derive_key(name),
                 label=person - 1 if self.target == "identity" else int(signs[self.target] == 1),
                 split=SPLITS[int(row.values[0])],
-                boxes=(box(*boxes.of(name, origin)),) if boxes else (),
+                boxes=(box_from_xywh(*boxes.of(name, origin)),) if boxes else (),
                 identity=str(person),
                 attributes=signs,
                 origin=origin,
@@ -86,21 +90,23 @@ class CelebA:
         return [f"not {said}", said]
 
 
-def _listed(path: Path, each: str, kind: Callable[[str], Any]) -> tuple[list[str], Keyed]:
+def _listed(
+    path: Path, each: str, kind: Callable[[str], Any]
+) -> tuple[list[str], KeyedAnnotations]:
     """Names of columns, and a row an image, of a file that begins with the number of images."""
-    head = list(islice(lines(path), 2))
+    head = list(islice(read_numbered_lines(path), 2))
     if len(head) < 2:
         raise UsageError(f"{path}: expected the number of images, names of columns and a line each")
     (number_of_count, count), (_, header) = head
-    names = [name for name in WORDS.findall(header) if name.lower() != "image_id"]
+    names = [name for name in WORD_PATTERN.findall(header) if name.lower() != "image_id"]
     expected = f"<image> and {each} for each of the {len(names)} columns of line 2"
-    rows = keyed(path, (kind,) * len(names), expected, skip=2)
-    if WORDS.findall(count) != [str(len(rows.rows))]:
-        raise malformed(
+    rows = read_keyed_annotations(path, (kind,) * len(names), expected, skip=2)
+    if WORD_PATTERN.findall(count) != [str(len(rows.rows))]:
+        raise build_line_error(
             path, number_of_count, count, f"the number of images, {len(rows.rows)} lines follow"
         )
     return names, rows
 
 
 def _sign(text: str) -> int:
-    return int(choice("-1", "1")(text))
+    return int(build_choice_parser("-1", "1")(text))

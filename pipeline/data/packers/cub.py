@@ -4,9 +4,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from pipeline.data.packers import Entry, key_of
-from pipeline.data.packers.folder import folder
-from pipeline.data.packers.lines import Keyed, box, choice, keyed, number, whole
+from pipeline.data.labels import parse_integer, parse_number
+from pipeline.data.packers import Entry, derive_key
+from pipeline.data.packers.folder import require_directory
+from pipeline.data.packers.lines import (
+    KeyedAnnotations,
+    box_from_xywh,
+    build_choice_parser,
+    read_keyed_annotations,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,13 +27,19 @@ class Cub:
 
     def entries(self) -> Iterator[Entry]:
         """In the order of images.txt. Raises UsageError for a file or line that is wrong."""
-        root = folder(self.root)
-        images = keyed(root / "images.txt", (str,), "<image id> <path below images>")
-        labels = keyed(root / "image_class_labels.txt", (whole,), "<image id> <class id>")
+        root = require_directory(self.root)
+        images = read_keyed_annotations(
+            root / "images.txt", (str,), "<image id> <path below images>"
+        )
+        labels = read_keyed_annotations(
+            root / "image_class_labels.txt", (parse_integer,), "<image id> <class id>"
+        )
         expected = "<image id> <1 where it is for training, else 0>"
-        splits = keyed(root / "train_test_split.txt", (choice("0", "1"),), expected)
+        splits = read_keyed_annotations(
+            root / "train_test_split.txt", (build_choice_parser("0", "1"),), expected
+        )
         expected = "<image id> <x> <y> <width> <height>"
-        boxes = keyed(root / "bounding_boxes.txt", (number,) * 4, expected)
+        boxes = read_keyed_annotations(root / "bounding_boxes.txt", (parse_number,) * 4, expected)
         classes = len(self._classes(root).rows)
         for image, row in images.rows.items():
             (path,) = row.values
@@ -37,20 +49,20 @@ class Cub:
                 raise labels.refused(image, f"a class id from 1 to {classes}, as classes.txt has")
             yield Entry.of_file(
                 root / "images" / path,
-                key_of(path),
+                derive_key(path),
                 label=label - 1,
                 split="train" if splits.of(image, origin) == ("1",) else "test",
-                boxes=(box(*boxes.of(image, origin)),),
+                boxes=(box_from_xywh(*boxes.of(image, origin)),),
                 origin=origin,
             )
 
     def class_names(self) -> list[str]:
         """Of classes.txt, `001.Black_footed_Albatross` as `Black footed Albatross`."""
-        rows = self._classes(folder(self.root)).rows.values()
+        rows = self._classes(require_directory(self.root)).rows.values()
         return [row.values[0].partition(".")[2].replace("_", " ") for row in rows]
 
-    def _classes(self, root: Path) -> Keyed:
-        found = keyed(root / "classes.txt", (str,), "<class id> <number>.<name>")
+    def _classes(self, root: Path) -> KeyedAnnotations:
+        found = read_keyed_annotations(root / "classes.txt", (str,), "<class id> <number>.<name>")
         for place, class_id in enumerate(found.rows, 1):
             if class_id != str(place):
                 raise found.refused(class_id, f"class id {place}: ids count up from 1")

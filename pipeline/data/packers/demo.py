@@ -9,7 +9,7 @@ from pipeline.data.packers import Entry
 from pipeline.errors import UsageError
 
 # (package, file below it, ImageNet class of what the photograph shows)
-PHOTOGRAPHS = (
+DEMO_IMAGES = (
     ("skimage", "data/chelsea.png", 282),  # tiger cat
     ("skimage", "data/coffee.png", 967),  # espresso
     ("skimage", "data/camera.png", 872),  # tripod; greyscale
@@ -27,7 +27,7 @@ class Demo:
 
     def entries(self) -> Iterator[Entry]:
         """Raises UsageError when a package that holds them is missing."""
-        for package, file, label in PHOTOGRAPHS:
+        for package, file, label in DEMO_IMAGES:
             spec = find_spec(package)
             if spec is None or spec.origin is None:
                 raise UsageError(f"the demo needs {package!r}: pip install 'pixel-quorum[demo]'")

@@ -5,14 +5,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pipeline.data import FORMATS, IMAGE_EXTENSIONS, is_junk
-from pipeline.data.images import size
-from pipeline.data.packers import Entry, key_of
+from pipeline.data import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, is_junk
+from pipeline.data.images import read_image_size
+from pipeline.data.packers import Entry, derive_key
 from pipeline.errors import UsageError
-from pipeline.system.failures import failing
+from pipeline.system.error_messages import translate_errors
 
 _SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
-_ARRAYS = tuple(f".{extension}" for extension in FORMATS["NPY"])
+_ARRAYS = tuple(f".{extension}" for extension in EXTENSIONS_BY_FORMAT["NPY"])
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,16 +25,16 @@ class Folder:
 
     def entries(self) -> Iterator[Entry]:
         """Sorted, folder after folder. Raises UsageError where `root` is none."""
-        root = folder(self.root)
-        for name in images_below(root, self.left_out):
-            yield Entry.of_file(root / name, key_of(name))
+        root = require_directory(self.root)
+        for name in find_images_below(root, self.left_out):
+            yield Entry.of_file(root / name, derive_key(name))
 
     def class_names(self) -> list[str]:
         """None."""
         return []
 
 
-def folder(path: str | Path, option: str = "images") -> Path:
+def require_directory(path: str | Path, option: str = "images") -> Path:
     """A folder that is there. Raises UsageError that names the option."""
     found = Path(os.path.expanduser(path))
     if not found.is_dir():
@@ -42,20 +42,20 @@ def folder(path: str | Path, option: str = "images") -> Path:
     return found
 
 
-def located(root: Path, name: str, *folders: str) -> Path:
+def locate_in_distribution(root: Path, name: str, *folders: str) -> Path:
     """A file or folder of a distribution: in `root`, or where it is, in one of its folders."""
     places = [root / name, *(root / below / name for below in folders)]
     return next((place for place in places if place.exists()), places[0])
 
 
-def subfolders(root: Path) -> list[Path]:
+def list_subdirectories(root: Path) -> list[Path]:
     """Folders directly below, sorted by name; hidden ones are left out."""
-    with failing(f"{root} cannot be read"), os.scandir(root) as found:
+    with translate_errors(f"{root} cannot be read"), os.scandir(root) as found:
         names = [e.name for e in found if e.is_dir() and not is_junk(e.name)]
     return [root / name for name in sorted(names)]
 
 
-def images_below(root: Path, left_out: list[str] | None = None) -> Iterator[str]:
+def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator[str]:
     """Paths of image files below a folder, relative to it, sorted; hidden ones are left out, and
     NumPy's arrays where there are photographs, of which they may be maps or features.
 
@@ -93,12 +93,12 @@ def images_below(root: Path, left_out: list[str] | None = None) -> Iterator[str]
 
 def _unread(path: Path) -> str:
     """Why an empty file, or a HEIC image without the package for it, is none; else empty."""
-    if path.suffix[1:].lower() not in FORMATS["HEIF"] and (
+    if path.suffix[1:].lower() not in EXTENSIONS_BY_FORMAT["HEIF"] and (
         not path.exists() or path.stat().st_size
     ):
         return ""
     try:
-        size(path.read_bytes())
+        read_image_size(path.read_bytes())
     except (ValueError, OSError) as error:
         return str(error)
     return ""

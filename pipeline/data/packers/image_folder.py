@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
-from pipeline.data.packers import Entry, key_of
-from pipeline.data.packers.folder import folder, images_below, subfolders
-from pipeline.data.paths import are_splits
-from pipeline.data.text import by_index, check_labels, of_folders
+from pipeline.data.labels import check_labels_setting, index_class_directories, list_class_names
+from pipeline.data.packers import Entry, derive_key
+from pipeline.data.packers.folder import find_images_below, list_subdirectories, require_directory
+from pipeline.data.path_conventions import are_split_directories
 from pipeline.errors import UsageError
 
 
@@ -26,41 +26,43 @@ class ImageFolder:
     """Files that are no images, once `entries` has ended."""
 
     def __post_init__(self):
-        check_labels("source.labels", self.labels)
+        check_labels_setting("source.labels", self.labels)
 
     def entries(self) -> Iterator[Entry]:
         """Split after split, class after class. Raises UsageError where a folder is missing."""
         index = self._index
         for split, place in self._places:
-            for of_class in subfolders(place):
-                for name in images_below(of_class, self.left_out):
+            for of_class in list_subdirectories(place):
+                for name in find_images_below(of_class, self.left_out):
                     path = of_class / name
-                    key = key_of(path.relative_to(folder(self.root)).as_posix())
+                    key = derive_key(path.relative_to(require_directory(self.root)).as_posix())
                     yield Entry.of_file(path, key, label=index[of_class.name], split=split)
 
     def class_names(self) -> list[str]:
         """Names of the folders."""
-        return by_index(self._index)
+        return list_class_names(self._index)
 
     @cached_property
     def _index(self) -> dict[str, int]:
-        names = {of_class.name for _, place in self._places for of_class in subfolders(place)}
+        names = {
+            of_class.name for _, place in self._places for of_class in list_subdirectories(place)
+        }
         if not names:
             raise UsageError(
                 f"images: {self.root} holds no folders of classes; source=folder takes images "
                 "without labels, source.splits names folders of splits"
             )
-        return of_folders(names, "source.labels", self.labels)
+        return index_class_directories(names, "source.labels", self.labels)
 
     @cached_property
     def _places(self) -> list[tuple[str, Path]]:
-        root = folder(self.root)
+        root = require_directory(self.root)
         if not self.splits:
-            inside = {place.name: subfolders(place) for place in subfolders(root)}
+            inside = {place.name: list_subdirectories(place) for place in list_subdirectories(root)}
             above = [[top, "x"][: 2 if below else 1] for top, below in inside.items()]
             return (
                 [(top, root / top) for top in inside]
-                if are_splits(set(inside), above)
+                if are_split_directories(set(inside), above)
                 else [("", root)]
             )
-        return [(split, folder(root / split, "source.splits")) for split in self.splits]
+        return [(split, require_directory(root / split, "source.splits")) for split in self.splits]

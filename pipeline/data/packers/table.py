@@ -15,31 +15,45 @@ from typing import Any
 import pyarrow.parquet as pq
 
 from pipeline.data import IMAGE_EXTENSIONS
-from pipeline.data.packers.lines import SEPARATORS, lines, malformed, read
-from pipeline.data.text import cell, letters, one_line, unquoted
+from pipeline.data.labels import flatten_whitespace, format_cell, normalize_name, strip_quotes
+from pipeline.data.packers.lines import (
+    SEPARATORS,
+    build_line_error,
+    read_annotation_text,
+    read_numbered_lines,
+)
 from pipeline.errors import UsageError
-from pipeline.system.failures import failing
+from pipeline.system.error_messages import translate_errors
 
-PATHS = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
+PATH_COLUMN_NAMES = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
 """Other names of the column `path`, without case and punctuation."""
-NAMES = ("classname", "labelname", "labeltext", "categoryname")
+CLASS_NAME_COLUMN_NAMES = ("classname", "labelname", "labeltext", "categoryname")
 """Those of the column `class_name`."""
-LABELS = ("label", "labels", "cls", "classid", "classindex", "labelid", "class", "classlabel")
-LABELS += ("classname", "target", "finelabel", "category", "categoryid", "y")
+LABEL_COLUMN_NAMES = (
+    "label",
+    "labels",
+    "cls",
+    "classid",
+    "classindex",
+    "labelid",
+    "class",
+    "classlabel",
+)
+LABEL_COLUMN_NAMES += ("classname", "target", "finelabel", "category", "categoryid", "y")
 """Names of columns with classes, the likeliest first, without case and punctuation."""
 MOST_NAMED = 1_000_000
 """Names of classes are a list by index: numbers beyond it are ids."""
 
 
-def of_classes(names: Iterable[str]) -> str | None:
+def find_label_column(names: Iterable[str]) -> str | None:
     """Which of these columns says what the class is; `y` beside `x` is a place."""
-    known = {letters(name): name for name in reversed([*names])}
+    known = {normalize_name(name): name for name in reversed([*names])}
     if "x" in known:
         known.pop("y", None)
-    return next((known[name] for name in LABELS if name in known), None)
+    return next((known[name] for name in LABEL_COLUMN_NAMES if name in known), None)
 
 
-def to_names(
+def collect_class_names(
     rows: Iterable[tuple[Any, int | None, str]], refused: Callable[[Any, str, str], UsageError]
 ) -> list[str]:
     """Names by index, of rows with a place, a class index and its name; `refused` makes the error
@@ -51,33 +65,35 @@ def to_names(
         if found >= MOST_NAMED:
             expected = f"a class index below {MOST_NAMED:,}; source.labels=names counts ids"
             raise refused(at, str(found), expected)
-        if named.setdefault(found, one_line(said)) != one_line(said):
+        if named.setdefault(found, flatten_whitespace(said)) != flatten_whitespace(said):
             raise refused(at, said, f"{named[found]!r} as the name of class {found}")
     return [named.get(label, str(label)) for label in range(max(named, default=-1) + 1)]
 
 
-LISTS = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
+LIST_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
 """Endings of files that list images."""
 _LINE = re.compile(
     rf'"?(?P<path>[^,;|\t]*?\.(?:{"|".join(IMAGE_EXTENSIONS)}))"?(?:[\s,;|]+(?P<label>.*))?', re.I
 )
 
 
-def text_of(path: Path, encoding: str | None, option: str) -> str:
+def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
     """The text of a list, with names of columns. Raises UsageError."""
     kind = path.suffix.lower()
     if kind == ".parquet":
-        with failing(f"{path} cannot be read"):
+        with translate_errors(f"{path} cannot be read"):
             return _written(pq.read_table(path).to_pylist())
     if kind in (".jsonl", ".ndjson"):
-        objects = (_parsed(path, at, line, dict, "a JSON object") for at, line in lines(path))
+        objects = (
+            _parsed(path, at, line, dict, "a JSON object") for at, line in read_numbered_lines(path)
+        )
         return _written(objects)
-    text = read(path, encoding=encoding, option=option)
+    text = read_annotation_text(path, encoding=encoding, option=option)
     if kind == ".json":
         expected = "a list of objects, one an image"
         held = _parsed(path, 1, text, list, expected)
         if not all(isinstance(one, dict) for one in held):
-            raise malformed(path, 1, text, expected)
+            raise build_line_error(path, 1, text, expected)
         return _written(held)
     if kind in (".txt", ".lst"):
         said = [_LINE.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
@@ -91,9 +107,9 @@ def _parsed(path: Path, at: int, text: str, kind: type, expected: str) -> Any:
     try:
         held = json.loads(text)
     except (ValueError, RecursionError):
-        raise malformed(path, at, text, "JSON") from None
+        raise build_line_error(path, at, text, "JSON") from None
     if not isinstance(held, kind):
-        raise malformed(path, at, text, expected)
+        raise build_line_error(path, at, text, expected)
     return held
 
 
@@ -106,7 +122,7 @@ def _written(records: Iterable[Mapping[str, Any]]) -> str:
     for record in held:
         cells = (record.get(name) for name in names)
         table.writerow(
-            json.dumps(one, default=str) if isinstance(one, dict | list) else cell(one)
+            json.dumps(one, default=str) if isinstance(one, dict | list) else format_cell(one)
             for one in cells
         )
     return text.getvalue()
@@ -128,12 +144,12 @@ class SourceTable:
     separator: str
     header: int
     width: int
-    places: Mapping[str, int]
-    others: Mapping[str, int]
+    known_columns: Mapping[str, int]
+    other_columns: Mapping[str, int]
 
     def __iter__(self) -> Iterator[Row]:
         """Rows that are not empty, as wide as the header. Raises UsageError for others."""
-        found = rows(self.path, self.text, self.separator)
+        found = iter_csv_rows(self.path, self.text, self.separator)
         names = next(fields for at, fields in found if at == self.header)
         for at, fields in found:
             while len(fields) > self.width and not fields[-1]:
@@ -141,30 +157,32 @@ class SourceTable:
             if len(fields) != self.width:
                 shown = self.separator.join(fields)
                 told = ", ".join(name for name in names if name)
-                raise malformed(self.path, at, shown, f"{self.width} fields: {told}")
+                raise build_line_error(self.path, at, shown, f"{self.width} fields: {told}")
             if fields != names[: self.width]:  # again where files were put one behind the other
                 yield at, fields
 
 
-def rows(path: Path, text: str, separator: str) -> Iterator[Row]:
+def iter_csv_rows(path: Path, text: str, separator: str) -> Iterator[Row]:
     """Every row with something in it; quoted fields may hold line breaks. Raises UsageError."""
     reader = csv.reader(io.StringIO(text), delimiter=separator, skipinitialspace=True, strict=True)
     before = 0
     while True:
         try:
-            fields = [unquoted(found) for found in next(reader)]
+            fields = [strip_quotes(found) for found in next(reader)]
         except StopIteration:
             return
         except csv.Error as error:
             line = next(islice(io.StringIO(text), before, None), "")
             expected = f"fields whose quotes are closed, and doubled inside ({error})"
-            raise malformed(path, before + 1, line, expected) from None
+            raise build_line_error(path, before + 1, line, expected) from None
         if any(fields):
             yield before + 1, fields
         before = reader.line_num
 
 
-def table(path: Path, text: str, known: Mapping[str, Collection[str]], needed: str) -> SourceTable:
+def parse_source_table(
+    path: Path, text: str, known: Mapping[str, Collection[str]], needed: str
+) -> SourceTable:
     """The table of a text whose header has the column `needed`.
 
     `known`: names that a reader uses for columns, with other names of the same; letter case,
@@ -174,7 +192,7 @@ def table(path: Path, text: str, known: Mapping[str, Collection[str]], needed: s
     found: list[tuple[int, str, int, list[str]]] = []
     for separator in SEPARATORS:
         try:
-            for at, names in islice(rows(path, text, separator), LOOKED_AT):
+            for at, names in islice(iter_csv_rows(path, text, separator), LOOKED_AT):
                 if _place(names, needed, known[needed]):
                     found.append((len(names), separator, at, names))
                     break
@@ -182,7 +200,7 @@ def table(path: Path, text: str, known: Mapping[str, Collection[str]], needed: s
             continue
     if not found:
         first = next((line.strip() for line in io.StringIO(text) if line.strip()), "")
-        raise malformed(path, 1, first, f"names of columns, {needed} among them")
+        raise build_line_error(path, 1, first, f"names of columns, {needed} among them")
     _, separator, at, names = max(found, key=lambda one: one[0])
     while not names[-1]:
         names.pop()
@@ -191,20 +209,20 @@ def table(path: Path, text: str, known: Mapping[str, Collection[str]], needed: s
         fitting = _place(names, name, same)
         if len(fitting) > 1:
             two = " and ".join(repr(names[place]) for place in fitting[:2])
-            raise malformed(path, at, separator.join(names), f"one column {name}, not {two}")
+            raise build_line_error(path, at, separator.join(names), f"one column {name}, not {two}")
         if fitting:
             places[name] = fitting[0]
     others = {n: i for i, n in enumerate(names) if n and i not in places.values()}
     if len(others) + len(places) < sum(map(bool, names)):
-        raise malformed(path, at, separator.join(names), "names of columns, each once")
+        raise build_line_error(path, at, separator.join(names), "names of columns, each once")
     return SourceTable(path, text, separator, at, len(names), places, others)
 
 
 def _place(names: list[str], name: str, same: Collection[str]) -> list[int]:
     """Where a column is: under its very name, else under one that reads the same."""
-    alike = [letters(said) for said in names]
+    alike = [normalize_name(said) for said in names]
     return (
         [place for place, said in enumerate(names) if said == name]
-        or [place for place, said in enumerate(alike) if said == letters(name)]
+        or [place for place, said in enumerate(alike) if said == normalize_name(name)]
         or [place for place, said in enumerate(alike) if said in same]
     )

@@ -4,9 +4,20 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pipeline.data.packers import Entry, key_of
-from pipeline.data.packers.folder import folder, images_below, located, subfolders
-from pipeline.data.packers.lines import Keyed, box, choice, keyed, number, whole
+from pipeline.data.labels import parse_integer, parse_number
+from pipeline.data.packers import Entry, derive_key
+from pipeline.data.packers.folder import (
+    find_images_below,
+    list_subdirectories,
+    locate_in_distribution,
+    require_directory,
+)
+from pipeline.data.packers.lines import (
+    KeyedAnnotations,
+    box_from_xywh,
+    build_choice_parser,
+    read_keyed_annotations,
+)
 from pipeline.errors import UsageError
 
 
@@ -27,16 +38,16 @@ class VggFace2:
 
     def entries(self) -> Iterator[Entry]:
         """Split after split, person after person. Raises UsageError for what is wrong."""
-        root = folder(self.root)
+        root = require_directory(self.root)
         people = self._people(root)
         index = {person: label for label, person in enumerate(_in_order(people))}
         boxes = [self._boxes(root / path) for path in self.boxes]
         boxed = 0
         for split in self.splits:
-            for of_person in subfolders(folder(root / split, "source.splits")):
+            for of_person in list_subdirectories(require_directory(root / split, "source.splits")):
                 name, _, _, gender = people.of(of_person.name, str(of_person))
-                for image in images_below(of_person):
-                    key = key_of(f"{of_person.name}/{image}")
+                for image in find_images_below(of_person):
+                    key = derive_key(f"{of_person.name}/{image}")
                     found = next((held[key] for held in boxes if key in held), None)
                     boxed += found is not None
                     yield Entry.of_file(
@@ -44,7 +55,7 @@ class VggFace2:
                         key,
                         label=index[of_person.name],
                         split=split,
-                        boxes=() if found is None else (box(*found),),
+                        boxes=() if found is None else (box_from_xywh(*found),),
                         identity=of_person.name,
                         attributes={"name": name.replace("_", " "), "gender": gender},
                     )
@@ -57,24 +68,26 @@ class VggFace2:
 
     def class_names(self) -> list[str]:
         """Names of the people."""
-        people = self._people(folder(self.root))
+        people = self._people(require_directory(self.root))
         return [people.rows[person].values[0].replace("_", " ") for person in _in_order(people)]
 
-    def _people(self, root: Path) -> Keyed:
-        path = located(root, "identity_meta.csv", "meta")
+    def _people(self, root: Path) -> KeyedAnnotations:
+        path = locate_in_distribution(root, "identity_meta.csv", "meta")
         expected = "<id>, <name>, <number of images>, <1 train, 0 test>, <m or f>"
-        kinds = (str, whole, choice("0", "1"), choice("m", "f"))
-        return keyed(path, kinds, expected, header=True, comma=True)
+        kinds = (str, parse_integer, build_choice_parser("0", "1"), build_choice_parser("m", "f"))
+        return read_keyed_annotations(path, kinds, expected, header=True, comma=True)
 
     def _boxes(self, path: Path) -> Mapping[str, tuple[float, float, float, float]]:
         """Boxes by the keys of their images."""
         if not path.exists():
             raise UsageError(f"source.boxes: {path} does not exist; give [] for none")
         expected = "<id>/<image>,<x>,<y>,<width>,<height>"
-        rows = keyed(path, (number,) * 4, expected, header=True, comma=True).rows
-        return {key_of(name.replace("\\", "/")): row.values for name, row in rows.items()}
+        rows = read_keyed_annotations(
+            path, (parse_number,) * 4, expected, header=True, comma=True
+        ).rows
+        return {derive_key(name.replace("\\", "/")): row.values for name, row in rows.items()}
 
 
-def _in_order(people: Keyed) -> list[str]:
+def _in_order(people: KeyedAnnotations) -> list[str]:
     """Ids of those for training, then of the others."""
     return sorted(people.rows, key=lambda person: (people.rows[person].values[2] == "0", person))

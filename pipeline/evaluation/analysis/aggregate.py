@@ -10,41 +10,52 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from pipeline.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from pipeline.evaluation.analysis import paper_tables
-from pipeline.evaluation.analysis.best_method import BestMethod, Enough, enough, verdicts
-from pipeline.evaluation.analysis.comparisons import Comparisons, Judged, comparisons
-from pipeline.evaluation.analysis.judged_alike import PooledSeeds, pools
-from pipeline.evaluation.analysis.paper_tables import beside, published
-from pipeline.evaluation.analysis.sums import (
-    AUCS,
-    CURVES,
-    HIGHEST,
-    MEANS,
-    NORMALISED,
-    OF_CURVE,
-    PARTIAL,
-    PARTS,
-    REMOVED,
-    SCALARS,
-    GroupSums,
-    tallied,
+from pipeline.evaluation.analysis.best_method import (
+    BestMethod,
+    Sufficiency,
+    find_best_methods,
+    measure_sufficiency,
 )
-from pipeline.report import Name
+from pipeline.evaluation.analysis.comparison_groups import PooledSeeds, ScoredRows, find_seed_pools
+from pipeline.evaluation.analysis.comparisons import Comparisons, compare_methods
+from pipeline.evaluation.analysis.curve_sums import (
+    CORRECTNESS_NAMES,
+    CURVE_COLUMNS,
+    DEFAULT_MEASURE,
+    HIGHEST_COLUMNS,
+    MEAN_COLUMNS,
+    PARTIAL_COLUMNS,
+    REMOVAL_COLUMNS,
+    SCALAR_COLUMNS,
+    GroupSums,
+    accumulate_sums,
+)
+from pipeline.evaluation.analysis.paper_tables import (
+    build_published_columns,
+    collect_published_entries,
+)
+from pipeline.report import GroupName
 from pipeline.report.tables import Table
-from pipeline.statistics import DEFAULTS, Band, attributes, grouped
-from pipeline.statistics.attributes import extent
-from pipeline.statistics.bootstrap import units
-from pipeline.statistics.scan import StoredRows
+from pipeline.statistics import DEFAULTS, Band, attributes, group_rows
+from pipeline.statistics.attributes import get_value_range
+from pipeline.statistics.bootstrap import hash_units
+from pipeline.statistics.stored_rows import StoredRows
 from pipeline.storage import RunDir
-from pipeline.studies.titles import names
+from pipeline.studies.titles import build_group_names
 
-SHARES = {*AUCS, *HIGHEST, *REMOVED, "probability", "top1"}
+SHARES = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
 """What lies between 0 and 1, and so do its intervals."""
 EVERY = (0, 1, -1)
 """Of PARTS."""
-MISSED = tuple(name.replace("highest", "missed") for name in HIGHEST)
-SOMETIMES = (
-    *(f"{name}{end}" for name in (*HIGHEST, *REMOVED) for end in ("", "_low", "_high")),
+MISSED = tuple(name.replace("highest", "missed") for name in HIGHEST_COLUMNS)
+OBJECTIVE_SPECIFIC_COLUMNS = (
+    *(
+        f"{name}{end}"
+        for name in (*HIGHEST_COLUMNS, *REMOVAL_COLUMNS)
+        for end in ("", "_low", "_high")
+    ),
     *(*MISSED, "n_removed"),
 )
 """Columns of one objective alone."""
@@ -60,7 +71,7 @@ class GroupSummary:
     """
 
     summary: dict[str, Any]
-    name: Name
+    name: GroupName
     fraction_G: np.ndarray
     curves: Mapping[str, Band]
     subsets: Mapping[str, Mapping[str, Band]] = field(default_factory=dict)
@@ -68,7 +79,7 @@ class GroupSummary:
 
 
 @dataclass(frozen=True)
-class Summaries:
+class GroupSummarizer:
     """What the tallies of groups say; `group_N`, `unit_N`: the group and the unit of each row."""
 
     scan: StoredRows
@@ -80,7 +91,7 @@ class Summaries:
     def _rows(self, groups: Sequence[int], of: Sequence[int] = EVERY) -> np.ndarray:
         """Which rows of groups are ok and of so many PARTS."""
         mine_N = np.isin(self.group_N, groups) & self.scan.ok_N
-        return mine_N & np.isin(self.scan.right_N, of)
+        return mine_N & np.isin(self.scan.correct_N, of)
 
     def _band(self, groups: Sequence[int], of: Sequence[int] = EVERY) -> Band | None:
         """Of all columns; of seeds of one control together."""
@@ -89,7 +100,7 @@ class Summaries:
         if not parts:
             return None
         units = len(np.unique(self.unit_N[self._rows(groups, of)]))
-        return sum(parts[1:], parts[0]).band(units, self.settings["confidence"])
+        return sum(parts[1:], parts[0]).compute_band(units, self.settings["confidence"])
 
     def summary(self, i: int, key: Mapping[str, Any], title: str) -> dict[str, Any]:
         """A row of summary.parquet, without what is printed."""
@@ -103,53 +114,62 @@ class Summaries:
             "subset": self.settings["subset"],
             "n": int(good_N.sum()),
             "failed": int(every.sum() - good_N.sum()),
-            "measure": measures[0].as_py() if len(measures) else OF_CURVE,
+            "measure": measures[0].as_py() if len(measures) else DEFAULT_MEASURE,
         }
         whole = tally is not None and tally.whole and key["objective"] == "insertion"
         if whole and tally is not None:
             summary |= dict(zip(MISSED, tally.missed.tolist(), strict=True))
-        summary |= self._means([i], [name for name in SCALARS if whole or name not in HIGHEST])
-        summary |= {column: tally.mean(column) if tally else float("nan") for column in MEANS}
-        least, most = extent(summary["measure"])
+        summary |= self._means(
+            [i], [name for name in SCALAR_COLUMNS if whole or name not in HIGHEST_COLUMNS]
+        )
+        summary |= {
+            column: tally.mean(column) if tally else float("nan") for column in MEAN_COLUMNS
+        }
+        least, most = get_value_range(summary["measure"])
         summary["value_low"] = max(summary["value_low"], least)
         summary["value_high"] = min(summary["value_high"], most)
-        right = self.scan.right_N[good_N]
+        right = self.scan.correct_N[good_N]
         right = right[right >= 0]
         return summary | {"accuracy": float(right.mean()) if len(right) else float("nan")}
 
     def _means(self, groups: Sequence[int], names: Sequence[str]) -> dict[str, float]:
         """Columns of SCALARS with their bounds, the normalised area, and of deletion what changes
         the answer, with how many rows have these."""
-        band = self._band(groups) or Band.nothing(len(SCALARS))
+        band = self._band(groups) or Band.build_empty(len(SCALAR_COLUMNS))
         means: dict[str, float] = {}
         for name in names:
-            means |= _bounded(name, band, SCALARS.index(name))
+            means |= _bounded(name, band, SCALAR_COLUMNS.index(name))
         tallies = [self.tallies[i] for i in groups if i in self.tallies]
-        for name in PARTIAL:
+        for name in PARTIAL_COLUMNS:
             sums = [tally.partial[name] for tally in tallies if name in tally.partial]
             sums = [part for part in sums if part.n]
-            n, band = sum(part.n for part in sums), Band.nothing(1)
+            n, band = sum(part.n for part in sums), Band.build_empty(1)
             if sums:
                 units = min(n, len(np.unique(self.unit_N[self._rows(groups)])))
-                band = sum(sums[1:], sums[0]).band(units, self.settings["confidence"])
-            if name == NORMALISED:
+                band = sum(sums[1:], sums[0]).compute_band(units, self.settings["confidence"])
+            if name == NORMALISED_AUC:
                 means |= {"n_normalised": n} | _bounded(name, band, 0)
             elif n:
                 means |= _bounded(name, band, 0) | {"n_removed": n}
         return means
 
-    def group(self, summary: dict[str, Any], name: Name, groups: Sequence[int]) -> GroupSummary:
+    def group(
+        self, summary: dict[str, Any], name: GroupName, groups: Sequence[int]
+    ) -> GroupSummary:
         """With its curves."""
         grid_G = np.linspace(0, 1, self.settings["grid"])
-        subsets = {PARTS[part]: self._curves(groups, [part]) for part in (1, 0)}
+        subsets = {CORRECTNESS_NAMES[part]: self._curves(groups, [part]) for part in (1, 0)}
         return GroupSummary(
             summary=summary,
             name=name,
             fraction_G=grid_G,
-            curves=self._curves(groups) or dict.fromkeys(CURVES, Band.nothing(len(grid_G))),
+            curves=self._curves(groups)
+            or dict.fromkeys(CURVE_COLUMNS, Band.build_empty(len(grid_G))),
             subsets={part: curves for part, curves in subsets.items() if curves},
             counts={
-                PARTS[part]: len(np.unique(self.scan.image_N[self._rows(groups, [part])]))
+                CORRECTNESS_NAMES[part]: len(
+                    np.unique(self.scan.image_N[self._rows(groups, [part])])
+                )
                 for part in (1, 0)
             },
         )
@@ -157,8 +177,8 @@ class Summaries:
     def _curves(self, groups: Sequence[int], of: Sequence[int] = EVERY) -> dict[str, Band]:
         """Nothing of no images."""
         band, points, curves = self._band(groups, of), self.settings["grid"], {}
-        for j, name in enumerate(CURVES if band else ()):
-            first = len(SCALARS) + j * points
+        for j, name in enumerate(CURVE_COLUMNS if band else ()):
+            first = len(SCALAR_COLUMNS) + j * points
             sides = {side: y_K[first : first + points] for side, y_K in vars(band).items()}
             if name in SHARES:
                 sides = {side: y_G.clip(0, 1) for side, y_G in sides.items()}
@@ -180,7 +200,7 @@ class Summaries:
                 "seeds": len(groups),
                 "n": len(np.unique(self.scan.image_N[self._rows(groups)])),
             }
-            summary |= self._means(groups, [*AUCS, "value"])
+            summary |= self._means(groups, [*AUC_COLUMNS, "value"])
             pooled.append(self.group(summary, pool.name, groups))
         return pooled
 
@@ -194,48 +214,50 @@ def _bounded(name: str, band: Band, place: int) -> dict[str, float]:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Aggregate:
+class CurvesAggregate:
     """All groups of a run, in order of labels and objective, and the rows that they stand on;
     `names` by fingerprint; `papers`: tables as papers print them; `pools`: groups of the seeds of
     one control together, by the fingerprints that they hold; `compared`: methods against each
     other, and `verdicts`: who wins; `enough`: how few players decide."""
 
     groups: list[GroupSummary]
-    names: Mapping[str, Name]
-    scan: StoredRows
-    papers: list[Table]
+    names: Mapping[str, GroupName]
+    stored_rows: StoredRows
+    paper_tables: list[Table]
     pools: Mapping[tuple[str, ...], list[GroupSummary]]
-    compared: Comparisons
+    comparisons: Comparisons
     verdicts: list[BestMethod]
-    enough: list[Enough]
+    sufficiency: list[Sufficiency]
 
 
-def aggregate(run: RunDir, settings: Mapping[str, Any]) -> Aggregate:
+def aggregate_curves(run: RunDir, settings: Mapping[str, Any]) -> CurvesAggregate:
     """Group the rows of a run and compute each group's statistics.
 
     Raises UsageError for a run without rows to stand on.
     """
     settings = DEFAULTS | dict(settings)
-    scan = StoredRows.of(run)
-    scan = scan.only(attributes.chosen(run, scan.rows, settings["subset"], settings["plugins"]))
+    scan = StoredRows.read(run)
+    scan = scan.select(
+        attributes.select_subset(run, scan.rows, settings["subset"], settings["plugins"])
+    )
     cluster_N, unit_N = _units(scan, settings)
-    keys, group_N = grouped(scan.rows, "objective")
+    keys, group_N = group_rows(scan.rows, "objective")
     labels = [tuple(map(str, key.values())) for key in keys]
     order = sorted(range(len(keys)), key=labels.__getitem__)
     keys, group_N = [keys[i] for i in order], np.argsort(order)[group_N]
-    provenance = run.metadata()
-    named = names(keys, provenance)
+    provenance = run.read_all_metadata()
+    named = build_group_names(keys, provenance)
     objectives = {i: key["objective"] for i, key in enumerate(keys)}
-    tallies, values_N = tallied(scan, group_N, unit_N, objectives, settings)
-    summaries = Summaries(scan, group_N, unit_N, tallies, settings)
-    printed = published(provenance)
+    tallies, values_N = accumulate_sums(scan, group_N, unit_N, objectives, settings)
+    summaries = GroupSummarizer(scan, group_N, unit_N, tallies, settings)
+    printed = collect_published_entries(provenance)
     groups: dict[tuple[str, str], GroupSummary] = {}
     for i, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
         summary = summaries.summary(i, key, named[fingerprint].title)
-        summary |= beside(printed.get(fingerprint, {}), objective)
+        summary |= build_published_columns(printed.get(fingerprint, {}), objective)
         groups[fingerprint, objective] = summaries.group(summary, named[fingerprint], [i])
-    judged = Judged(
+    judged = ScoredRows(
         scan=scan,
         keys=keys,
         names=named,
@@ -244,22 +266,22 @@ def aggregate(run: RunDir, settings: Mapping[str, Any]) -> Aggregate:
         value_N=values_N,
         cluster_N=cluster_N,
         unit_N=unit_N,
-        pools=pools(keys, named, provenance),
+        pools=find_seed_pools(keys, named, provenance),
         quantity=settings["quantity"],
         provenance=provenance,
         plugins=settings["plugins"],
     )
-    compared = comparisons(judged, settings)
+    compared = compare_methods(judged, settings)
     forwards = {f: g.summary["evaluations"] for (f, o), g in groups.items() if o == "insertion"}
-    return Aggregate(
+    return CurvesAggregate(
         groups=list(groups.values()),
         names=named,
-        scan=scan,
-        papers=paper_tables.tables(groups, provenance),
+        stored_rows=scan,
+        paper_tables=paper_tables.build_paper_tables(groups, provenance),
         pools={pool.fingerprints: summaries.pool(pool, keys) for pool in judged.pools},
-        compared=compared,
-        verdicts=verdicts(compared, settings["confidence"]),
-        enough=enough(judged, forwards),
+        comparisons=compared,
+        verdicts=find_best_methods(compared, settings["confidence"]),
+        sufficiency=measure_sufficiency(judged, forwards),
     )
 
 
@@ -267,8 +289,8 @@ def _units(scan: StoredRows, settings: Mapping[str, Any]) -> tuple[np.ndarray, n
     """Cluster of each row by a code (its image, unless images are clustered), and its unit."""
     if settings["cluster"] is None:
         images, place_N = np.unique(scan.image_N, return_inverse=True)
-        return scan.image_N, units(scan.names(images))[place_N]
-    values = attributes.values(
+        return scan.image_N, hash_units(scan.get_image_names(images))[place_N]
+    values = attributes.read_attribute(
         scan.run, scan.rows, settings["cluster"], "cluster", settings["plugins"]
     )
     # an image that belongs to no cluster is one of its own
@@ -276,9 +298,9 @@ def _units(scan: StoredRows, settings: Mapping[str, Any]) -> tuple[np.ndarray, n
     code_N = np.array([code.get(value, -1) for value in values])
     cluster_N = np.where(code_N < 0, code_N.max() + 1 + scan.image_N, code_N)
     _, first, place_N = np.unique(cluster_N, return_index=True, return_inverse=True)
-    images = scan.names(scan.image_N[first])
+    images = scan.get_image_names(scan.image_N[first])
     clusters = [
         (settings["cluster"], values[row]) if values[row] is not None else image
         for row, image in zip(first.tolist(), images, strict=True)
     ]
-    return cluster_N, units(clusters)[place_N]
+    return cluster_N, hash_units(clusters)[place_N]

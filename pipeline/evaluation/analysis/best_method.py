@@ -11,20 +11,20 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.evaluation.analysis.comparisons import FEW, Comparisons
-from pipeline.evaluation.analysis.judged_alike import (
-    ALIKE,
+from pipeline.evaluation.analysis.comparison_groups import (
+    GROUP_LABELS,
     ComparisonGroup,
-    Judged,
-    comparison_groups,
+    ScoredRows,
+    build_comparison_groups,
 )
-from pipeline.evaluation.analysis.sums import floats
-from pipeline.metrics.direction import most_first
-from pipeline.report.tables import interval, number, visible
-from pipeline.statistics.attributes import judges
-from pipeline.statistics.certainty import least
-from pipeline.statistics.scan import StoredRows
-from pipeline.studies.titles import HEADS, short
+from pipeline.evaluation.analysis.comparisons import TOO_FEW_IMAGES, Comparisons
+from pipeline.evaluation.analysis.curve_sums import to_float_array
+from pipeline.metrics.direction import is_most_important_first
+from pipeline.report.tables import choose_number_format, format_interval, format_number
+from pipeline.statistics.attributes import read_metric_directions
+from pipeline.statistics.certainty import get_min_sample_size
+from pipeline.statistics.stored_rows import StoredRows
+from pipeline.studies.titles import LABEL_HEADINGS, shorten_title
 
 Row = Mapping[str, Any]
 NAMED = 3
@@ -41,16 +41,16 @@ class Rival:
     difference: float
     low: float
     high: float
-    behind: int
+    n_worse: int
     n: int
     tied: bool
-    more: int | None
+    more_images: int | None
 
     @property
-    def ahead(self) -> str:
+    def difference_text(self) -> str:
         """The difference with its interval."""
         bounds = {"by": self.difference, "by_low": self.low, "by_high": self.high}
-        return interval(bounds, "by")
+        return format_interval(bounds, "by")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,95 +60,107 @@ class BestMethod:
     little to say anything of further images, empty where it is enough; `marks`: "best" or "tie" by
     fingerprint."""
 
-    where: str
+    group_label: str
     objective: str
     measure: str
     more_is_better: bool
     title: str
-    area: float
+    mean: float
     n: int
-    sure: float
-    few: str
+    probability_best: float
+    too_few_note: str
     rivals: Sequence[Rival]
     marks: Mapping[str, str]
 
     @property
-    def tied(self) -> Sequence[Rival]:
+    def tied_rivals(self) -> Sequence[Rival]:
         """Those that cannot be told apart from it."""
         return [rival for rival in self.rivals if rival.tied]
 
     @property
-    def level(self) -> str:
+    def equal_rivals_text(self) -> str:
         """Those whose mean on these images is the same."""
         return ", ".join(rival.title for rival in self.rivals if rival.difference == 0)
 
     @property
     def outcome(self) -> str:
         """What is said of the method that is ahead, in words that follow its name."""
-        if self.level:
-            also = ", ".join(rival.title for rival in self.tied if rival.difference)
-            more = self.few or (also and f"nor can it be told apart from {also}")
-            return f"is no better than {self.level} on these images{more and f'; {more}'}"
-        if self.few:
-            return f"is ahead on these images alone; {self.few}"
+        if self.equal_rivals_text:
+            also = ", ".join(rival.title for rival in self.tied_rivals if rival.difference)
+            more = self.too_few_note or (also and f"nor can it be told apart from {also}")
+            return (
+                f"is no better than {self.equal_rivals_text} on these images{more and f'; {more}'}"
+            )
+        if self.too_few_note:
+            return f"is ahead on these images alone; {self.too_few_note}"
         behind = [rival.title for rival in self.rivals if not rival.tied]
-        if not self.tied:
+        if not self.tied_rivals:
             few = len(behind) <= NAMED
             return f"is better than {_listed(behind) if few else f'all {len(behind)} others'}"
         better = f"is better than {_listed(behind)}" if behind else "is ahead on these images"
-        ties = _listed([rival.title for rival in self.tied])
+        ties = _listed([rival.title for rival in self.tied_rivals])
         return f"{better}, but cannot be told apart from {ties} yet"
 
     @property
-    def settled(self) -> str:
+    def more_images_text(self) -> str:
         """What would probably tell it from the next best, where that is open."""
         next = self.rivals[0]
-        if not (next.tied and next.difference and next.more):
+        if not (next.tied and next.difference and next.more_images):
             return ""
-        return f"About {rounded(next.more):,} more images would settle it."
+        return f"About {round_to_two_digits(next.more_images):,} more images would settle it."
 
     @property
-    def by(self) -> str:
+    def lead_text(self) -> str:
         """How far it is ahead of the next best, if it is."""
         next = self.rivals[0]
-        return "" if self.level else f"ahead of {next.title}, the next best, by {next.ahead}"
+        return (
+            ""
+            if self.equal_rivals_text
+            else f"ahead of {next.title}, the next best, by {next.difference_text}"
+        )
 
     @property
-    def value(self) -> str:
+    def mean_text(self) -> str:
         """What it reaches."""
-        return number(self.area, visible([self.area], ".3f"))
+        return format_number(self.mean, choose_number_format([self.mean], ".3f"))
 
     @property
-    def place(self) -> str:
+    def context(self) -> str:
         """Where it is the best."""
         measure = "" if self.measure == "auc_probability" else self.measure
-        return ", ".join(filter(None, (self.objective, measure, self.where)))
+        return ", ".join(filter(None, (self.objective, measure, self.group_label)))
 
     @property
     def text(self) -> str:
         """All of it in a line."""
-        sentence = "; ".join(filter(None, (self.outcome, self.by)))
-        said = f"{self.place}, {self.rivals[0].n} images: {self.title} {sentence}"
-        return f"{said}. {self.settled}" if self.settled else said
+        sentence = "; ".join(filter(None, (self.outcome, self.lead_text)))
+        said = f"{self.context}, {self.rivals[0].n} images: {self.title} {sentence}"
+        return f"{said}. {self.more_images_text}" if self.more_images_text else said
 
 
-def verdicts(compared: Comparisons, confidence: float = 0.95) -> list[BestMethod]:
+def find_best_methods(compared: Comparisons, confidence: float = 0.95) -> list[BestMethod]:
     """Of each group of several methods, and each objective, insertion first."""
     groups: dict[tuple[Any, ...], list[Row]] = {}
     for row in compared.comparisons:
         if row["chosen"]:
-            groups.setdefault(tuple(row[c] for c in ALIKE), []).append(row)
+            groups.setdefault(tuple(row[c] for c in GROUP_LABELS), []).append(row)
     varying = [
-        i for i, c in enumerate(ALIKE) if c in HEADS and len({group[i] for group in groups}) > 1
+        i
+        for i, c in enumerate(GROUP_LABELS)
+        if c in LABEL_HEADINGS and len({group[i] for group in groups}) > 1
     ]
-    stands = {(*(row[c] for c in ALIKE), row["fingerprint"]): row for row in compared.standings}
+    stands = {
+        (*(row[c] for c in GROUP_LABELS), row["fingerprint"]): row for row in compared.standings
+    }
     best_methods = []
     for group, rows in groups.items():
-        where = ", ".join(f"{HEADS[ALIKE[i]]} {group[i]}" for i in varying)
+        where = ", ".join(f"{LABEL_HEADINGS[GROUP_LABELS[i]]} {group[i]}" for i in varying)
         best = stands[*group, rows[0]["against_fingerprint"]]
         varied = [str(group[i]) for i in varying]
-        named = [dict(row) | {"method": short(row["method"], varied)} for row in (best, *rows)]
-        best_methods.append(_verdict(where, named[0], named[1:], least(confidence)))
+        named = [
+            dict(row) | {"method": shorten_title(row["method"], varied)} for row in (best, *rows)
+        ]
+        best_methods.append(_verdict(where, named[0], named[1:], get_min_sample_size(confidence)))
     return sorted(best_methods, key=lambda verdict: verdict.objective != "insertion")
 
 
@@ -156,15 +168,17 @@ def _verdict(where: str, best: Row, rows: Sequence[Row], least: int) -> BestMeth
     rivals = sorted(((_rival(row), row) for row in rows), key=lambda pair: pair[0].difference)
     ties = {row["fingerprint"]: "tie" for rival, row in rivals if rival.tied}
     return BestMethod(
-        where=where,
+        group_label=where,
         objective=best["objective"],
         measure=best["measure"] if best["quantity"] == "value" else best["quantity"],
         more_is_better=best["more_is_better"],
         title=best["method"],
-        area=best["mean"],
+        mean=best["mean"],
         n=best["n"],
-        sure=best["probability_best"],
-        few=_few(rows, least) if all(row["verdict"] == FEW for row in rows) else "",
+        probability_best=best["probability_best"],
+        too_few_note=_few(rows, least)
+        if all(row["verdict"] == TOO_FEW_IMAGES for row in rows)
+        else "",
         rivals=[rival for rival, _ in rivals],
         marks={best["fingerprint"]: "best"} | ties,
     )
@@ -185,10 +199,10 @@ def _rival(row: Row) -> Rival:
         difference=difference,
         low=low,
         high=high,
-        behind=row["worse"],
+        n_worse=row["worse"],
         n=row["n"],
         tied=row["verdict"] != "worse",
-        more=row["more_images"],
+        more_images=row["more_images"],
     )
 
 
@@ -197,26 +211,26 @@ def _listed(names: Sequence[str]) -> str:
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 
-def rounded(count: int) -> int:
+def round_to_two_digits(count: int) -> int:
     """To two digits."""
     return round(count, 2 - len(str(count))) if count >= 100 else count
 
 
 @dataclass(frozen=True, kw_only=True)
-class Finder:
+class MethodCost:
     """A method, or the seeds of one: players that it needs and forwards that it takes, means over
     images; a `control` asks the model nothing; `name`: its title less what its place tells."""
 
     title: str
     name: str
     fingerprints: Sequence[str]
-    needed: float
+    players_needed: float
     forwards: float
-    control: bool
+    is_control: bool
 
 
 @dataclass(frozen=True, kw_only=True)
-class Enough:
+class Sufficiency:
     """Of methods judged alike, those that need the fewest players first, by the `common` images
     that all of them saw; the `best` of them needs the fewest and knows the model, if one does.
 
@@ -225,63 +239,63 @@ class Enough:
     model gives.
     """
 
-    where: str
-    answer: str
-    players: str
-    needed: int
-    of: int
+    group_label: str
+    answer_noun: str
+    players_noun: str
+    players_needed: int
+    n_players: int
     n: int
-    common: int
-    finders: Sequence[Finder]
-    best: Finder
+    n_common: int
+    methods: Sequence[MethodCost]
+    best: MethodCost
 
     @property
     def text(self) -> str:
         """In a line."""
-        said = f"{self.needed} of {self.of} {self.players} {'is' if self.needed == 1 else 'are'}"
-        return (
-            f"{said if self.needed else 'An empty picture is'} enough for the model's {self.answer}"
-        )
+        said = f"{self.players_needed} of {self.n_players} {self.players_noun} {'is' if self.players_needed == 1 else 'are'}"
+        return f"{said if self.players_needed else 'An empty picture is'} enough for the model's {self.answer_noun}"
 
 
-def enough(judged: Judged, forwards: Mapping[str, float]) -> list[Enough]:
+def measure_sufficiency(judged: ScoredRows, forwards: Mapping[str, float]) -> list[Sufficiency]:
     """Wherever players appear in a method's order until the prediction is there; `forwards`: of an
     image, by fingerprint."""
     needed_N, players_N = _needed(judged.scan)
-    declared, groups = judges(judged.provenance, judged.plugins), []
-    for group in comparison_groups(replace(judged, value_N=needed_N)):
+    declared, groups = read_metric_directions(judged.provenance, judged.plugins), []
+    for group in build_comparison_groups(replace(judged, value_N=needed_N)):
         said, measure = declared.get(group.members[0].fingerprints[0]), str(group.labels["measure"])
         # judges that take a step a player, most important first
         steps = not str(group.labels["judge"] or "").startswith("pixel_steps")
-        if group.whole_n.any() and steps and most_first(measure, "insertion", said):
+        if group.complete_n.any() and steps and is_most_important_first(measure, "insertion", said):
             groups.append(group)
-    varying = [c for c in ALIKE if c in HEADS and len({g.labels[c] for g in groups}) > 1]
+    varying = [
+        c for c in GROUP_LABELS if c in LABEL_HEADINGS and len({g.labels[c] for g in groups}) > 1
+    ]
     answers = any(made["config"].get("answer") for made in judged.provenance)
     found = []
     for group in groups:
         told = {c: str(group.labels[c]) for c in varying}
         finders = _finders(group, forwards, list(told.values()))
         # the one that needs the fewest and knows the model, if one does
-        prices = [(one.control, one.needed, one.forwards) for one in finders]
+        prices = [(one.is_control, one.players_needed, one.forwards) for one in finders]
         place = prices.index(min(prices))
         value_n = np.sort(group.value_nM[:, place])
         value_n = value_n[np.isfinite(value_n)]
         made_by = group.members[place].fingerprints
         mine = [i for i, key in enumerate(judged.keys) if key["fingerprint"] in made_by]
         grid = str(group.labels["players"]).startswith(("grid", "patch"))
-        one = Enough(
-            where=", ".join(f"{HEADS[c]} {value}" for c, value in told.items()),
-            answer="answer" if answers else "decision",
-            players="patches" if grid else "regions",
-            needed=int(value_n[len(value_n) // 2]),
-            of=int(np.nanmedian(players_N[np.isin(judged.group_N, mine)])),
+        one = Sufficiency(
+            group_label=", ".join(f"{LABEL_HEADINGS[c]} {value}" for c, value in told.items()),
+            answer_noun="answer" if answers else "decision",
+            players_noun="patches" if grid else "regions",
+            players_needed=int(value_n[len(value_n) // 2]),
+            n_players=int(np.nanmedian(players_N[np.isin(judged.group_N, mine)])),
             n=len(value_n),
-            common=int(group.whole_n.sum()),
-            finders=sorted(finders, key=lambda one: (one.needed, one.forwards)),
+            n_common=int(group.complete_n.sum()),
+            methods=sorted(finders, key=lambda one: (one.players_needed, one.forwards)),
             best=finders[place],
         )
         found.append(one)
-    return sorted(found, key=lambda one: -len(one.finders))
+    return sorted(found, key=lambda one: -len(one.methods))
 
 
 def _needed(scan: StoredRows) -> tuple[np.ndarray, np.ndarray]:
@@ -292,9 +306,9 @@ def _needed(scan: StoredRows) -> tuple[np.ndarray, np.ndarray]:
     inserted = pc.equal(rows["objective"].cast(pa.string()), "insertion")
     mine_N = scan.ok_N & np.asarray(pc.and_not(inserted, other))
     players_N, numbers = needed_N.copy(), np.flatnonzero(mine_N)
-    for places, table in scan.only(mine_N).batches(("flip", "n_players", "order")):
-        flip_n, players_n = floats(table["flip"]), floats(table["n_players"])
-        beyond_n = flip_n > floats(pc.list_value_length(table["order"]))
+    for places, table in scan.select(mine_N).read_batches(("flip", "n_players", "order")):
+        flip_n, players_n = to_float_array(table["flip"]), to_float_array(table["n_players"])
+        beyond_n = flip_n > to_float_array(pc.list_value_length(table["order"]))
         needed_N[numbers[places]] = np.where(beyond_n, players_n, flip_n)
         players_N[numbers[places]] = players_n
     return needed_N, players_N
@@ -302,16 +316,16 @@ def _needed(scan: StoredRows) -> tuple[np.ndarray, np.ndarray]:
 
 def _finders(
     group: ComparisonGroup, forwards: Mapping[str, float], told: Sequence[str]
-) -> list[Finder]:
+) -> list[MethodCost]:
     """In the order of the group's methods."""
     return [
-        Finder(
+        MethodCost(
             title=member.name.title,
-            name=short(member.name.title, told),
+            name=shorten_title(member.name.title, told),
             fingerprints=member.fingerprints,
-            needed=float(group.value_nM[group.whole_n, i].mean()),
+            players_needed=float(group.value_nM[group.complete_n, i].mean()),
             forwards=float(np.mean([forwards[f] for f in member.fingerprints])),
-            control=member.control,
+            is_control=member.is_control,
         )
         for i, member in enumerate(group.members)
     ]

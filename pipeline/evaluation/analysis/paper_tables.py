@@ -12,17 +12,17 @@ from typing import Any
 import numpy as np
 
 from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.sums import BUDGETS
+from pipeline.evaluation.analysis.curve_sums import AREA_BUDGETS_PERCENT
 from pipeline.game import OBJECTIVES
 from pipeline.report.tables import Table
 
-NUMBERS = {"insertion": 1, "deletion": 1, "highest": len(BUDGETS)}
+NUMBERS = {"insertion": 1, "deletion": 1, "highest": len(AREA_BUDGETS_PERCENT)}
 """What an entry may state beside its `source`: areas of both curves, highest confidence within each
 budget; and as `cells` numbers by the heads of a `table`."""
 
-PUBLISHED = (
+PUBLISHED_COLUMNS = (
     "published_auc_probability",
-    *(f"published_highest_{budget}" for budget in BUDGETS),
+    *(f"published_highest_{budget}" for budget in AREA_BUDGETS_PERCENT),
     "published_source",
 )
 """Columns of a summary."""
@@ -51,7 +51,9 @@ def check_published(given: Mapping[str, Any]) -> None:
                 raise UsageError(f"published.{method}.cells.{head}={value!r}: give a number")
 
 
-def published(provenance: Sequence[Mapping[str, Any]]) -> dict[str, Mapping[str, Any]]:
+def collect_published_entries(
+    provenance: Sequence[Mapping[str, Any]],
+) -> dict[str, Mapping[str, Any]]:
     """Entries of `published` by fingerprint; the last part that has one counts."""
     by_print = {}
     for made in provenance:
@@ -62,13 +64,13 @@ def published(provenance: Sequence[Mapping[str, Any]]) -> dict[str, Mapping[str,
     return by_print
 
 
-def beside(entry: Mapping[str, Any], objective: str) -> dict[str, Any]:
+def build_published_columns(entry: Mapping[str, Any], objective: str) -> dict[str, Any]:
     """Columns of PUBLISHED, those that the entry states for an objective."""
     highest = entry.get("highest") if objective == "insertion" else None
     stated = (entry.get(objective), *(highest or ()))
     columns = {
         name: float(number)
-        for name, number in zip(PUBLISHED, stated, strict=False)
+        for name, number in zip(PUBLISHED_COLUMNS, stated, strict=False)
         if number is not None
     }
     if columns and entry.get("source"):
@@ -80,7 +82,7 @@ def _is_share(number: Any) -> bool:
     return isinstance(number, int | float) and 0 <= number <= 1
 
 
-def concerns(given: Any, methods: Sequence[str]) -> bool:
+def has_row_for_methods(given: Any, methods: Sequence[str]) -> bool:
     """Whether a table has a row of any of these methods: an experiment's says nothing of others
     that were chosen in place of its own."""
     rows = given.get("rows") if isinstance(given, Mapping) else None
@@ -88,7 +90,7 @@ def concerns(given: Any, methods: Sequence[str]) -> bool:
     return not named or any(method in methods for row in named for method in _methods(row))
 
 
-def check(given: Mapping[str, Any] | None, methods: Sequence[str]) -> None:
+def check_table(given: Mapping[str, Any] | None, methods: Sequence[str]) -> None:
     """Raise UsageError for what the setting cannot hold, and for one without a row of `methods`.
     Some of its methods may be left out: so are their rows."""
     if not given:
@@ -98,7 +100,7 @@ def check(given: Mapping[str, Any] | None, methods: Sequence[str]) -> None:
     for row in given["rows"]:
         if not isinstance(row, Mapping) or set(row) != {"method", "name"}:
             raise UsageError(f"table.rows: {row} is no {{method, name}}")
-    if not concerns(given, methods):
+    if not has_row_for_methods(given, methods):
         named = ", ".join(method for row in given["rows"] for method in _methods(row))
         raise UsageError(f"table.rows: {named}: none of these is among the methods")
     for column in given["columns"]:
@@ -113,7 +115,7 @@ def check(given: Mapping[str, Any] | None, methods: Sequence[str]) -> None:
             raise UsageError(f"table.columns: {column['read']}: no fraction after the @")
 
 
-def tables(
+def build_paper_tables(
     groups: Mapping[tuple[str, str], Any], provenance: Sequence[Mapping[str, Any]]
 ) -> list[Table]:
     """Every table that parts ask for, by title; `groups`: each GroupSummary by fingerprint and

@@ -11,9 +11,9 @@ from matplotlib.figure import Figure
 from PIL import Image
 
 from pipeline.errors import UsageError
-from pipeline.evaluation.report.gallery_tiles import caption, heat_of, in_order
-from pipeline.report import Exhibit, Name, figures
-from pipeline.report.gallery import Gallery, Photographs, Record
+from pipeline.evaluation.report.gallery_tiles import compute_row_heatmap, format_caption, sort_rows
+from pipeline.report import GalleryEntry, GroupName, figures
+from pipeline.report.gallery import Gallery, GalleryRow, RunImageReader
 from pipeline.storage import RunDir
 
 COLUMNS = 4
@@ -30,21 +30,25 @@ PICKS = 12
 """Players of an order that are named."""
 
 
-def pictures(records: Sequence[Record], photographs: Photographs) -> Iterable[Mapping[str, Any]]:
+def build_panels(
+    records: Sequence[GalleryRow], photographs: RunImageReader
+) -> Iterable[Mapping[str, Any]]:
     """The photograph, then each order over it."""
-    said = ", ".join(f"{word} {name}" for word, name in photographs.classes(records[0]).items())
+    said = ", ".join(
+        f"{word} {name}" for word, name in photographs.format_row_classes(records[0]).items()
+    )
     yield {"title": records[0]["key"], "caption": said, "picture_HWC": photographs.pixels_HWC}
-    for row in in_order(records):
-        heat_HW = heat_of(row)[photographs.regions(row)]
+    for row in sort_rows(records):
+        heat_HW = compute_row_heatmap(row)[photographs.compute_regions(row)]
         yield {
             "title": f"{row['title']}, {row['objective']}",
-            "caption": caption(row),
-            "picture_HWC": figures.lit(photographs.pixels_HWC, heat_HW),
+            "caption": format_caption(row),
+            "picture_HWC": figures.highlight_image(photographs.pixels_HWC, heat_HW),
             "row": row,
         }
 
 
-def figure(exhibit: Exhibit) -> Figure:
+def draw_image_figure(exhibit: GalleryEntry) -> Figure:
     """All views of an image, and the curves that it has."""
     items = [item for view in exhibit.views for item in view.items]
     rows = [item["row"] for item in items if "row" in item and item["row"]["probability"]]
@@ -70,9 +74,11 @@ def figure(exhibit: Exhibit) -> Figure:
     return whole
 
 
-def _curves(below: Any, rows: Sequence[Record], objectives: Sequence[str]) -> None:
+def _curves(below: Any, rows: Sequence[GalleryRow], objectives: Sequence[str]) -> None:
     titles = list(dict.fromkeys(row["title"] for row in rows))
-    looks = figures.styles([Name(method=title, variant="", model="") for title in titles])
+    looks = figures.assign_line_styles(
+        [GroupName(method=title, variant="", model="") for title in titles]
+    )
     by_title = dict(zip(titles, looks, strict=True))
     panels = below.subplots(1, len(objectives), squeeze=False, sharey=True)[0]
     for panel, objective in zip(panels, objectives, strict=True):
@@ -86,8 +92,8 @@ def _curves(below: Any, rows: Sequence[Record], objectives: Sequence[str]) -> No
     panels[0].set_ylabel("probability of the target")
 
 
-def samples(
-    run: RunDir, names: Mapping[str, Name], plugins: Sequence[str], limit: int
+def build_tracker_samples(
+    run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str], limit: int
 ) -> Iterator[dict[str, Any]]:
     """Rows of the first images: photograph, order (bright first, as text too), areas.
 
@@ -98,11 +104,11 @@ def samples(
         address = row["fingerprint"]
         if address not in names or not row["order"]:
             continue
-        photographs = gallery.photographs(row)
+        photographs = gallery.get_image_reader(row)
         try:
             photographs.read(row["shard"], row["key"])
             pixels_HWC = photographs.pixels_HWC
-            drawn_HWC = _drawn(pixels_HWC, photographs.regions(row), row["order"])
+            drawn_HWC = _drawn(pixels_HWC, photographs.compute_regions(row), row["order"])
         except UsageError:
             raise
         except (ValueError, OSError):
@@ -119,7 +125,7 @@ def samples(
 
 def _rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
     """Good rows of the first `limit` images of the first part, from all parts; by image."""
-    (first,) = run.each((*PLACE, "status"), lambda _, table: table, run.sealed()[:1])
+    (first,) = run.map_part_tables((*PLACE, "status"), lambda _, table: table, run.list_parts()[:1])
     places = {
         tuple(row.values())
         for row in first.filter(pc.equal(first["status"], "ok")).select(PLACE).to_pylist()
@@ -134,7 +140,7 @@ def _rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
         ]
 
     columns = (*PLACE, "status", "fingerprint", "method", *SAID[1:], *JUDGED, "order", "regions")
-    rows = [row for part in run.each(columns, mine) for row in part]
+    rows = [row for part in run.map_part_tables(columns, mine) for row in part]
     return sorted(rows, key=lambda row: [str(row[c]) for c in (*PLACE, "method", "objective")])
 
 
@@ -142,7 +148,7 @@ def _drawn(pixels_HWC: np.ndarray, regions_HW: np.ndarray, order: Sequence[int])
     """The photograph, each player the brighter the earlier it was picked."""
     rank_N = np.full(int(regions_HW.max()) + 1, len(order))
     rank_N[list(order)] = np.arange(len(order))
-    return figures.lit(pixels_HWC, 1 - rank_N[regions_HW] / max(1, len(order)))
+    return figures.highlight_image(pixels_HWC, 1 - rank_N[regions_HW] / max(1, len(order)))
 
 
 def _thumbnail(pixels_HWC: np.ndarray) -> np.ndarray:

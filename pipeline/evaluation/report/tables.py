@@ -5,23 +5,33 @@ from typing import Any
 
 import pyarrow.compute as pc
 
-from pipeline.evaluation.analysis.aggregate import Aggregate
-from pipeline.evaluation.analysis.judged_alike import ALIKE
-from pipeline.evaluation.analysis.sums import BUDGETS, LITTLE, OF_CURVE
+from pipeline.evaluation.analysis.aggregate import CurvesAggregate
+from pipeline.evaluation.analysis.comparison_groups import GROUP_LABELS
+from pipeline.evaluation.analysis.curve_sums import (
+    AREA_BUDGETS_PERCENT,
+    DEFAULT_MEASURE,
+    SMALL_AREA_PERCENT,
+)
 from pipeline.game import OBJECTIVES
-from pipeline.report.tables import Table, counted, interval, number, slug
-from pipeline.studies.titles import HEADS, varied
+from pipeline.report.tables import (
+    Table,
+    format_image_count,
+    format_interval,
+    format_number,
+    slugify,
+)
+from pipeline.studies.titles import LABEL_HEADINGS, find_varying_labels
 
 Summary = Mapping[str, Any]
 
 
-def areas(summaries: Sequence[Summary]) -> Table:
+def build_auc_table(summaries: Sequence[Summary]) -> Table:
     """A line a method and objective; what a paper prints stands beside its area, what a judge
     measures besides areas of probability has columns of its own."""
-    columns, printed = varied(summaries), _printed(summaries)
-    others = any(s["measure"] != OF_CURVE for s in summaries)
+    columns, printed = find_varying_labels(summaries), _printed(summaries)
+    others = any(s["measure"] != DEFAULT_MEASURE for s in summaries)
     heads = [
-        *("method", *(HEADS[column] for column in columns), "objective"),
+        *("method", *(LABEL_HEADINGS[column] for column in columns), "objective"),
         *(["measure", "value"] if others else []),
         *("AUC probability", *(["published"] if printed else [])),
         *("AUC top-1", "players to flip", "forwards", "device s", "images"),
@@ -34,20 +44,24 @@ def areas(summaries: Sequence[Summary]) -> Table:
                 s["title"],
                 *(f"{s[column] or '-'}{own.get(column, '')}" for column in columns),
                 s["objective"],
-                *([s["measure"], interval(s, "value")] if others else []),
-                interval(s, "auc_probability"),
+                *([s["measure"], format_interval(s, "value")] if others else []),
+                format_interval(s, "auc_probability"),
                 *([_beside(s, "auc_probability")] if printed else []),
-                *(interval(s, "auc_top1"), number(s["flip"], ".1f")),
-                *(number(s["evaluations"], ",.0f"), number(s["seconds"], ".2f"), counted(s)),
+                *(format_interval(s, "auc_top1"), format_number(s["flip"], ".1f")),
+                *(
+                    format_number(s["evaluations"], ",.0f"),
+                    format_number(s["seconds"], ".2f"),
+                    format_image_count(s),
+                ),
             ]
         )
     return Table(heads, rows)
 
 
-def both(summaries: Sequence[Summary]) -> Table:
+def build_measure_table(summaries: Sequence[Summary]) -> Table:
     """A line a method, both objectives of one measure beside each other."""
     measure = summaries[0]["measure"]
-    said = "AUC" if measure == OF_CURVE else measure
+    said = "AUC" if measure == DEFAULT_MEASURE else measure
     lines: dict[str, dict[str, Summary]] = {}
     for s in summaries:
         lines.setdefault(s["fingerprint"], {})[s["objective"]] = s
@@ -61,40 +75,42 @@ def both(summaries: Sequence[Summary]) -> Table:
         cells = [s["title"]]
         for objective in OBJECTIVES:
             mine = line.get(objective)
-            cells.append(interval(mine, "value") if mine else "-")
+            cells.append(format_interval(mine, "value") if mine else "-")
             if printed[objective]:
                 cells.append(_beside(mine, "auc_probability") if mine else "-")
-        rows.append([*cells, number(s["evaluations"], ",.0f"), counted(s)])
+        rows.append([*cells, format_number(s["evaluations"], ",.0f"), format_image_count(s)])
     return Table([*heads, "forwards/image", "images"], rows)
 
 
-def confidence(found: Aggregate) -> Table | None:
+def build_confidence_table(found: CurvesAggregate) -> Table | None:
     """Highest confidence within each budget, where there are mistakes to explain: images without a
     step inside are told, and what a paper prints is a line of its own."""
     summaries = [g.summary for g in found.groups if "highest_100" in g.summary]
-    rows = found.scan.rows
+    rows = found.stored_rows.rows
     other = pc.any(pc.not_equal(rows["target"], rows["prediction"])).as_py()
     mistakes = other or any(s["subset"] == "wrong" for s in summaries)
     if not mistakes or not summaries:
         return None
     rows = []
     for s in summaries:
-        cells = [interval(s, f"highest_{budget}") for budget in BUDGETS]
-        missed = [s[f"missed_{budget}"] for budget in BUDGETS]
+        cells = [format_interval(s, f"highest_{budget}") for budget in AREA_BUDGETS_PERCENT]
+        missed = [s[f"missed_{budget}"] for budget in AREA_BUDGETS_PERCENT]
         told = [f"{c} ({n} missed)" if n else c for c, n in zip(cells, missed, strict=True)]
-        rows.append([s["title"], *told, counted(s)])
-        if any(f"published_highest_{budget}" in s for budget in BUDGETS):
-            printed = [_beside(s, f"highest_{budget}") for budget in BUDGETS]
+        rows.append([s["title"], *told, format_image_count(s)])
+        if any(f"published_highest_{budget}" in s for budget in AREA_BUDGETS_PERCENT):
+            printed = [_beside(s, f"highest_{budget}") for budget in AREA_BUDGETS_PERCENT]
             rows.append([f"{s['title']}, published", *printed, "-"])
-    heads = ["method", *(f"within {budget} %" for budget in BUDGETS), "images"]
+    heads = ["method", *(f"within {budget} %" for budget in AREA_BUDGETS_PERCENT), "images"]
     return Table(heads, rows, title="highest confidence within so much of the area")
 
 
-def changes(found: Aggregate) -> Table | None:
+def build_changes_table(found: CurvesAggregate) -> Table | None:
     """Of answers that are no classes: how far few players bring them back, and how little has to go
     until they change."""
     lines: dict[str, dict[str, Summary]] = {}
-    answers = any(made["config"].get("answer") for made in found.scan.run.metadata())
+    answers = any(
+        made["config"].get("answer") for made in found.stored_rows.run.read_all_metadata()
+    )
     for group in found.groups if answers else ():
         lines.setdefault(group.summary["fingerprint"], {})[group.summary["objective"]] = (
             group.summary
@@ -103,27 +119,34 @@ def changes(found: Aggregate) -> Table | None:
     for line in lines.values():
         inserted, deleted = (line.get(objective, {}) for objective in OBJECTIVES)
         shown = inserted, deleted, deleted
-        names = "highest_100", "least_removed", f"changed_{LITTLE}"
+        names = "highest_100", "least_removed", f"changed_{SMALL_AREA_PERCENT}"
         cells = [
-            interval(of, name) if name in of else "-" for of, name in zip(shown, names, strict=True)
+            format_interval(of, name) if name in of else "-"
+            for of, name in zip(shown, names, strict=True)
         ]
         rows.append(
             [next(iter(line.values()))["title"], *cells, f"{deleted.get('n_removed', '-')}"]
         )
-    heads = ["method", "highest value", "least area removed", f"{LITTLE} % is enough", "images"]
+    heads = [
+        "method",
+        "highest value",
+        "least area removed",
+        f"{SMALL_AREA_PERCENT} % is enough",
+        "images",
+    ]
     return Table(heads, rows, title="what changes the answer") if rows else None
 
 
-def versus(found: Aggregate) -> Table | None:
+def build_comparison_table(found: CurvesAggregate) -> Table | None:
     """A line a method of each cell that has several: its difference to the reference that is asked
     for, else the best, image by image, and what that says of further images."""
-    compared = found.compared
+    compared = found.comparisons
     asked = [row for row in compared.comparisons if not row["chosen"]] or compared.comparisons
     rows = []
-    several = varied([dict(row) for row in asked]) if asked else []
+    several = find_varying_labels([dict(row) for row in asked]) if asked else []
     seen = {}
     for row in asked:
-        seen.setdefault(tuple(row[c] for c in ALIKE), []).append(row)
+        seen.setdefault(tuple(row[c] for c in GROUP_LABELS), []).append(row)
     for lines in seen.values():
         heads = [str(lines[0].get(c) or "-") for c in several]
         shared = [*heads, lines[0]["objective"], lines[0]["measure"]]
@@ -135,29 +158,29 @@ def versus(found: Aggregate) -> Table | None:
                     title,
                     *shared,
                     line["verdict"],
-                    interval(line, "difference", "+.3f"),
+                    format_interval(line, "difference", "+.3f"),
                     f"{line['better']}/{line['worse']}",
-                    number(line["cohens_dz"], "+.2f"),
+                    format_number(line["cohens_dz"], "+.2f"),
                     "-" if line["more_images"] is None else f"{line['more_images']:,}",
                     f"{line['n']}",
                 ]
             )
-    heads = ["method", *(HEADS[c] for c in several), "objective", "measure", "verdict"]
+    heads = ["method", *(LABEL_HEADINGS[c] for c in several), "objective", "measure", "verdict"]
     heads += ["difference", "better/worse", "dz", "more images", "images"]
     return Table(heads, rows, title="image by image, against the reference") if rows else None
 
 
-def phases(found: Aggregate) -> Table | None:
+def build_two_phase_table(found: CurvesAggregate) -> Table | None:
     """What an exact method would say of all images on which a cheap one ran, and what it says of
     its own by itself."""
     rows = []
-    for row in found.compared.two_phase:
+    for row in found.comparisons.two_phase:
         title = row["exact"] if row["against"] is None else f"{row['exact']} - {row['against']}"
         rows.append(
             [
                 *(title, row["cheap"], row["objective"], row["measure"]),
-                interval(row | {"mean_low": row["low"], "mean_high": row["high"]}, "mean"),
-                interval(row, "alone"),
+                format_interval(row | {"mean_low": row["low"], "mean_high": row["high"]}, "mean"),
+                format_interval(row, "alone"),
                 *(f"{row['n']}", f"{row['n'] + row['others']}"),
             ]
         )
@@ -165,7 +188,7 @@ def phases(found: Aggregate) -> Table | None:
     return Table([*heads, "exact on", "images"], rows, title="two phases") if rows else None
 
 
-def sources(summaries: Sequence[Summary]) -> str:
+def format_published_sources(summaries: Sequence[Summary]) -> str:
     """Where published numbers stand, in a line; whose, where there are several places."""
     found: dict[str, list[str]] = {}
     for s in summaries:
@@ -176,28 +199,28 @@ def sources(summaries: Sequence[Summary]) -> str:
     return "; ".join(f"{source} ({', '.join(dict.fromkeys(t))})" for source, t in found.items())
 
 
-def every(found: Aggregate) -> dict[str, Table]:
+def build_all_tables(found: CurvesAggregate) -> dict[str, Table]:
     """All tables by name: one a measure, highest confidence, those of papers."""
     measures: dict[str, list[Summary]] = {}
     for group in found.groups:
         measures.setdefault(group.summary["measure"], []).append(group.summary)
     more = {
-        "highest_confidence": confidence(found),
-        "changes": changes(found),
-        "comparisons": versus(found),
-        "two_phase": phases(found),
+        "highest_confidence": build_confidence_table(found),
+        "changes": build_changes_table(found),
+        "comparisons": build_comparison_table(found),
+        "two_phase": build_two_phase_table(found),
     }
-    named = {measure: both(mine) for measure, mine in measures.items()}
+    named = {measure: build_measure_table(mine) for measure, mine in measures.items()}
     named |= {name: table for name, table in more.items() if table}
-    return named | {slug(table.title.partition(";")[0]): table for table in found.papers}
+    return named | {slugify(table.title.partition(";")[0]): table for table in found.paper_tables}
 
 
-def text(found: Aggregate, tables: Mapping[str, Table]) -> str:
+def format_terminal_text(found: CurvesAggregate, tables: Mapping[str, Table]) -> str:
     """All of it for the terminal."""
-    said = [table.text() for table in tables.values()]
+    said = [table.to_text() for table in tables.values()]
     if found.verdicts:
         said.append("\n".join(verdict.text for verdict in found.verdicts))
-    if where := sources([group.summary for group in found.groups]):
+    if where := format_published_sources([group.summary for group in found.groups]):
         said.append(f"published: {where}")
     return "\n\n".join(said)
 
@@ -208,4 +231,4 @@ def _printed(summaries: Sequence[Summary]) -> bool:
 
 def _beside(summary: Summary, name: str) -> str:
     """What a paper prints of a column, to four places as papers do, or a dash."""
-    return number(summary.get(f"published_{name}", float("nan")), ".4f")
+    return format_number(summary.get(f"published_{name}", float("nan")), ".4f")

@@ -14,16 +14,16 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor, nn
 
-from pipeline.models.layers import example, replaced
+from pipeline.models.layers import make_example_image, replace_submodule
 from pipeline.models.tokens import others, timm
-from pipeline.models.tokens.network import TokenNetwork, instead
+from pipeline.models.tokens.network import TokenNetwork, replace_forward
 
 T = TypeVar("T")
 ROUNDING = {torch.float32: 1e-3, torch.float64: 1e-6}
 """Of the largest feature, by what summing in another order changes it; reduced precision: .1."""
-ONCE = RLock()
+TRIAL_LOCK = RLock()
 """Threads that prepare images wait for the first: a later trial could meet `attention`'s hooks."""
-LIBRARIES = (timm.known, others.known)
+LIBRARIES = (timm.adapt_network, others.adapt_network)
 
 
 class PlainTransformer:
@@ -32,46 +32,46 @@ class PlainTransformer:
     def __init__(self, network: TokenNetwork, path: str, body: nn.Module, x_1CHW: Tensor):
         self.network, self._path, self._body = network, path, body
         self._x_1CHW, self._blank_1CHW = x_1CHW, torch.zeros_like(x_1CHW)
-        self.is_whole = not path
-        self.prefix, self.patch_hw = network.prefix, network.patch_hw
+        self.is_whole_body = not path
+        self.n_prefix_tokens, self.patch_hw = network.prefix, network.patch_hw
         self.grid_hw = network.grid(x_1CHW.shape[2], x_1CHW.shape[3])
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         """Tokens with their positions (B, prefix + L, D): first those that are no patches."""
         return self.network.embed(_fed(self._body, self._path, x_BCHW))
 
-    def features(self, x_BLD: Tensor, patch_BL: Tensor | None = None) -> Tensor:
+    def compute_features(self, x_BLD: Tensor, patch_BL: Tensor | None = None) -> Tensor:
         """What `Model.classify` reads, of rows of prefix tokens and some patches, whose places
         among all patches `patch_BL` tells where the network is `rotary`."""
         given = self.network.run(x_BLD, patch_BL)
         if not self._path:
             return given
-        network = instead(self.network.module, lambda *_, **__: given)
+        network = replace_forward(self.network.module, lambda *_, **__: given)
         blank_BCHW = self._blank_1CHW.expand(len(x_BLD), -1, -1, -1)
-        return replaced(self._body, self._path, network)(blank_BCHW)
+        return replace_submodule(self._body, self._path, network)(blank_BCHW)
 
     @property
-    def drops_tokens(self) -> bool:
+    def can_drop_tokens(self) -> bool:
         """Whether a patch is one token, and the network makes of all tokens, in any order, what it
         makes of the image: then no place but its own position tells where a token was."""
-        with ONCE:
-            return self._drops_tokens
+        with TRIAL_LOCK:
+            return self._can_drop_tokens
 
     @cached_property
-    def _drops_tokens(self) -> bool:
+    def _can_drop_tokens(self) -> bool:
         return _apart(self._tried, False)
 
     @cached_property
-    def reads(self) -> Sequence[slice]:
+    def head_token_slices(self) -> Sequence[slice]:
         """Tokens that the head reads after the last block, averaged within a slice; none where it
         weighs them otherwise."""
         return self.network.reads or _apart(self._read, ())
 
     @cached_property
-    def is_pooled(self) -> bool:
+    def uses_attention_pool(self) -> bool:
         """Whether it weighs them by the network's own attention pool, and reads nothing else."""
         pool = self.network.pool
-        if not pool or self.reads:
+        if not pool or self.head_token_slices:
             return False
         return _apart(lambda: not self._slope(pool).any(), False)
 
@@ -83,16 +83,18 @@ class PlainTransformer:
         changed_1CHW[:, :, :height, :width] += 1
         expected_1F = self._body(x_1CHW)
         x_1LD = self.embed(x_1CHW)
-        if x_1LD.shape[1] != self.prefix + patches:
+        if x_1LD.shape[1] != self.n_prefix_tokens + patches:
             return False
         moved_L = (self.embed(changed_1CHW) - x_1LD)[0].abs().amax(1)
-        own = float(moved_L[self.prefix])
+        own = float(moved_L[self.n_prefix_tokens])
         if float(moved_L.sum()) - own > 1e-3 * own:  # convolutions have mixed patches
             return False
         generator = torch.Generator().manual_seed(0)
         patch_1L = torch.randperm(patches, generator=generator)[None].to(x_1LD.device)
-        mixed_1LD = torch.cat([x_1LD[:, : self.prefix], x_1LD[:, self.prefix + patch_1L[0]]], 1)
-        found_1F = self.features(mixed_1LD, patch_1L)
+        mixed_1LD = torch.cat(
+            [x_1LD[:, : self.n_prefix_tokens], x_1LD[:, self.n_prefix_tokens + patch_1L[0]]], 1
+        )
+        found_1F = self.compute_features(mixed_1LD, patch_1L)
         return found_1F.shape == expected_1F.shape and _agree(found_1F, expected_1F)
 
     def _read(self) -> Sequence[slice]:
@@ -102,8 +104,10 @@ class PlainTransformer:
         ends = [i for i, (a, b) in enumerate(pairwise(slope_LD), 1) if (a - b).abs().max() > near]
         slices = [slice(*one) for one in pairwise([0, *ends, len(slope_LD)])]
         read = [one for one in slices if slope_LD[one].abs().max() > near]
-        patches = [one for one in read if one.stop > self.prefix]
-        whole = all(one.stop == len(slope_LD) and one.start <= self.prefix for one in patches)
+        patches = [one for one in read if one.stop > self.n_prefix_tokens]
+        whole = all(
+            one.stop == len(slope_LD) and one.start <= self.n_prefix_tokens for one in patches
+        )
         return read if whole else []
 
     def _slope(self, without: str = "") -> Tensor:
@@ -116,11 +120,13 @@ class PlainTransformer:
             caught.append(last(*given, **named))
             return caught[0]
 
-        watched = replaced(self._body, self._at(self.network.last), instead(last, catch))
+        watched = replace_submodule(
+            self._body, self._at(self.network.last), replace_forward(last, catch)
+        )
         if without:
             part = network.get_submodule(without)
-            cut = instead(part, lambda x_BLD: part(x_BLD).detach())
-            watched = replaced(watched, self._at(without), cut)
+            cut = replace_forward(part, lambda x_BLD: part(x_BLD).detach())
+            watched = replace_submodule(watched, self._at(without), cut)
         features_1F = watched(self._x_1CHW.clone().requires_grad_(True))
         if not features_1F.requires_grad:
             return torch.zeros_like(caught[0][0])
@@ -135,12 +141,12 @@ class PlainTransformer:
         return f"{self._path}.{part}" if self._path else part
 
 
-def plain_transformer(
+def find_plain_transformer(
     body: nn.Module, size: Sequence[int], like: Tensor
 ) -> PlainTransformer | None:
     """The first one in a network without its classifier, for images (C, H, W); None where there is
     none of a kind that is known. `like` has the device and dtype."""
-    x_1CHW = example(size).to(like)
+    x_1CHW = make_example_image(size).to(like)
 
     def found() -> PlainTransformer | None:
         for path, part in body.named_modules():
@@ -172,7 +178,7 @@ def _fed(body: nn.Module, path: str, x_BCHW: Tensor) -> Tensor:
         raise _ReachedError(given[0] if given else named["pixel_values"])
 
     try:
-        replaced(body, path, instead(body.get_submodule(path), end))(x_BCHW)
+        replace_submodule(body, path, replace_forward(body.get_submodule(path), end))(x_BCHW)
     except _ReachedError as reached:
         return reached.args[0]
     raise ValueError(f"{path} is not called")

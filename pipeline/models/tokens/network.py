@@ -10,15 +10,15 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import scaled_dot_product_attention
 
-from pipeline.models.balance import Instead
-from pipeline.models.layers import entered, switched
+from pipeline.models.balanced_gradients import FunctionOverrides
+from pipeline.models.layers import enter_all, override_attribute
 
 Keep = Callable[[Tensor], None]
 Example = Callable[[], Tensor]
 """Gives an image (1, C, H, W) as the network gets it."""
 
 
-class Heads(NamedTuple):
+class AttentionHeads(NamedTuple):
     """What attention reads and gives, before its projection, each (B, heads, L, d)."""
 
     queries: Tensor
@@ -44,8 +44,8 @@ class TokenNetwork(ABC):
     patch_hw: tuple[int, int]
     last: str
     pool: str = ""
-    attends = True
-    rotary = False
+    has_softmax_attention = True
+    has_rotary_positions = False
     reads: Sequence[slice] = ()
 
     @abstractmethod
@@ -58,15 +58,15 @@ class TokenNetwork(ABC):
         patches is zero, and attention over them mixes nothing."""
 
     @abstractmethod
-    def attention(self, keep: Keep) -> AbstractContextManager[None]:
+    def record_attention(self, keep: Keep) -> AbstractContextManager[None]:
         """While the network runs, `keep` is given each block's attention (B, heads, L, L), in order
         and with a graph where gradients are on."""
 
     @abstractmethod
-    def heads(self, keep: Callable[[Heads], None]) -> AbstractContextManager[None]:
+    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
         """The same with each block's `Heads`."""
 
-    def pooling(self, keep: Keep) -> AbstractContextManager[Any]:
+    def record_pool_attention(self, keep: Keep) -> AbstractContextManager[Any]:
         """The same for the attention of `pool`, averaged over heads: (B, L) of the last tokens."""
         raise NotImplementedError
 
@@ -76,7 +76,7 @@ class TokenNetwork(ABC):
 
 
 @contextmanager
-def unfused(layers: Sequence[Any], switch: str, keep: Keep) -> Iterator[None]:
+def record_unfused_attention(layers: Sequence[Any], switch: str, keep: Keep) -> Iterator[None]:
     """`TokenNetwork.attention` of layers that have a `switch` for fused attention."""
 
     def hand_over(module: nn.Module, inputs: tuple[Tensor, ...]) -> None:
@@ -84,35 +84,38 @@ def unfused(layers: Sequence[Any], switch: str, keep: Keep) -> Iterator[None]:
 
     # fused attention never forms the matrix; the plain path hands it to its dropout
     hooks = (layer.attn_drop.register_forward_pre_hook(hand_over) for layer in layers)
-    with switched(layers, switch, False), entered(hooks):
+    with override_attribute(layers, switch, False), enter_all(hooks):
         yield
 
 
 @contextmanager
-def fused(
-    layers: Sequence[Any], switch: str, keep: Callable[[Heads], None], value: Any = True
+def record_fused_heads(
+    layers: Sequence[Any], switch: str, keep: Callable[[AttentionHeads], None], value: Any = True
 ) -> Iterator[None]:
     """`TokenNetwork.heads` of layers that have a `switch` for PyTorch's attention."""
 
     def watched(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
         def call(query: Tensor, key: Tensor, value: Tensor, *more: Any, **named: Any) -> Tensor:
             found = func(query, key, value, *more, **named)
-            keep(Heads(query, key, value, found))
+            keep(AttentionHeads(query, key, value, found))
             return found
 
         return call
 
-    with switched(layers, switch, value), Instead({scaled_dot_product_attention: watched}):
+    with (
+        override_attribute(layers, switch, value),
+        FunctionOverrides({scaled_dot_product_attention: watched}),
+    ):
         yield
 
 
-def instead(module: nn.Module, forward: Callable) -> Any:
+def replace_forward(module: nn.Module, forward: Callable) -> Any:
     """A copy of a module, which shares all of its parts, with another forward."""
     copied: Any = copy.copy(module)
     copied.forward = forward
     return copied
 
 
-def with_nothing(x_BLD: Tensor) -> Tensor:
+def append_zero_token(x_BLD: Tensor) -> Tensor:
     """Tokens and a zero behind them, which is the mean over no patches."""
     return torch.cat([x_BLD, x_BLD.new_zeros(len(x_BLD), 1, x_BLD.shape[2])], 1)

@@ -14,16 +14,16 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 from torchvision.models import VisionTransformer
 
-from pipeline.models.layers import entered, replaced, switched
+from pipeline.models.layers import enter_all, override_attribute, replace_submodule
 from pipeline.models.tokens.network import (
+    AttentionHeads,
     Example,
-    Heads,
     Keep,
     TokenNetwork,
-    fused,
-    instead,
-    unfused,
-    with_nothing,
+    append_zero_token,
+    record_fused_heads,
+    record_unfused_attention,
+    replace_forward,
 )
 
 IMPLEMENTATION = "_attn_implementation"
@@ -62,7 +62,7 @@ class TorchvisionVit(TokenNetwork):
         encoder = self.module.encoder
         return self.module.heads(encoder.ln(encoder.layers(x_BLD))[:, 0])
 
-    def attention(self, keep: Keep) -> AbstractContextManager[None]:
+    def record_attention(self, keep: Keep) -> AbstractContextManager[None]:
         def mixed(q_BhLd: Tensor, k_BhLd: Tensor, v_BhLd: Tensor) -> Tensor:
             weight_BhLL = (q_BhLd @ k_BhLd.mT * q_BhLd.shape[-1] ** -0.5).softmax(-1)
             keep(weight_BhLL)
@@ -70,10 +70,10 @@ class TorchvisionVit(TokenNetwork):
 
         return self._attending(mixed)
 
-    def heads(self, keep: Callable[[Heads], None]) -> AbstractContextManager[None]:
+    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
         def mixed(q_BhLd: Tensor, k_BhLd: Tensor, v_BhLd: Tensor) -> Tensor:
             found_BhLd = scaled_dot_product_attention(q_BhLd, k_BhLd, v_BhLd)
-            keep(Heads(q_BhLd, k_BhLd, v_BhLd, found_BhLd))
+            keep(AttentionHeads(q_BhLd, k_BhLd, v_BhLd, found_BhLd))
             return found_BhLd
 
         return self._attending(mixed)
@@ -87,7 +87,7 @@ class TorchvisionVit(TokenNetwork):
             qkv = qkv_BLD.unflatten(2, (3, module.num_heads, -1)).permute(2, 0, 3, 1, 4)
             return module.out_proj(mixed(*qkv).transpose(1, 2).flatten(2)), None
 
-        with entered(layer.self_attention.register_forward_hook(attend) for layer in self.blocks):
+        with enter_all(layer.self_attention.register_forward_hook(attend) for layer in self.blocks):
             yield
 
 
@@ -100,11 +100,11 @@ class HuggingFaceVit(TokenNetwork):
         patch = vit.config.patch_size
         self.patch_hw = (patch, patch) if isinstance(patch, int) else tuple(patch)
         self._blank_1CHW = torch.zeros_like(x_1CHW)
-        self.rotary = hasattr(vit, "rotary_emb")
+        self.has_rotary_positions = hasattr(vit, "rotary_emb")
         rows, columns = self.grid(x_1CHW.shape[2], x_1CHW.shape[3])
         with torch.no_grad():
             self.prefix = self.embed(x_1CHW).shape[1] - rows * columns
-            self._turns = vit.rotary_emb(x_1CHW) if self.rotary else ()
+            self._turns = vit.rotary_emb(x_1CHW) if self.has_rotary_positions else ()
 
     @property
     def blocks(self) -> Sequence[nn.Module]:
@@ -117,43 +117,43 @@ class HuggingFaceVit(TokenNetwork):
         """An object that holds the last tokens, as classifiers read it."""
         none = x_BLD.shape[1] == self.prefix
         # attention cannot be asked of no tokens at all: a zero stands for them, and nobody reads it
-        x_BLD = x_BLD if x_BLD.shape[1] else with_nothing(x_BLD)
-        embeddings = instead(self.module.embeddings, lambda *_, **__: x_BLD)
-        vit = replaced(self.module, "embeddings", embeddings)
-        if self.rotary:
+        x_BLD = x_BLD if x_BLD.shape[1] else append_zero_token(x_BLD)
+        embeddings = replace_forward(self.module.embeddings, lambda *_, **__: x_BLD)
+        vit = replace_submodule(self.module, "embeddings", embeddings)
+        if self.has_rotary_positions:
             turns = tuple(turn_Ld[patch_BL][:, None] for turn_Ld in self._turns)
-            vit.rotary_emb = instead(vit.rotary_emb, lambda *_: turns)
+            vit.rotary_emb = replace_forward(vit.rotary_emb, lambda *_: turns)
         if none:
             last: Any = vit.get_submodule(self.last)
 
             def ended(x_BLD: Tensor, *given: Any, **named: Any) -> Tensor:
-                return with_nothing(last(x_BLD, *given, **named)[:, : self.prefix])
+                return append_zero_token(last(x_BLD, *given, **named)[:, : self.prefix])
 
-            vit = replaced(vit, self.last, instead(last, ended))
+            vit = replace_submodule(vit, self.last, replace_forward(last, ended))
             if self.pool:
                 pool: Any = self.module.head
-                vit.head = instead(pool, lambda x_BLD: pool(x_BLD[:, : self.prefix]))
+                vit.head = replace_forward(pool, lambda x_BLD: pool(x_BLD[:, : self.prefix]))
         return vit(self._blank_1CHW.expand(len(x_BLD), -1, -1, -1))
 
     @contextmanager
-    def attention(self, keep: Keep) -> Iterator[None]:
+    def record_attention(self, keep: Keep) -> Iterator[None]:
         layers = self._parts("attentions")
         hooks = (
             layer.register_forward_hook(lambda _, __, found: keep(found[1])) for layer in layers
         )
         # only this implementation forms the matrix
-        with switched(_configs(layers), IMPLEMENTATION, "eager"), entered(hooks):
+        with override_attribute(_configs(layers), IMPLEMENTATION, "eager"), enter_all(hooks):
             yield
 
-    def heads(self, keep: Callable[[Heads], None]) -> AbstractContextManager[None]:
-        return fused(_configs(self._parts("attentions")), IMPLEMENTATION, keep, "sdpa")
+    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
+        return record_fused_heads(_configs(self._parts("attentions")), IMPLEMENTATION, keep, "sdpa")
 
     def _parts(self, kind: str) -> list[Any]:
         """Those whose outputs the library can record under this name."""
         wanted = self.module._can_record_outputs[kind]
         return [part for part in self.module.modules() if isinstance(part, wanted)]
 
-    def pooling(self, keep: Keep) -> AbstractContextManager[Any]:
+    def record_pool_attention(self, keep: Keep) -> AbstractContextManager[Any]:
         attention: Any = self.module.head.attention
         return attention.register_forward_hook(lambda _, __, found: keep(found[1][:, 0].float()))
 
@@ -172,7 +172,9 @@ class OpenClipVit(TokenNetwork):
         self.module, self.patch_hw = vit, tuple(vit.patch_size)
         self.blocks = vit.transformer.resblocks
         self._layers = [getattr(block, "attn", None) for block in self.blocks]
-        self.attends = all(getattr(layer, "logit_scale", 0) is None for layer in self._layers)
+        self.has_softmax_attention = all(
+            getattr(layer, "logit_scale", 0) is None for layer in self._layers
+        )
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         return self.module._embeds(x_BCHW)
@@ -182,14 +184,14 @@ class OpenClipVit(TokenNetwork):
         vit._embeds = lambda _: x_BLD
         return vit(x_BLD)
 
-    def attention(self, keep: Keep) -> AbstractContextManager[None]:
-        return unfused(self._layers, "use_sdpa", keep)
+    def record_attention(self, keep: Keep) -> AbstractContextManager[None]:
+        return record_unfused_attention(self._layers, "use_sdpa", keep)
 
-    def heads(self, keep: Callable[[Heads], None]) -> AbstractContextManager[None]:
-        return fused(self._layers, "use_sdpa", keep)
+    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
+        return record_fused_heads(self._layers, "use_sdpa", keep)
 
 
-def known(module: nn.Module, example: Example) -> TokenNetwork | None:
+def adapt_network(module: nn.Module, example: Example) -> TokenNetwork | None:
     """The network, if it is one of these."""
     if isinstance(module, VisionTransformer):
         return TorchvisionVit(module)

@@ -13,13 +13,13 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
 from pipeline.models.tokens.network import (
+    AttentionHeads,
     Example,
-    Heads,
     Keep,
     TokenNetwork,
-    fused,
-    unfused,
-    with_nothing,
+    append_zero_token,
+    record_fused_heads,
+    record_unfused_attention,
 )
 
 
@@ -34,17 +34,19 @@ class TimmNetwork(TokenNetwork):
         if isinstance(vit.attn_pool, AttentionPoolLatent):
             self.pool = "attn_pool"
         kinds = (Attention, AttentionRope, EvaAttention)
-        self.attends = all(isinstance(getattr(one, "attn", None), kinds) for one in vit.blocks)
+        self.has_softmax_attention = all(
+            isinstance(getattr(one, "attn", None), kinds) for one in vit.blocks
+        )
 
-    def attention(self, keep: Keep) -> AbstractContextManager[None]:
-        return attention(self.module, keep)
+    def record_attention(self, keep: Keep) -> AbstractContextManager[None]:
+        return record_block_attention(self.module, keep)
 
-    def heads(self, keep: Callable[[Heads], None]) -> AbstractContextManager[None]:
-        return fused([block.attn for block in self.blocks], "fused_attn", keep)
+    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
+        return record_fused_heads([block.attn for block in self.blocks], "fused_attn", keep)
 
-    def pooling(self, keep: Keep) -> AbstractContextManager[Any]:
+    def record_pool_attention(self, keep: Keep) -> AbstractContextManager[Any]:
         return self.module.attn_pool.register_forward_pre_hook(
-            lambda pool, inputs: keep(pool_attention(pool, inputs[0]))
+            lambda pool, inputs: keep(compute_pool_attention(pool, inputs[0]))
         )
 
     def grid(self, height: int, width: int) -> tuple[int, int]:
@@ -57,8 +59,10 @@ class TimmVit(TimmNetwork):
     def __init__(self, vit: Any):
         super().__init__(vit)
         self._reads_prefix = vit.global_pool == "token" and vit.attn_pool is None
-        self._plain_end = self._reads_prefix and is_plain(vit.blocks[-1])
-        self.frozen = self._reads_prefix and all(is_plain(block) for block in vit.blocks)
+        self._plain_end = self._reads_prefix and is_plain_block(vit.blocks[-1])
+        self.can_freeze_tokens = self._reads_prefix and all(
+            is_plain_block(block) for block in vit.blocks
+        )
         if vit.global_pool and vit.attn_pool is None:
             first = 0 if self._reads_prefix or vit.pool_include_prefix else self.prefix
             self.reads = [slice(first, 1 if self._reads_prefix else None)]
@@ -78,7 +82,9 @@ class TimmVit(TimmNetwork):
                 raise ValueError("the model has nothing to pool where every patch is dropped")
         x_BLD = vit.blocks[:-1](x_BLD)
         last = vit.blocks[-1]
-        x_BLD = first_tokens(last, x_BLD, self.prefix) if self._plain_end else last(x_BLD)
+        x_BLD = (
+            run_block_on_first_tokens(last, x_BLD, self.prefix) if self._plain_end else last(x_BLD)
+        )
         return vit.forward_head(vit.norm(x_BLD))
 
 
@@ -90,7 +96,7 @@ class TimmEva(TimmNetwork):
         super().__init__(vit)
         with torch.no_grad():
             _, self._turns = vit._pos_embed(vit.patch_embed(x_1CHW))
-        self.rotary = self._turns is not None
+        self.has_rotary_positions = self._turns is not None
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         vit = self.module
@@ -98,7 +104,7 @@ class TimmEva(TimmNetwork):
 
     def run(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
         vit, turns = self.module, None
-        if self.rotary:
+        if self.has_rotary_positions:
             assert patch_BL is not None
             turns = apply_keep_indices_nlc(x_BLD, self._turns, patch_BL)
             turns = turns.transpose(0, 1) if vit.rope_mixed else turns[:, None]
@@ -109,11 +115,11 @@ class TimmEva(TimmNetwork):
                 )
         x_BLD = vit.norm(x_BLD)
         if x_BLD.shape[1] == self.prefix and not self.pool:
-            x_BLD = with_nothing(x_BLD)
+            x_BLD = append_zero_token(x_BLD)
         return vit.forward_head(x_BLD)
 
 
-def known(module: nn.Module, example: Example) -> TimmNetwork | None:
+def adapt_network(module: nn.Module, example: Example) -> TimmNetwork | None:
     """The network, if it is one of these with a forward of its class."""
     own: Any = getattr(type(module), "forward_features", None)
     if isinstance(module, VisionTransformer) and own is VisionTransformer.forward_features:
@@ -121,13 +127,13 @@ def known(module: nn.Module, example: Example) -> TimmNetwork | None:
     return TimmEva(module, example()) if own is Eva.forward_features else None
 
 
-def is_plain(block: Any) -> bool:
+def is_plain_block(block: Any) -> bool:
     """Whether a block is timm's own, with its own attention and no gate."""
     plain = type(block) is Block and type(block.attn) is Attention
     return plain and getattr(block.attn, "gate", None) is None
 
 
-def first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
+def run_block_on_first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
     """What a block in eval mode makes of its first `count` tokens, which attend to all of them."""
     attn = block.attn
     D = attn.qkv.weight.shape[0] // 3
@@ -147,12 +153,12 @@ def first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
     return x_BLD + block.ls2(block.mlp(block.norm2(x_BLD)))
 
 
-def attention(vit: Any, keep: Keep) -> AbstractContextManager[None]:
+def record_block_attention(vit: Any, keep: Keep) -> AbstractContextManager[None]:
     """While the model runs, `keep` is given each layer's attention (B, heads, L, L), in order."""
-    return unfused([block.attn for block in vit.blocks], "fused_attn", keep)
+    return record_unfused_attention([block.attn for block in vit.blocks], "fused_attn", keep)
 
 
-def pool_attention(pool: Any, x_BLD: Tensor) -> Tensor:
+def compute_pool_attention(pool: Any, x_BLD: Tensor) -> Tensor:
     """How a pool weighs its tokens (B, L), averaged over heads, and over queries where it averages
     their answers."""
     x_BLD = x_BLD if pool.pos_embed is None else x_BLD + pool.pos_embed

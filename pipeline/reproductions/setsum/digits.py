@@ -14,9 +14,9 @@ from PIL import Image
 from pipeline.data.packers import Entry
 from pipeline.errors import UsageError
 
-TILE = 8
-TILES = 4
-CLASSES = 31
+TILE_PIXELS = 8
+N_TILES = 4
+N_CLASSES = 31
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -29,18 +29,18 @@ class Digits:
     def __len__(self) -> int:
         return len(self.digit_M)
 
-    def composites(self, n: int, rng: np.random.Generator) -> tuple[np.ndarray, np.ndarray]:
+    def draw_composites(self, n: int, rng: np.random.Generator) -> tuple[np.ndarray, np.ndarray]:
         """Draw n composites: images uint8 (n, 16, 16) and the four digits of each (n, 4).
 
         Tiles are numbered row by row, as the players of `PatchGrid(grid=2)`.
         """
-        drawn_n4 = rng.integers(len(self), size=(n, TILES))
-        tiles_n22HW = self.tiles_MHW[drawn_n4].reshape(n, 2, 2, TILE, TILE)
-        images_nHW = tiles_n22HW.swapaxes(2, 3).reshape(n, 2 * TILE, 2 * TILE)
+        drawn_n4 = rng.integers(len(self), size=(n, N_TILES))
+        tiles_n22HW = self.tiles_MHW[drawn_n4].reshape(n, 2, 2, TILE_PIXELS, TILE_PIXELS)
+        images_nHW = tiles_n22HW.swapaxes(2, 3).reshape(n, 2 * TILE_PIXELS, 2 * TILE_PIXELS)
         return images_nHW, self.digit_M[drawn_n4]
 
 
-def split(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
+def load_digit_splits(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
     """Train and test digits, disjoint. Raises UsageError where scikit-learn is missing."""
     try:
         from sklearn.datasets import load_digits
@@ -57,7 +57,7 @@ def split(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
     return train, test
 
 
-def set_sum(digits_n4: np.ndarray, visible_n4: np.ndarray | None = None) -> np.ndarray:
+def compute_set_sum(digits_n4: np.ndarray, visible_n4: np.ndarray | None = None) -> np.ndarray:
     """Sum of the distinct visible digits, int64 (n,); all are visible where nothing is said."""
     if visible_n4 is None:
         visible_n4 = np.ones_like(digits_n4, dtype=bool)
@@ -74,11 +74,11 @@ class DigitComposites:
 
     def entries(self) -> Iterator[Entry]:
         """In order."""
-        labels_n = set_sum(self.digits_n4)
+        labels_n = compute_set_sum(self.digits_n4)
         for index, image_HW in enumerate(self.images_nHW):
             yield Entry(
-                key=key(index),
-                image=png(image_HW),
+                key=format_sample_key(index),
+                image=encode_png(image_HW),
                 extension="png",
                 label=int(labels_n[index]),
                 details={"digits": self.digits_n4[index].tolist()},
@@ -86,16 +86,16 @@ class DigitComposites:
 
     def class_names(self) -> list[str]:
         """The sums."""
-        return [str(total) for total in range(CLASSES)]
+        return [str(total) for total in range(N_CLASSES)]
 
 
-def png(picture: np.ndarray) -> bytes:
+def encode_png(picture: np.ndarray) -> bytes:
     """A picture of bytes, grey or coloured, as a file."""
     buffer = io.BytesIO()
     Image.fromarray(picture).save(buffer, "PNG")
     return buffer.getvalue()
 
 
-def key(index: int) -> str:
+def format_sample_key(index: int) -> str:
     """Key of the index-th composite."""
     return f"{index:06d}"

@@ -15,8 +15,8 @@ import pyarrow as pa
 from matplotlib.figure import Figure
 
 from pipeline.errors import UsageError
-from pipeline.reproductions.setsum.digits import TILES, set_sum
-from pipeline.statistics import Band, intervals
+from pipeline.reproductions.setsum.digits import N_TILES, compute_set_sum
+from pipeline.statistics import Band, compute_bootstrap_intervals
 from pipeline.storage import RunDir
 
 BOUNDS = ("oracle", "largest digits first", "any order")
@@ -32,13 +32,15 @@ class MethodAccuracy:
     bounds: dict[str, np.ndarray]
 
 
-def result(
+def summarise_accuracy(
     curves: Mapping[str, np.ndarray], digits_n4: np.ndarray, *, resamples: int, confidence: float
 ) -> MethodAccuracy:
     """Statistics of curves (n, G) of the same n composites; the first method's lead over others."""
 
     def mean(values_nG: np.ndarray) -> Band:
-        low_G, high_G = intervals(values_nG, resamples=resamples, seed=0, confidence=confidence)
+        low_G, high_G = compute_bootstrap_intervals(
+            values_nG, resamples=resamples, seed=0, confidence=confidence
+        )
         return Band(mean_G=values_nG.mean(0), low_G=low_G, high_G=high_G)
 
     first, *others = curves
@@ -46,11 +48,11 @@ def result(
         composites=len(digits_n4),
         accuracy={name: mean(values_nG) for name, values_nG in curves.items()},
         lead={name: mean(curves[first] - curves[name]) for name in others},
-        bounds=bounds(digits_n4),
+        bounds=compute_reference_curves(digits_n4),
     )
 
 
-def curves(rows: pa.Table, fingerprints: Mapping[str, str]) -> tuple[list[str], dict]:
+def collect_top1_curves(rows: pa.Table, fingerprints: Mapping[str, str]) -> tuple[list[str], dict]:
     """Keys of the composites classified correctly, and each method's curves of them, 0/1 (n, 5).
 
     Raises UsageError where there is none that every method has explained.
@@ -72,28 +74,28 @@ def curves(rows: pa.Table, fingerprints: Mapping[str, str]) -> tuple[list[str], 
     }
 
 
-def bounds(digits_n4: np.ndarray) -> dict[str, np.ndarray]:
+def compute_reference_curves(digits_n4: np.ndarray) -> dict[str, np.ndarray]:
     """What orders reach if the model sums perfectly, (5,) each, for these digits.
 
     `oracle`: the best set of k tiles; `largest digits first`: tiles by their digit, duplicates
     included, which is what scoring tiles alone gives for a game that is the sum itself; `any
     order`: the mean over all sets of k.
     """
-    coalitions_C4 = np.array(list(itertools.product([False, True], repeat=TILES)))
+    coalitions_C4 = np.array(list(itertools.product([False, True], repeat=N_TILES)))
     size_C = coalitions_C4.sum(1)
-    label_n = set_sum(digits_n4)
-    right_nC = set_sum(digits_n4[:, None], coalitions_C4[None]) == label_n[:, None]
+    label_n = compute_set_sum(digits_n4)
+    right_nC = compute_set_sum(digits_n4[:, None], coalitions_C4[None]) == label_n[:, None]
     place_n4 = np.argsort(np.argsort(-digits_n4, axis=1, kind="stable"), axis=1)
-    sizes = range(TILES + 1)
+    sizes = range(N_TILES + 1)
     reached = (
         [right_nC[:, size_C == k].any(1).mean() for k in sizes],
-        [(set_sum(digits_n4, place_n4 < k) == label_n).mean() for k in sizes],
+        [(compute_set_sum(digits_n4, place_n4 < k) == label_n).mean() for k in sizes],
         [right_nC[:, size_C == k].mean() for k in sizes],
     )
     return {name: np.array(values) for name, values in zip(BOUNDS, reached, strict=True)}
 
 
-def table(found: MethodAccuracy) -> str:
+def format_accuracy_table(found: MethodAccuracy) -> str:
     """Accuracies, the first method's lead and the bounds, in per cent, a line each."""
 
     def line(name: str, cells: Sequence[str]) -> str:
@@ -106,7 +108,7 @@ def table(found: MethodAccuracy) -> str:
     first = next(iter(found.accuracy))
     return "\n".join(
         [
-            line("accuracy (%) at tiles visible", [f"{100 * k // TILES} %" for k in range(5)]),
+            line("accuracy (%) at tiles visible", [f"{100 * k // N_TILES} %" for k in range(5)]),
             *(line(name, with_interval(mean)) for name, mean in found.accuracy.items()),
             *(line(f"{first} - {name}", with_interval(m)) for name, m in found.lead.items()),
             *(
@@ -117,11 +119,11 @@ def table(found: MethodAccuracy) -> str:
     )
 
 
-def draw(run: RunDir, found: MethodAccuracy) -> str:
+def write_figure(run: RunDir, found: MethodAccuracy) -> str:
     """Write <out>/setsum.png; returns its place."""
     figure = Figure(figsize=(6.4, 4.2), layout="constrained")
     panel = figure.subplots()
-    x_G = 100 * np.arange(TILES + 1) / TILES
+    x_G = 100 * np.arange(N_TILES + 1) / N_TILES
     for shift, (name, mean) in enumerate(found.accuracy.items()):
         ends_2G = 100 * np.stack([mean.mean_G - mean.low_G, mean.high_G - mean.mean_G]).clip(0)
         panel.errorbar(x_G + shift / 3, 100 * mean.mean_G, ends_2G, lw=1.8, capsize=3, label=name)

@@ -15,13 +15,13 @@ from torch import Tensor, nn
 
 from pipeline.errors import UsageError
 from pipeline.models import Model
-from pipeline.models.fitting import fit_weights
-from pipeline.models.loading import hash_weights, ready
+from pipeline.models.loading import hash_weights, prepare_model
+from pipeline.models.weight_matching import load_matching_weights
 from pipeline.models.weights import read_weights
-from pipeline.reproductions.setsum.digits import CLASSES, TILE
+from pipeline.reproductions.setsum.digits import N_CLASSES, TILE_PIXELS
 
 PREPROCESSING: Mapping[str, Any] = {
-    "input_size": (3, 2 * TILE, 2 * TILE),
+    "input_size": (3, 2 * TILE_PIXELS, 2 * TILE_PIXELS),
     "interpolation": "bilinear",
     "mean": (0.305,) * 3,  # of scikit-learn's digits
     "std": (0.376,) * 3,
@@ -49,9 +49,11 @@ class TileEncoder(nn.Module):
     def forward(self, x_BCHW: Tensor) -> Tensor:
         """Encode each tile as an image of its own."""
         B, C, H, W = x_BCHW.shape
-        rows, columns = H // TILE, W // TILE
-        tiles = x_BCHW.reshape(B, C, rows, TILE, columns, TILE).permute(0, 2, 4, 1, 3, 5)
-        tokens = self.layers(tiles.reshape(-1, C, TILE, TILE))
+        rows, columns = H // TILE_PIXELS, W // TILE_PIXELS
+        tiles = x_BCHW.reshape(B, C, rows, TILE_PIXELS, columns, TILE_PIXELS).permute(
+            0, 2, 4, 1, 3, 5
+        )
+        tokens = self.layers(tiles.reshape(-1, C, TILE_PIXELS, TILE_PIXELS))
         return tokens.reshape(B, rows, columns, -1).permute(0, 3, 1, 2)
 
 
@@ -63,7 +65,7 @@ class TileEmbed(PatchEmbed):
         self.proj = TileEncoder(embed_dim)
 
 
-def network(*, width: int, depth: int) -> VisionTransformer:
+def build_network(*, width: int, depth: int) -> VisionTransformer:
     """The module, its weights random. Raises UsageError for a width that heads do not divide."""
     if width < 1 or width % CHANNELS_PER_HEAD or depth < 1:
         raise UsageError(
@@ -71,9 +73,9 @@ def network(*, width: int, depth: int) -> VisionTransformer:
             f"{CHANNELS_PER_HEAD}, depth positive"
         )
     return VisionTransformer(
-        img_size=2 * TILE,
-        patch_size=TILE,
-        num_classes=CLASSES,
+        img_size=2 * TILE_PIXELS,
+        patch_size=TILE_PIXELS,
+        num_classes=N_CLASSES,
         embed_dim=width,
         depth=depth,
         num_heads=width // CHANNELS_PER_HEAD,
@@ -81,7 +83,7 @@ def network(*, width: int, depth: int) -> VisionTransformer:
     )
 
 
-def normalised(images_nHW: Tensor) -> Tensor:
+def normalise_composites(images_nHW: Tensor) -> Tensor:
     """Grey uint8 images (n, H, W) as the model's input (n, 3, H, W): what `transform` makes."""
     mean, std = (torch.tensor(PREPROCESSING[k])[:, None, None] for k in ("mean", "std"))
     return (images_nHW[:, None].float() / 255 - mean) / std
@@ -106,11 +108,11 @@ class SetSumModel:
         plugins: Collection[str] = (),
     ) -> Model:
         """Build, fit the weights, make ready. Raises UsageError for weights that do not fit."""
-        module = network(width=self.width, depth=self.depth)
+        module = build_network(width=self.width, depth=self.depth)
         state = read_weights(self.weights, plugins)
-        fit_weights(module, state, match="name", source=self.weights)
+        load_matching_weights(module, state, match="name", source=self.weights)
         digest = hash_weights(module)
-        return ready(
+        return prepare_model(
             module,
             name=self.label or f"setsum@{digest[:8]}",
             weights_hash=digest,

@@ -20,14 +20,14 @@ from torch.nn.functional import cross_entropy
 from tqdm import tqdm
 
 from pipeline.errors import UsageError
-from pipeline.reproductions.setsum.digits import CLASSES, TILES, Digits, set_sum
-from pipeline.reproductions.setsum.model import network, normalised
+from pipeline.reproductions.setsum.digits import N_CLASSES, N_TILES, Digits, compute_set_sum
+from pipeline.reproductions.setsum.model import build_network, normalise_composites
 from pipeline.storage import Storage
 
 WARM_UP = 0.1
 
 
-class Descent:
+class OneCycleOptimiser:
     """AdamW, a linear warm-up and a cosine; gradients are clipped."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Descent:
 
 
 @contextmanager
-def one_thread() -> Iterator[None]:
+def use_one_thread() -> Iterator[None]:
     """Kernels of small networks gain nothing from more, which wait for each other on busy cores;
     and sums do not depend on the number of cores."""
     threads = torch.get_num_threads()
@@ -65,7 +65,7 @@ SECONDS_PER_LINE = 10.0
 
 
 @dataclass(frozen=True, kw_only=True)
-class Training:
+class SetSumTraining:
     """AdamW, a linear warm-up and a cosine.
 
     `softness`: the target of set-sum s is p_k ~ exp(-|k - s| / softness), so that a nearer sum has
@@ -85,40 +85,48 @@ class Training:
 
     def fit(self, vit: VisionTransformer, digits: Digits) -> list[float]:
         """Train in place; returns the loss of each step."""
-        targets_KK, losses = soft_targets(self.softness), list[float]()
-        with one_thread():
+        targets_KK, losses = build_soft_targets(self.softness), list[float]()
+        with use_one_thread():
             weights = vit.parameters()
-            descent = Descent(
+            descent = OneCycleOptimiser(
                 weights, steps=self.steps, rate=self.rate, weight_decay=self.weight_decay
             )
             rng = np.random.default_rng([self.seed, 1])
             vit.train()
             for _ in _told(self.steps, losses):
-                images_BHW, digits_B4 = digits.composites(self.batch, rng)
+                images_BHW, digits_B4 = digits.draw_composites(self.batch, rng)
                 visible_B4 = self._visible(rng)
-                logits_BK = _forward(vit, normalised(torch.from_numpy(images_BHW)), visible_B4)
-                loss = cross_entropy(logits_BK, targets_KK[set_sum(digits_B4, visible_B4)])
+                logits_BK = _forward_visible_tiles(
+                    vit, normalise_composites(torch.from_numpy(images_BHW)), visible_B4
+                )
+                loss = cross_entropy(logits_BK, targets_KK[compute_set_sum(digits_B4, visible_B4)])
                 losses.append(descent.step(loss))
             vit.eval()
         return losses
 
     def _visible(self, rng: np.random.Generator) -> np.ndarray:
         """Which tiles the step's composites show, (B, 4); as many in each, so that they batch."""
-        count = int(rng.integers(1, TILES + 1)) if self.blanking else TILES
-        order_B4 = rng.random((self.batch, TILES)).argsort(1)
+        count = int(rng.integers(1, N_TILES + 1)) if self.blanking else N_TILES
+        order_B4 = rng.random((self.batch, N_TILES)).argsort(1)
         return order_B4 < count
 
 
-def soft_targets(softness: float) -> Tensor:
+def build_soft_targets(softness: float) -> Tensor:
     """Row s is the target distribution of set-sum s, (K, K): see `Training`."""
     if not softness:
-        return torch.eye(CLASSES)
-    sums_K = torch.arange(CLASSES)
+        return torch.eye(N_CLASSES)
+    sums_K = torch.arange(N_CLASSES)
     return (-(sums_K[:, None] - sums_K).abs() / softness).softmax(1)
 
 
-def checkpoint(
-    path: Path, training: Training, digits: Digits, *, width: int, depth: int, test_share: float
+def load_or_train_classifier(
+    path: Path,
+    training: SetSumTraining,
+    digits: Digits,
+    *,
+    width: int,
+    depth: int,
+    test_share: float,
 ) -> VisionTransformer:
     """The classifier that these settings make, trained unless `path` holds it already.
 
@@ -128,12 +136,12 @@ def checkpoint(
     recorded = json.dumps(made, sort_keys=True)
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(training.seed)
-        vit = network(width=width, depth=depth)
+        vit = build_network(width=width, depth=depth)
     if path.exists():
         with safe_open(path, "pt") as file:
             known = (file.metadata() or {}).get("training")
             state = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
-        check_training(path, known, recorded)
+        check_training_settings(path, known, recorded)
         vit.load_state_dict(state)
         return vit.eval()
     started = time.monotonic()
@@ -144,7 +152,7 @@ def checkpoint(
     return vit
 
 
-def check_training(place: Path, known: Any, asked: Any) -> None:
+def check_training_settings(place: Path, known: Any, asked: Any) -> None:
     """Say that a network is there. Raises UsageError where it was trained otherwise."""
     if known != asked:
         raise UsageError(
@@ -153,15 +161,17 @@ def check_training(place: Path, known: Any, asked: Any) -> None:
     print(f"{place} is there")
 
 
-def accuracy(vit: VisionTransformer, images_nHW: np.ndarray, labels_n: np.ndarray) -> float:
+def measure_accuracy(vit: VisionTransformer, images_nHW: np.ndarray, labels_n: np.ndarray) -> float:
     """Share of whole composites whose prediction is the label."""
     with torch.inference_mode():
         parts = torch.from_numpy(images_nHW).split(1024)
-        prediction_n = torch.cat([vit(normalised(part)).argmax(1) for part in parts])
+        prediction_n = torch.cat([vit(normalise_composites(part)).argmax(1) for part in parts])
     return float((prediction_n.numpy() == labels_n).mean())
 
 
-def _forward(vit: VisionTransformer, x_BCHW: Tensor, visible_B4: np.ndarray) -> Tensor:
+def _forward_visible_tiles(
+    vit: VisionTransformer, x_BCHW: Tensor, visible_B4: np.ndarray
+) -> Tensor:
     """Logits with the hidden tiles' tokens dropped; every row shows as many tiles."""
     tokens_BLD = vit._pos_embed(vit.patch_embed(x_BCHW))
     kept_BL = torch.from_numpy(visible_B4).nonzero()[:, 1].view(len(x_BCHW), -1) + 1

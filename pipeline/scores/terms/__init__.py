@@ -12,13 +12,13 @@ from torch import Tensor
 
 from pipeline.game import Outputs
 
-Need = Literal["shown", "left", "entropy", "features", "singles", "whole"]
+TermRequirement = Literal["shown", "left", "entropy", "features", "singles", "whole"]
 """Outputs where the picked are visible, or all others; entropy and features of those; features of
 single players, or of the whole image."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class Seen:
+class TermInputs:
     """What terms are told of C sets, as far as they need it.
 
     `picked_CN`: bool. `distances_NN`: between the features of single players, float64, 0 to 1.
@@ -41,22 +41,22 @@ class Term(Protocol):
         ...
 
     @property
-    def needs(self) -> Set[Need]:
+    def needs(self) -> Set[TermRequirement]:
         """What `Seen` must hold."""
         ...
 
-    def __call__(self, seen: Seen) -> Tensor:
+    def __call__(self, seen: TermInputs) -> Tensor:
         """Values (C,), not weighted, float64."""
         ...
 
 
-def probability(outputs: Outputs | None) -> Tensor:
+def get_target_probability(outputs: Outputs | None) -> Tensor:
     """Of the target, float64 (C,)."""
     assert outputs is not None
     return outputs.probability_C
 
 
-def cosine(outputs: Outputs | None, whole_1D: Tensor | None) -> Tensor:
+def compute_feature_cosine(outputs: Outputs | None, whole_1D: Tensor | None) -> Tensor:
     """Of features with those of the whole image, float64 (C,)."""
     assert outputs is not None and outputs.features_CD is not None and whole_1D is not None
     features_CD, whole_1D = outputs.features_CD.double(), whole_1D.double()

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.scores.terms import Seen, cosine, probability
+from pipeline.scores.terms import TermInputs, compute_feature_cosine, get_target_probability
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +27,7 @@ class Collaboration(Component, place="collaboration"):
         """Outputs of all others, for the cosine with features."""
         return {"left"} if self.read == "probability" else {"left", "features", "whole"}
 
-    def __call__(self, seen: Seen) -> Tensor:
+    def __call__(self, seen: TermInputs) -> Tensor:
         if self.read == "probability":
-            return 1 - probability(seen.left)
-        return 1 - cosine(seen.left, seen.whole_1D)
+            return 1 - get_target_probability(seen.left)
+        return 1 - compute_feature_cosine(seen.left, seen.whole_1D)

@@ -17,7 +17,7 @@ from torch import Tensor
 
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
-from pipeline.scores.terms import Seen
+from pipeline.scores.terms import TermInputs
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,7 +42,7 @@ class Confidence(Component):
         head = _read(self.head)
         return {"weight": self.weight, "head": head.digest, "scale": self._scale(head)}
 
-    def __call__(self, seen: Seen) -> Tensor:
+    def __call__(self, seen: TermInputs) -> Tensor:
         assert seen.shown is not None
         if self.head is None:
             assert seen.shown.entropy_C is not None

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.scores.terms import Seen, cosine, probability
+from pipeline.scores.terms import TermInputs, compute_feature_cosine, get_target_probability
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,7 +27,7 @@ class Consistency(Component, place="consistency"):
         """Outputs of the picked, for the cosine with features."""
         return {"shown"} if self.read == "probability" else {"shown", "features", "whole"}
 
-    def __call__(self, seen: Seen) -> Tensor:
+    def __call__(self, seen: TermInputs) -> Tensor:
         if self.read == "probability":
-            return probability(seen.shown)
-        return cosine(seen.shown, seen.whole_1D)
+            return get_target_probability(seen.shown)
+        return compute_feature_cosine(seen.shown, seen.whole_1D)

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.scores.terms import Seen
+from pipeline.scores.terms import TermInputs
 
 ROWS = 64
 """Sets rated at once where they share nothing: N x N distances each."""
@@ -29,19 +29,19 @@ class Effectiveness(Component):
     def needs(self) -> set[Any]:
         return {"singles"}
 
-    def __call__(self, seen: Seen) -> Tensor:
+    def __call__(self, seen: TermInputs) -> Tensor:
         """0 to half the size of each set."""
         assert seen.distances_NN is not None
-        return diversity(seen.picked_CN, seen.distances_NN)
+        return compute_diversity(seen.picked_CN, seen.distances_NN)
 
 
-def distances(features_ND: Tensor) -> Tensor:
+def compute_angular_distances(features_ND: Tensor) -> Tensor:
     """Angles between features over pi, float64 (N, N)."""
     unit_ND = torch.nn.functional.normalize(features_ND.double(), dim=1)
     return (unit_ND @ unit_ND.T).clamp(-1, 1).arccos() / torch.pi
 
 
-def diversity(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
+def compute_diversity(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
     """Sum over each set's players of the distance to the nearest other one, float64 (C,).
 
     Where all sets are one common set and a player each, as in a greedy step, each costs but a row:

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import numpy as np
 
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
 from pipeline.searches import Walk
 
@@ -26,23 +26,23 @@ class Probe(Protocol):
         """Whether all candidates of a step are verified."""
         ...
 
-    def open(self, value: SetFunction, game: Game) -> "Look":
+    def open(self, value: SetFunction, game: Game) -> "ProbeEstimator":
         """At one image."""
         ...
 
 
-class Look(Protocol):
+class ProbeEstimator(Protocol):
     """What a probe makes of one image's game. `renewed`: whether the last call saw all candidates
     afresh, so that it is wrong as such calls are, and not by what has changed since one."""
 
     renewed: bool
 
-    def __call__(self, walk: Walk, *, ask: bool) -> Generator[Ask, Any, np.ndarray]:
+    def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
         """Coroutine: F(S + a) as expected of each of `walk.rest`, finite. `ask`: whether it may."""
         ...
 
 
-def check_steps(first: int, refresh: int | None) -> None:
+def check_probe_steps(first: int, refresh: int | None) -> None:
     """Raises UsageError for settings that are no numbers of steps: for probes of plugins, ours
     declare limits."""
     for name, steps in (("first", first), ("refresh", refresh)):
@@ -50,6 +50,6 @@ def check_steps(first: int, refresh: int | None) -> None:
             raise UsageError(f"search.probe.{name}={steps}: give 1 or more steps")
 
 
-def worth(walk: Walk) -> float:
+def get_current_value(walk: Walk) -> float:
     """F(S); 0 where F has no start."""
     return walk.value if np.isfinite(walk.value) else 0.0

@@ -17,14 +17,19 @@ import torch
 from torch import Tensor
 
 from pipeline.components.limits import at_least, setting
-from pipeline.engine import ObjectRows, Request, Spent
+from pipeline.engine import ForwardCounter, ObjectRows, Request
 from pipeline.engine.device import to_device, to_host
 from pipeline.errors import UsageError
-from pipeline.game import Ask, Coalitions, GameContext, Outputs
-from pipeline.game.session import SetRows, read_out
-from pipeline.masking.token_drop import Embedded, TokenDrop
+from pipeline.game import Coalitions, GameContext, Outputs, Query
+from pipeline.game.session import CoalitionRows, compute_readout
+from pipeline.masking.token_drop import EmbeddedImage, TokenDrop
 from pipeline.models import Model
-from pipeline.searches.probes.frozen_tokens import Probed, Toggles, checked, toggles
+from pipeline.searches.probes.frozen_tokens import (
+    FrozenTokenQuery,
+    Toggles,
+    find_toggles,
+    require_timm_vit,
+)
 from pipeline.searches.probes.kv_frozen import KvFrozen
 
 LEAST = 1e-3
@@ -48,12 +53,12 @@ class FirstOrder(KvFrozen):
     def forwards(self, n_players: int) -> int:
         return 2 * super().forwards(n_players)
 
-    def ask(self, asked: Coalitions) -> Ask:
-        return Nudged(asked, self.share)
+    def ask(self, asked: Coalitions) -> Query:
+        return FirstOrderQuery(asked, self.share)
 
 
 @dataclass(frozen=True)
-class Nudged:
+class FirstOrderQuery:
     """A question: what coalitions are answered, about; counted as a forward and a backward."""
 
     asked: Coalitions
@@ -66,38 +71,40 @@ class Nudged:
         hands: Any = request.rows
         if not isinstance(request.program.masking, TokenDrop):
             raise UsageError("first-order answers need masking=token_drop")
-        found = toggles(*hands[:2])
+        found = find_toggles(*hands[:2])
         if found.added:
-            return Probed(self.asked, self.share).at(context)
+            return FrozenTokenQuery(self.asked, self.share).at(context)
         if hands.reads.entropy or hands.reads.features:
             raise UsageError("first-order answers are log-odds: the score reads something else")
-        return Request(Removals(), ObjectRows([Removed(hands, found)]))
+        return Request(RemovalProgram(), ObjectRows([RemovalRow(hands, found)]))
 
 
-class Removed(NamedTuple):
+class RemovalRow(NamedTuple):
     """An image's coalitions, and the set that each is a player less of."""
 
-    hands: SetRows
+    hands: CoalitionRows
     toggles: Toggles
 
 
 @dataclass(frozen=True)
-class Removals:
+class RemovalProgram:
     """An image's removals: log-odds of the target. Predictions are the set's, all else NaN."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Of a forward and a backward, which for tokens alone costs as much."""
-        prefix = checked(model).num_prefix_tokens
+        prefix = require_timm_vit(model).num_prefix_tokens
         return 2 * (prefix + int(rows[0].toggles.visible_L.sum()))
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: Spent) -> list["RemovalValues"]:
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter
+    ) -> list["RemovalValues"]:
         """Images whose removals are alike in number share a forward; a backward counts as one."""
-        rows: list[Removed] = [row for piece in pieces for row in piece]
+        rows: list[RemovalRow] = [row for piece in pieces for row in piece]
         numbered = sorted(range(len(rows)), key=lambda i: _shape(rows[i]))
         found: list[Any] = [None] * len(rows)
         for _, alike in groupby(numbered, key=lambda i: _shape(rows[i])):
             places = list(alike)
-            value_BC, prediction_B, n_classes = told(model, [rows[i] for i in places])
+            value_BC, prediction_B, n_classes = estimate_removals(model, [rows[i] for i in places])
             for b, place in enumerate(places):
                 found[place] = RemovalValues(value_BC[b], prediction_B[b], n_classes)
         spent(2 * len(rows))
@@ -125,14 +132,14 @@ class RemovalValues(NamedTuple):
     n_classes: int
 
 
-def _shape(row: Removed) -> tuple[int, int]:
-    return len(row.toggles.own_CL), int(row.toggles.visible_L.sum())
+def _shape(row: RemovalRow) -> tuple[int, int]:
+    return len(row.toggles.toggled_CL), int(row.toggles.visible_L.sum())
 
 
-def told(model: Model, rows: list[Removed]) -> RemovalValues:
+def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
     """Of images of one shape, (B, C) and (B,)."""
-    vit = checked(model)
-    targets_B1 = torch.tensor([row.hands.reads.classes[:1] for row in rows])
+    vit = require_timm_vit(model)
+    targets_B1 = torch.tensor([row.hands.readout.classes[:1] for row in rows])
     with torch.inference_mode(False), torch.enable_grad():
         x_BSD, member_BCS = _tokens(vit, rows)
         caught: list[tuple[Tensor, Tensor, Tensor]] = []
@@ -140,7 +147,7 @@ def told(model: Model, rows: list[Removed]) -> RemovalValues:
             x_BSD = _block(block, x_BSD, caught)
         x_BPD = _block(vit.blocks[-1], x_BSD, caught, first=vit.num_prefix_tokens)
         logits_BK = model.classify(vit.forward_head(vit.norm(x_BPD))).float()
-        _, value_B, prediction_B, _ = read_out(logits_BK, targets_B1, output=model.output).T
+        _, value_B, prediction_B, _ = compute_readout(logits_BK, targets_B1, output=model.output).T
         # autograd.grad and the engine's count of FLOPs exclude each other
         value_B.sum().backward()
         value_BC = value_B[:, None] + sum(_change(*one, member_BCS) for one in caught)
@@ -149,11 +156,11 @@ def told(model: Model, rows: list[Removed]) -> RemovalValues:
     )
 
 
-def _tokens(vit: Any, rows: list[Removed]) -> tuple[Tensor, Tensor]:
+def _tokens(vit: Any, rows: list[RemovalRow]) -> tuple[Tensor, Tensor]:
     """Tokens (B, S, D) of the sets, with a graph; which of them each removal takes (B, C, S)."""
     prefix, images, members = vit.num_prefix_tokens, [], []
     for hands, (visible_L, own_CL, _) in rows:
-        prepared: Embedded = hands.prepared
+        prepared: EmbeddedImage = hands.prepared
         device = prepared.tokens_LD.device
         seen_S = to_device(torch.from_numpy(np.flatnonzero(visible_L)), device)
         images.append(torch.cat([prepared.tokens_LD[:prefix], prepared.tokens_LD[prefix:][seen_S]]))

@@ -17,19 +17,19 @@ import torch
 from torch import Tensor
 from torch.nn.functional import scaled_dot_product_attention
 
-from pipeline.engine import ObjectRows, Request, Spent
+from pipeline.engine import ForwardCounter, ObjectRows, Request
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
 from pipeline.game import Coalitions, GameContext, Outputs
-from pipeline.game.session import Landed, SetGame, SetRows
-from pipeline.masking import Shown
-from pipeline.masking.token_drop import Embedded, TokenDrop, reads_frozen_tokens
+from pipeline.game.session import BatchReadout, CoalitionProgram, CoalitionRows
+from pipeline.masking import ImageCoalitions
+from pipeline.masking.token_drop import EmbeddedImage, TokenDrop, supports_frozen_tokens
 from pipeline.models import Model
-from pipeline.models.tokens.timm import first_tokens
+from pipeline.models.tokens.timm import run_block_on_first_tokens
 
 
 @dataclass(frozen=True)
-class Probed:
+class FrozenTokenQuery:
     """A question: what a probe thinks that coalitions are answered, counted as one."""
 
     asked: Coalitions
@@ -41,24 +41,26 @@ class Probed:
         request = context.request(self.asked)
         if not isinstance(request.program.masking, TokenDrop):
             raise UsageError("frozen keys and values need masking=token_drop")
-        return Request(FrozenGame(Frozen(self.share)), ObjectRows([request.rows]))
+        return Request(
+            FrozenTokenProgram(FrozenTokenMasking(self.share)), ObjectRows([request.rows])
+        )
 
 
 @dataclass(frozen=True)
-class FrozenGame(SetGame):
+class FrozenTokenProgram(CoalitionProgram):
     """An image's coalitions are one row, a `SetRows`, and cost one forward."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         return self.masking.tokens(model, *rows[0][:2])  # type: ignore[attr-defined]
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: Spent) -> Landed:
+    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> BatchReadout:
         return super().launch(model, _hands(pieces), lambda rows: spent(len(pieces)))
 
-    def answer(self, landed: Landed, pieces: list[ObjectRows]) -> list[Outputs | UsageError]:
+    def answer(self, landed: BatchReadout, pieces: list[ObjectRows]) -> list[Outputs | UsageError]:
         return super().answer(landed, _hands(pieces))
 
 
-def _hands(pieces: list[ObjectRows]) -> list[SetRows]:
+def _hands(pieces: list[ObjectRows]) -> list[CoalitionRows]:
     return [hands for (hands,) in pieces]
 
 
@@ -67,32 +69,32 @@ class Toggles(NamedTuple):
     each row's player (C, L), and whether it is added."""
 
     visible_L: np.ndarray
-    own_CL: np.ndarray
+    toggled_CL: np.ndarray
     added: bool
 
 
 @dataclass(frozen=True)
-class Frozen(TokenDrop):
+class FrozenTokenMasking(TokenDrop):
     """The masking's stand-in. `share`: of the blocks, the first ones, with frozen tokens."""
 
     share: float = 1.0
 
-    def tokens(self, model: Model, prepared: Embedded, coalitions_CN: Tensor) -> int:
+    def tokens(self, model: Model, prepared: EmbeddedImage, coalitions_CN: Tensor) -> int:
         """Of all rows; the set's are shared between them where they are frozen."""
-        vit = checked(model)
+        vit = require_timm_vit(model)
         prefix, depth = vit.num_prefix_tokens, len(vit.blocks)
-        found = toggles(prepared, coalitions_CN)
-        own, visible = int(found.own_CL[0].sum()), int(found.visible_L.sum())
+        found = find_toggles(prepared, coalitions_CN)
+        own, visible = int(found.toggled_CL[0].sum()), int(found.visible_L.sum())
         frozen = self._frozen(depth) / depth
         group = prefix + (own if found.added else 0)
         copied = (visible if found.added else visible - own) * (1 - frozen)
         shared = (prefix + visible) * frozen
         return ceil(len(coalitions_CN) * (group + copied) + shared - 1e-9)
 
-    def encode(self, model: Model, parts: list[Shown]) -> Tensor:
+    def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Features of each row; images whose rows are alike in number share a pass."""
-        vit = checked(model)
-        found = [toggles(*part) for part in parts]
+        vit = require_timm_vit(model)
+        found = [find_toggles(*part) for part in parts]
         numbered = sorted(range(len(parts)), key=lambda i: _shape(found[i]))
         features: list[Any] = [None] * len(parts)
         for _, alike in groupby(numbered, key=lambda i: _shape(found[i])):
@@ -107,18 +109,18 @@ class Frozen(TokenDrop):
         return round(self.share * depth)
 
 
-def checked(model: Model) -> Any:
+def require_timm_vit(model: Model) -> Any:
     """The network. Raises UsageError for one whose blocks or pooling are of another kind."""
-    if not reads_frozen_tokens(model):
+    if not supports_frozen_tokens(model):
         raise UsageError(
             "frozen keys and values need timm's plain VisionTransformer whose class token is read"
         )
     return model.body
 
 
-def toggles(prepared: Embedded, coalitions_CN: Tensor) -> Toggles:
+def find_toggles(prepared: EmbeddedImage, coalitions_CN: Tensor) -> Toggles:
     """The set that all rows are nearest to. Raises ValueError where there is none."""
-    rows_CN, player_L = coalitions_CN.numpy(), prepared.holder_L
+    rows_CN, player_L = coalitions_CN.numpy(), prepared.host_player_L
     if len(rows_CN) == 1:  # nothing is toggled, nothing left out
         visible_L = rows_CN[0, player_L]
         return Toggles(visible_L, np.zeros_like(visible_L)[None], True)
@@ -135,10 +137,10 @@ def toggles(prepared: Embedded, coalitions_CN: Tensor) -> Toggles:
 
 
 def _shape(one: Toggles) -> tuple[int, int, bool, int]:
-    return len(one.own_CL), int(one.visible_L.sum()), one.added, int(one.own_CL[0].sum())
+    return len(one.toggled_CL), int(one.visible_L.sum()), one.added, int(one.toggled_CL[0].sum())
 
 
-def _passed(vit: Any, images: list[tuple[Embedded, Toggles]], frozen: int) -> Tensor:
+def _passed(vit: Any, images: list[tuple[EmbeddedImage, Toggles]], frozen: int) -> Tensor:
     """Features (B, C, D) of images with as many rows, visible and own patches each; the set's
     tokens are shared in the first `frozen` blocks."""
     prefix, added = vit.num_prefix_tokens, images[0][1].added
@@ -168,7 +170,7 @@ def _passed(vit: Any, images: list[tuple[Embedded, Toggles]], frozen: int) -> Te
             kept_BCS = to_device(torch.from_numpy(kept_BCS), device)
             own_BCSD = own_BCSD.gather(2, kept_BCS[..., None].expand(-1, -1, -1, x_BSD.shape[2]))
         rows_RLD = vit.blocks[frozen:-1](torch.cat([g_BCGD, own_BCSD], 2).flatten(0, 1))
-        rows_RPD = first_tokens(vit.blocks[-1], rows_RLD, prefix)
+        rows_RPD = run_block_on_first_tokens(vit.blocks[-1], rows_RLD, prefix)
     else:
         _, g_BCGD = _block(vit.blocks[-1], x_BSD, g_BCGD, skip_BCS, prefix, last=True)
         rows_RPD = g_BCGD[:, :, :prefix].flatten(0, 1)

@@ -7,12 +7,12 @@ from typing import Any, ClassVar, TypeVar
 import numpy as np
 
 from pipeline.components.limits import Component, at_least, between, setting
-from pipeline.game import Ask, Coalitions, Game
-from pipeline.game.session import asking
+from pipeline.engine import map_requests
+from pipeline.game import Coalitions, Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Walk, joined
-from pipeline.searches.probes import worth
-from pipeline.searches.probes.frozen_tokens import Probed
+from pipeline.searches import Walk, build_candidate_sets
+from pipeline.searches.probes import get_current_value
+from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
 
 T = TypeVar("T")
 
@@ -42,14 +42,14 @@ class KvFrozen(Component, place="search.probe"):
     def verifies_all(self, step: int) -> bool:
         return False
 
-    def ask(self, asked: Coalitions) -> Ask:
-        return Probed(asked, self.share)
+    def ask(self, asked: Coalitions) -> Query:
+        return FrozenTokenQuery(asked, self.share)
 
-    def open(self, value: SetFunction, game: Game) -> "FrozenLook":
-        return FrozenLook(self, value, game.n_players)
+    def open(self, value: SetFunction, game: Game) -> "KvFrozenEstimator":
+        return KvFrozenEstimator(self, value, game.n_players)
 
 
-class FrozenLook:
+class KvFrozenEstimator:
     """See `KvFrozen`."""
 
     renewed = False
@@ -59,21 +59,21 @@ class FrozenLook:
         self._gain_N = np.zeros(n_players)
         self._last = 0
 
-    def __call__(self, walk: Walk, *, ask: bool) -> Generator[Ask, Any, np.ndarray]:
+    def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
         rest, step = walk.rest, len(walk.order)
         self.renewed = ask and self._probe.due(step, step - self._last)
         if self.renewed:
             self._last = step
-            asked = self._value(joined(walk.picked_N, rest))
-            scored = yield from probed(asked, self._probe)
-            self._gain_N[rest] = scored.value_C.numpy() - worth(walk)
-        return worth(walk) + self._gain_N[rest]
+            asked = self._value(build_candidate_sets(walk.picked_N, rest))
+            scored = yield from run_with_probe(asked, self._probe)
+            self._gain_N[rest] = scored.value_C.numpy() - get_current_value(walk)
+        return get_current_value(walk) + self._gain_N[rest]
 
 
-def probed(coroutine: Generator[Ask, Any, T], probe: KvFrozen) -> Generator[Any, Any, T]:
+def run_with_probe(coroutine: Generator[Query, Any, T], probe: KvFrozen) -> Generator[Any, Any, T]:
     """Coroutine: the same, but coalitions are answered by the probe."""
 
     def instead(ask: Any) -> Any:
         return probe.ask(ask) if isinstance(ask, Coalitions) else ask
 
-    return asking(coroutine, instead)
+    return map_requests(coroutine, instead)

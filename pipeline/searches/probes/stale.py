@@ -7,10 +7,10 @@ from typing import Any, ClassVar
 import numpy as np
 
 from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Ask, Game
+from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
 from pipeline.searches import Walk
-from pipeline.searches.probes import worth
+from pipeline.searches.probes import get_current_value
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -29,16 +29,16 @@ class Stale(Component, place="search.probe"):
         due = self.refresh is not None and (step - self.first + 1) % self.refresh == 0
         return step < self.first or due
 
-    def open(self, value: SetFunction, game: Game) -> "StaleLook":
+    def open(self, value: SetFunction, game: Game) -> "StaleEstimator":
         """Knows nothing: what players add is what it is wrong by, which the search remembers."""
-        return StaleLook()
+        return StaleEstimator()
 
 
-class StaleLook:
+class StaleEstimator:
     """See `Stale`."""
 
     renewed = False
 
-    def __call__(self, walk: Walk, *, ask: bool) -> Generator[Ask, Any, np.ndarray]:
+    def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
         yield from ()
-        return np.full(len(walk.rest), worth(walk))
+        return np.full(len(walk.rest), get_current_value(walk))

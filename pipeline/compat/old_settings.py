@@ -1,0 +1,170 @@
+"""Translate the settings, class names and defaults of earlier releases.
+
+Old settings can come from a command, a user's YAML file, a program or the metadata of stored rows.
+A class that has only moved needs just an entry in `old_names.toml`. A class whose settings have
+changed needs an entry in `CLASS_MIGRATIONS`.
+"""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from pipeline.compat.imports import resolve_class_path
+
+Arguments = Mapping[str, Any]
+"""The settings of a component, without `_target_`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClassMigration:
+    """How the settings of an old component class are expressed today.
+
+    Attributes:
+        target: The path of the class that replaces it.
+        convert: Converts the old constructor arguments to those of that class.
+    """
+
+    target: str
+    convert: Callable[[Arguments], Arguments] = dict
+
+
+SUBSET_CLASS = "pipeline.methods.subset.Subset"
+GREEDY_SEARCH = {"_target_": "pipeline.searches.greedy.Greedy"}
+TARGET_SCORE = {"_target_": "pipeline.scores.target.Target", "read": "log_odds"}
+SCORE_BY_OBJECTIVE = {
+    "insertion": TARGET_SCORE | {"visible": "picked", "sign": 1},
+    "deletion": TARGET_SCORE | {"visible": "others", "sign": -1},
+}
+
+
+def _convert_subset(arguments: Arguments) -> Arguments:
+    """Replace `stop=gain` with the setting `gain`, and `objective` with the matching score."""
+    converted = dict(arguments)
+    if converted.get("stop") == "gain":
+        converted |= {"stop": "full", "gain": True}
+    if converted.get("objective") in SCORE_BY_OBJECTIVE:
+        converted["score"] = SCORE_BY_OBJECTIVE[converted.pop("objective")]
+    return converted
+
+
+def _convert_moxi(arguments: Arguments) -> Arguments:
+    """Express the former class `Moxi` as a greedy `Subset` search."""
+    return _convert_subset({"objective": "insertion", "search": GREEDY_SEARCH} | dict(arguments))
+
+
+def _convert_undesirable_greedy(arguments: Arguments) -> Arguments:
+    """Express the former class `UndesirableGreedy` as a greedy `Subset` search."""
+    score = TARGET_SCORE | {"visible": "others", "sign": 1}
+    defaults = {"score": score, "search": GREEDY_SEARCH, "gain": True, "stop": "flip"}
+    return _convert_subset(defaults | dict(arguments))
+
+
+CLASS_MIGRATIONS: Mapping[str, ClassMigration] = {
+    SUBSET_CLASS: ClassMigration(target=SUBSET_CLASS, convert=_convert_subset),
+    "pipeline.methods.moxi.Moxi": ClassMigration(target=SUBSET_CLASS, convert=_convert_moxi),
+    "pipeline.methods.undesirable_greedy.UndesirableGreedy": ClassMigration(
+        target=SUBSET_CLASS, convert=_convert_undesirable_greedy
+    ),
+    "pipeline.models.TimmModel": ClassMigration(target="pipeline.models.timm.TimmModel"),
+    "pipeline.setsum.model.SetSumModel": ClassMigration(
+        target="pipeline.reproductions.setsum.model.SetSumModel"
+    ),
+}
+"""The migration for each old value of `_target_`."""
+
+REMOVED_SETTING = re.compile(r"methods\.\w+\.objective")
+"""Matches the keys that commands still accept although no YAML file has them any more."""
+
+_OLD_DEFAULT_MODEL = {"model": "efficientnet_lite0"}
+OLD_DEFAULTS: Mapping[str, Mapping[str, str]] = {
+    "evaluate": _OLD_DEFAULT_MODEL
+    | {
+        "players": "patch14",
+        "methods": "[moxi_insertion, moxi_deletion, moxi_minus, gradcam, random_0]",
+    },
+    "undesirable": _OLD_DEFAULT_MODEL,
+    "recommend": _OLD_DEFAULT_MODEL,
+}
+"""The presets that each job selected in the releases that recorded commands as `jobs.<job>`."""
+_OLD_DEFAULT_METHOD_SETTING = re.compile(r"methods\.(moxi_insertion|moxi_deletion|moxi_minus)\.")
+
+
+def normalize_package_name(path: str) -> str:
+    """Spell an import path as settings and fingerprints do, with `pipeline` as our package.
+
+    Args:
+        path: The dotted path of a module or class.
+
+    Returns:
+        The path with a leading `pixel_quorum` replaced by `pipeline`.
+    """
+    return re.sub(r"^pixel_quorum\b", "pipeline", path)
+
+
+def upgrade_settings(tree: Any) -> Any:
+    """Translate the old class paths and arguments of all components in a tree of settings.
+
+    Args:
+        tree: Settings of any depth, from this or an earlier release.
+
+    Returns:
+        A copy that uses today's class paths and arguments.
+    """
+    if isinstance(tree, list | tuple):
+        return [upgrade_settings(value) for value in tree]
+    if not isinstance(tree, Mapping):
+        return tree
+    node = {key: upgrade_settings(value) for key, value in tree.items()}
+    target = node.get("_target_")
+    if not isinstance(target, str):
+        return node
+    migration = CLASS_MIGRATIONS.get(normalize_package_name(target))
+    if migration is None:
+        return node | {"_target_": resolve_class_path(target)}
+    del node["_target_"]
+    return {"_target_": migration.target} | dict(migration.convert(node))
+
+
+def uses_old_defaults(command_history: str) -> bool:
+    """Check whether a run directory was started with `OLD_DEFAULTS`, which it then keeps.
+
+    Args:
+        command_history: The text of the directory's `command.txt`.
+
+    Returns:
+        True if its first evaluation was recorded as `jobs.<job>`, as only those releases did.
+    """
+    jobs = "|".join([*OLD_DEFAULTS, "run"])
+    first = re.search(rf"^\S+ (jobs\.|pixel-quorum )({jobs})\b", command_history, re.MULTILINE)
+    return first is not None and first[1] == "jobs."
+
+
+def refers_to_old_default_method(job: str, overrides: Sequence[str]) -> bool:
+    """Check whether a command was written for the default methods of earlier releases.
+
+    Args:
+        job: The name of the job.
+        overrides: The command's `key=value` arguments.
+
+    Returns:
+        True if `evaluate` chooses no methods but configures one that used to be a default.
+    """
+    if job != "evaluate" or any(override.startswith("methods=") for override in overrides):
+        return False
+    return any(map(_OLD_DEFAULT_METHOD_SETTING.match, overrides))
+
+
+def restore_old_defaults(job: str, text: str) -> str:
+    """Rewrite the defaults list of a job's YAML file to select `OLD_DEFAULTS`.
+
+    Args:
+        job: The name of the job.
+        text: The content of `conf/<job>.yaml`.
+
+    Returns:
+        The changed YAML text.
+    """
+    for group, preset in OLD_DEFAULTS.get(job, {}).items():
+        text = re.sub(rf"^(  - {group}:).*", rf"\1 {preset}", text, flags=re.MULTILINE)
+    return text

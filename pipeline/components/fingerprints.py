@@ -1,0 +1,102 @@
+"""Compute the fingerprints that identify what produced a row.
+
+A fingerprint is a hash of the components that were built: their IDs, versions and settings. It does
+not depend on the names of configuration files, modules or classes.
+"""
+
+import dataclasses
+import hashlib
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from pipeline.compat.old_settings import normalize_package_name
+from pipeline.components.limits import ADDED_LATER
+
+
+def compute_fingerprint(content: Any) -> str:
+    """Hash a JSON-like value.
+
+    The order of keys does not matter, and neither does the difference between 1 and 1.0.
+
+    Args:
+        content: Nested mappings, lists, text and numbers.
+
+    Returns:
+        The first 16 hexadecimal digits of the SHA-256 of the value's canonical JSON.
+    """
+    text = json.dumps(_canonicalize(content), sort_keys=True, separators=(",", ":"))
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def get_component_id(component_class: type) -> str:
+    """Return the ID that stands for a component class in fingerprints.
+
+    The ID is the `component_id` that the class itself declares. It is not inherited, because a
+    subclass computes something else. A class without one is identified by its import path.
+
+    Args:
+        component_class: The class of a method, masking, metric or other component.
+
+    Returns:
+        The ID. Stored rows stay valid for as long as it does not change.
+    """
+    import_path = f"{component_class.__module__}.{component_class.__qualname__}"
+    return vars(component_class).get("component_id", normalize_package_name(import_path))
+
+
+def describe_component(component: Any, model: Any = None) -> Any:
+    """Describe a component as the JSON-like value that enters a fingerprint.
+
+    A component can replace its fields with an `identity` property, for example to give the hash of
+    a file instead of its path. It can add what depends on the model with an `of_model` method.
+
+    Args:
+        component: A dataclass instance, or a list or mapping that contains such instances.
+        model: The model that is passed to `of_model`. Without it, `of_model` is not called.
+
+    Returns:
+        A mapping with the component's ID, version and settings. Nested components are described in
+        the same way, and plain values are returned unchanged.
+    """
+    if dataclasses.is_dataclass(component):
+        component_class = type(component)
+        settings = _describe_settings(component, model)
+        if model is not None and hasattr(component_class, "of_model"):
+            settings |= component.of_model(model)
+        version = getattr(component_class, "version", 1)
+        return {"class": get_component_id(component_class), "version": version} | settings
+    if isinstance(component, list | tuple):
+        return [describe_component(value, model) for value in component]
+    if isinstance(component, Mapping):
+        return {str(key): describe_component(value, model) for key, value in component.items()}
+    return component
+
+
+def _describe_settings(component: Any, model: Any) -> dict[str, Any]:
+    """Return a component's `identity`, or else the descriptions of its constructor arguments."""
+    identity = getattr(component, "identity", None)
+    if identity is not None:
+        return dict(identity)
+    settings = {}
+    for field in dataclasses.fields(component):
+        if not field.init:
+            continue
+        value = getattr(component, field.name)
+        # Rows that are older than a field were computed with its default and keep their
+        # fingerprint.
+        was_added_later = ADDED_LATER.items() <= field.metadata.items()
+        if not was_added_later or value != field.default:
+            settings[field.name] = describe_component(value, model)
+    return settings
+
+
+def _canonicalize(value: Any) -> Any:
+    """Convert keys to text, tuples to lists and whole floats to integers, at any depth."""
+    if isinstance(value, Mapping):
+        return {str(key): _canonicalize(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_canonicalize(item) for item in value]
+    if isinstance(value, float) and value.is_integer():
+        return int(value)
+    return value

@@ -1,0 +1,147 @@
+"""Expand shorthands such as `model=resnet50` and `dataset=photos/` into a preset and its settings.
+
+Commands and `pixel_quorum.explain` read a model's name in the same way.
+"""
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pipeline.config.override_values import split_at_commas
+from pipeline.errors import UsageError
+
+SHORTHAND_GROUPS = ("model", "dataset")
+CHECKPOINT_SUFFIXES = (".safetensors", ".pth", ".pt", ".bin", ".ckpt")
+_REGISTERED_MODEL = re.compile(r"^@register_model\b.*\n(?:[@ )].*\n)*def (\w+)\(", re.MULTILINE)
+
+
+class Shorthand(NamedTuple):
+    """The meaning of a shorthand.
+
+    Attributes:
+        choice: The name of a preset in the shorthand's group, such as `timm`.
+        settings: The settings of that preset that the shorthand sets, such as `name`.
+    """
+
+    choice: str
+    settings: Mapping[str, str]
+
+
+def resolve_shorthand(group: str, text: str) -> Shorthand | None:
+    """Interpret a value that is not the name of a preset as a model's name or a path to data.
+
+    Args:
+        group: The group that the value was given for, such as `model`.
+        text: The value.
+
+    Returns:
+        The preset and its settings, or None if the value is not recognised.
+
+    Raises:
+        UsageError: If the value is a checkpoint whose file name does not reveal the architecture.
+    """
+    if group not in SHORTHAND_GROUPS or not re.match(r"\w|[./]|~/|\[.", text):
+        return None
+    return _resolve_model(text) if group == "model" else _resolve_dataset(text)
+
+
+@cache
+def list_architectures(package: str) -> frozenset[str]:
+    """List a library's architectures by reading its source, because importing it takes seconds.
+
+    Args:
+        package: `timm` or `torchvision`.
+
+    Returns:
+        The names of the registered models. The set is empty if the library is not installed.
+    """
+    spec = find_spec(package)
+    directories = spec.submodule_search_locations if spec else None
+    return frozenset(
+        name
+        for directory in directories or ()
+        for path in Path(directory, "models").rglob("*.py")
+        for name in _REGISTERED_MODEL.findall(path.read_text("utf8"))
+    )
+
+
+def derive_dataset_name(path: Any) -> str:
+    """Derive a data set's default name from its path. Presets use this as `${stem:...}`.
+
+    Args:
+        path: A file, directory or glob pattern, or a list whose first element is used.
+
+    Returns:
+        The last part of the path that has no wildcard, without its extension and shard number. It
+        is `images` if no usable name remains.
+    """
+    is_list = isinstance(path, Sequence) and not isinstance(path, str)
+    text = str(path[0] if is_list else path)
+    parts = [part for part in text.split("/") if part and not re.search(r"[*?\[{]", part)]
+    last_part = parts[-1] if parts else ""
+    name = re.sub(r"([-_]?\d+)?\.tar$|\.(csv|tsv|parquet|arrow|zip)$", "", last_part)
+    return re.sub(r"[^\w.-]+", "-", name).strip("-.") or "images"
+
+
+def _resolve_model(text: str) -> Shorthand | None:
+    """Recognise a hub name, a model directory, a checkpoint file or an architecture's name."""
+    if text.startswith(("hf-hub:", "hf_hub:", "local-dir:")):
+        return Shorthand("timm", {"name": text})
+    path = os.path.expanduser(text)
+    if os.path.isdir(path):
+        return _resolve_model_directory(path)
+    if text.lower().endswith(CHECKPOINT_SUFFIXES):
+        return _resolve_checkpoint(text)
+    owner, slash, name = text.rpartition("/")
+    if owner in ("", "timm"):
+        for package in ("timm", "torchvision"):
+            if name.partition(".")[0] in list_architectures(package):
+                return Shorthand(package, {"name": name})
+    if owner == "timm":
+        return Shorthand("timm", {"name": f"hf-hub:{text}"})
+    return Shorthand("transformers", {"name": text}) if slash else None
+
+
+def _resolve_model_directory(path: str) -> Shorthand:
+    """Decide by a directory's `config.json` whether timm or transformers saved it."""
+    config_file = Path(path, "config.json")
+    if config_file.is_file() and '"architecture"' in config_file.read_text("utf8"):
+        return Shorthand("timm", {"name": f"local-dir:{path}"})
+    return Shorthand("transformers", {"name": path})
+
+
+def _resolve_checkpoint(path: str) -> Shorthand:
+    """Take the architecture from the start of a file name such as `resnet50-0676ba61.pth`."""
+    words = re.split(r"[-_.]", Path(path).name)
+    for n_words in range(len(words), 0, -1):
+        architecture = "_".join(words[:n_words])
+        if architecture in list_architectures("timm"):
+            return Shorthand("timm", {"name": architecture, "weights": path})
+    raise UsageError(
+        f"model={path}: The architecture of this checkpoint is unknown. Name it, as in "
+        f"model=resnet50 model.weights={path}. For a class of your own, give model=module "
+        f"model.name=mypkg.Net model.weights={path}."
+    )
+
+
+def _resolve_dataset(text: str) -> Shorthand | None:
+    """Recognise one path or a list of paths, either to tars or to unpacked images and tables."""
+    if text.startswith("["):
+        paths = [path.strip("'\"") for path in split_at_commas(text[1:-1])]
+    elif re.search(r"[/*?]|\.\w+$", text) or os.path.exists(text):
+        paths = [text]
+    else:
+        return None
+    if all(map(_is_packed, paths)):
+        return Shorthand("webdataset", {"name": "${stem:${.shards}}", "shards": text})
+    return Shorthand("images", {"path": text})
+
+
+def _is_packed(path: str) -> bool:
+    """Return whether a path is a tar file or a directory that contains tar files."""
+    expanded = os.path.expanduser(path)
+    return path.endswith(".tar") or (os.path.isdir(expanded) and any(Path(expanded).glob("*.tar")))

@@ -1,0 +1,80 @@
+"""Make standard output and standard error safe for long-running commands."""
+
+import os
+import sys
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, TextIO
+
+from pipeline.system.credentials import redact_secrets
+
+
+def guard_output() -> None:
+    """Wrap `sys.stdout` and `sys.stderr` so that they hide credentials and never raise.
+
+    A job stores its results in files, so a closed terminal or a full log disk must not end it.
+    """
+    # A daemon may start with the standard descriptors closed. They are filled with /dev/null,
+    # because otherwise the next file that is opened would receive the output.
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) < 3:
+        os.set_inheritable(descriptor, True)
+    null_stream = os.fdopen(descriptor, "w", encoding="utf-8")
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if not isinstance(stream, GuardedStream):
+            setattr(sys, name, GuardedStream(stream or null_stream))
+
+
+@dataclass(eq=False)
+class GuardedStream:
+    """A wrapper of a text stream that redacts credentials and survives write errors."""
+
+    _stream: TextIO
+
+    def write(self, text: str) -> int:
+        """Write text with its credentials redacted.
+
+        Args:
+            text: The text. Characters that the stream cannot encode are written as escapes.
+
+        Returns:
+            The length of the original text, even if the stream failed.
+        """
+        safe_text = redact_secrets(text)
+        try:
+            try:
+                self._stream.write(safe_text)
+            except UnicodeEncodeError as error:
+                escaped = safe_text.encode(error.encoding, "backslashreplace")
+                self._stream.write(escaped.decode(error.encoding))
+        except OSError as error:
+            self._discard_further_output(error)
+        return len(text)
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        """Write several pieces of text, as `write` does.
+
+        Args:
+            lines: The pieces. No line breaks are added.
+        """
+        for line in lines:
+            self.write(line)
+
+    def flush(self) -> None:
+        """Flush the stream without raising. Python also calls this when the process exits."""
+        try:
+            self._stream.flush()
+        except OSError as error:
+            self._discard_further_output(error)
+
+    def _discard_further_output(self, error: OSError) -> None:
+        """Redirect the stream to /dev/null after its reader has left or its disk has filled up."""
+        descriptor = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(descriptor, self._stream.fileno())
+        os.close(descriptor)
+        if not isinstance(error, BrokenPipeError) and self is not sys.stderr:
+            message = f"The output cannot be written: {error.strerror}. The job continues."
+            print(message, file=sys.stderr)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
