@@ -262,8 +262,8 @@ class Driver:
             self.schedule.record_report(member.name, answer.done, time.monotonic())
             if answer.done:
                 self._refusals.clear()
-            if answer.refused is not None:
-                self._refused(member, answer.refused)
+            if answer.commit_error is not None:
+                self._refused(member, answer.commit_error)
                 return
         self._call(member)
 

@@ -93,7 +93,7 @@ class Status:
         return replace(
             self,
             images=before.images + self.images,
-            known=self.total_is_known and not pending_cells,
+            total_is_known=self.total_is_known and not pending_cells,
             done=before.done + self.done,
             rows=before.rows + self.rows,
             rows_done=before.rows_done + self.rows_done,
@@ -102,7 +102,7 @@ class Status:
             counters=Counters(*(one + other for one, other in spent)),
             actors=self.actors or before.actors,
             cells=[*before.cells, cell] if name else (),
-            coming=pending_cells,
+            pending_cells=pending_cells,
         )
 
     def scale_to(self, images: int) -> "Status":

@@ -326,7 +326,7 @@ class RunSession(ExitStack):
             done,
             images=worklist.counts.images,
             remarks=[*done.remarks, *([until.finish().format_text()] if until else [])],
-            counted=rows,
+            row_counts=rows,
             fingerprints=work.fingerprints,
             max_failed=settings.get("max_failed", 1.0),
             error=None if whole else done.error or rows.missing_rows_error,
