@@ -74,7 +74,7 @@ class FirstOrderQuery:
         found = find_toggles(*hands[:2])
         if found.added:
             return FrozenTokenQuery(self.asked, self.share).at(context)
-        if hands.reads.entropy or hands.reads.features:
+        if hands.readout.entropy or hands.readout.features:
             raise UsageError("first-order answers are log-odds: the score reads something else")
         return Request(RemovalProgram(), ObjectRows([RemovalRow(hands, found)]))
 
@@ -113,7 +113,7 @@ class RemovalProgram:
     def answer(self, landed: list["RemovalValues"], pieces: list[ObjectRows]) -> list[Outputs]:
         found = []
         for (value_C, prediction, n_classes), piece in zip(landed, pieces, strict=True):
-            classes = piece[0].hands.reads.classes
+            classes = piece[0].hands.readout.classes
             read_CR = np.full((len(value_C), 2 * len(classes) + 2), np.nan, dtype=np.float32)
             read_CR[:, len(classes)], read_CR[:, -2] = value_C.numpy(), float(prediction)
             found.append(Outputs(classes, read_CR, n_classes))
