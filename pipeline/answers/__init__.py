@@ -146,12 +146,12 @@ class _About(ProgramWrapper):
         questions = [piece.question for piece in pieces for _ in range(len(piece))]
         rows = [piece.rows for piece in pieces]
         try:
-            with network.about(questions if len(pieces) > 1 else questions[:1]):
+            with network.use_questions(questions if len(pieces) > 1 else questions[:1]):
                 return [(self.program.launch(model, rows, spent), rows)]
         except QuestionCountError:
             found = []
             for piece in pieces:
-                with network.about([piece.question]):
+                with network.use_questions([piece.question]):
                     landed = self.program.launch(model, [piece.rows], spent)
                 found.append((landed, [piece.rows]))
             return found

@@ -51,7 +51,7 @@ class Mask:
     def question(self, model: Model, whole: AnswerInput) -> MaskQuestion:
         """Raises ValueError where there is no such region."""
         network: Any = model.module
-        (logits_Khw,) = network.maps(whole.image_CHW[None])
+        (logits_Khw,) = network.compute_logit_maps(whole.image_CHW[None])
         class_HW = found_HW = predict_pixel_classes(logits_Khw, whole.image_CHW.shape[1:])
         if whole.target == "label":
             class_HW = self._labelled(model, whole, len(logits_Khw)).to(found_HW.device)

@@ -224,7 +224,6 @@ class ImagePreprocessor(Compose):
         return ((torch.cat(sized) / 255).clamp(0, 1) - self._mean) / self._std
 
 
-ImagePreprocessor = ImagePreprocessor
 
 
 def _steps(preprocessing: Mapping[str, Any]) -> list[Callable]:

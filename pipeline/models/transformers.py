@@ -90,7 +90,7 @@ class TransformersModel:
             enable_position_interpolation(network)
         module: Any = task.wrap_network(network, processor)
         if task is LANGUAGE_TASK:
-            made_as += f" {module.inputs.address}"
+            made_as += f" {module.inputs.fingerprint}"
         module.pretrained_cfg = {"architecture": made_as}
         name = network.config.model_type if self._is_folder else self._source[0]
         return prepare_model(

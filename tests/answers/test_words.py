@@ -303,7 +303,7 @@ def test_cam_methods_read_the_image_where_each_prompt_has_it(kind):
     ids = [[*one.prompt.ids_L.tolist(), 0, 0] for one in posed]
     most = max(map(len, ids))
     place_BLD = torch.arange(most).expand(2, -1)[..., None]
-    with network.about(posed):
+    with network.use_questions(posed):
         place_Bhw = found.layout.to_maps(place_BLD)[:, 0]
     wanted = [[at for at, one in enumerate(row) if one in network.marks] for row in ids]
     assert place_Bhw.flatten(1).tolist() == wanted
