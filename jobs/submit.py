@@ -118,9 +118,9 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
     name, overrides = _job(command)
     there = importlib.import_module(f"{__package__}.{name}").main
     cell = _get_first_cell_overrides(overrides)
-    settings = there.settings(cell, is_local=not backend.remote)
+    settings = there.settings(cell, here=not backend.remote)
     if added := backend.get_extra_overrides(settings):
-        settings = there.settings([*cell, *added], is_local=not backend.remote)
+        settings = there.settings([*cell, *added], here=not backend.remote)
     _check(overrides, settings, backend)
     metadata = describe_revision(Path.cwd()) | {"settings": compute_fingerprint(settings)}
     return Job(name=name, overrides=[*overrides, *added], settings=settings, metadata=metadata)
