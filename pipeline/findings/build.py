@@ -31,7 +31,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         raise UsageError(
             f"method={name}: it finds what to delete, not what is enough; give another"
         )
-    boxes, known["lender"] = settings["boxes"], settings["out"]
+    boxes, known["source_run"] = settings["boxes"], settings["out"]
     if boxes["field"]:
         known["judge"] = Boxes(**boxes)
 

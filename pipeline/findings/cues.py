@@ -26,7 +26,14 @@ SEAM, OPEN = 0.3, 0.15
 """Neighbours that differ by less have no outline between them; the share that a mark may lack."""
 GRAIN = 0.02
 """The share of a side within which pixels differ by noise, which has stronger edges than things."""
-KNOWN = ("focus_B1HW", "object_B1HW", "ground_BC11", "tones_B2C", "painted_B1HW", "paint_BC")
+KNOWN = (
+    "saliency_B1HW",
+    "object_B1HW",
+    "background_BC11",
+    "tones_B2C",
+    "foreground_B1HW",
+    "object_colour_BC",
+)
 
 
 @dataclass(frozen=True)

@@ -61,7 +61,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     data, classes, shared = open_dataset_for_model(settings, model)
     variants = build_methods(settings)
     for name, variant in variants.items():
-        if not hasattr(variant, "batch"):
+        if not hasattr(variant, "shared_settings"):
             raise UsageError(
                 f"methods: {name} optimises no mask; use undesirable_base, f_tc, f_ntc"
             )

@@ -143,7 +143,7 @@ def mark() -> dict:
 @pytest.fixture(scope="module")
 def census() -> pa.Table:
     """Of nine images called 1, the first seven have the corner; five are labelled 0."""
-    work = work_of(CensusWork, groups=[GROUP | {"cue": "mark"}], album=album(bright=True))
+    work = work_of(CensusWork, groups=[GROUP | {"cue": "mark"}], image_loader=album(bright=True))
     held, tasks = {"order": [0], "flip": 1, "log_odds": None, "prediction": 1, "target": 1}, []
     for number in range(9):
         known = {work.expected_rows[0]: PLAIN | held | {"label": int(number >= 5)}}
@@ -371,7 +371,9 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
     found = [replace(one, images=[{**one.images[0], **member}])]
     corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
     evidence = table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
-    monkeypatch.setattr(exported, "opened", lambda *_: ("", found, evidence, [], photographs))
+    monkeypatch.setattr(
+        exported, "load_findings", lambda *_: ("", found, evidence, [], photographs)
+    )
     to = tmp_path / "to"
     said = exported.export_findings(RunDir("", EVIDENCE), {"to": str(to)})
     assert said == f"1 images of 1 findings: {to}"

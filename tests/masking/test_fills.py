@@ -203,7 +203,7 @@ def test_images_attacked_together_are_those_attacked_alone_and_forwards_count(
     engine = Engine(tiny_model, tokens_per_batch=10_000)
     together = list(engine.run([filled(x) for x in images], in_flight=4))
     assert engine.counters.batches == 1
-    assert engine.counters.forwards == 4 * (1 + masking.passes)
+    assert engine.counters.forwards == 4 * (1 + masking.gradient_steps)
     for found, image_CHW in zip(together, images, strict=True):
         alone_CHW = masking.fill(tiny_model, image_CHW)
         assert ((found - alone_CHW).abs() > 1e-4).float().mean() < 0.01  # signs of next to nothing

@@ -62,7 +62,7 @@ def test_each_digit_lies_in_its_cell_and_in_its_box(pictures):
         assert there.sum() in (2, 3) and len(set(digits_3[there])) == there.sum()
         assert set(np.unique(pictures.masks[i])) == {0, *(digits_3[there] + 1)}
         for digit, cell, box in zip(
-            digits_3[there], pictures.cells[i][there], pictures.places[i][there], strict=True
+            digits_3[there], pictures.cells[i][there], pictures.boxes[i][there], strict=True
         ):
             ink = pictures.masks[i] == digit + 1
             assert (players_HW[ink] == cell).all()
@@ -88,7 +88,7 @@ def test_packed_pictures_say_what_they_show(pictures, tmp_path):
         said = json.loads(sample.members["json"])
         there = pictures.digits[i] >= 0
         assert said["labels"] == pictures.digits[i][there].tolist()
-        assert said["boxes"] == pictures.places[i][there].tolist()
+        assert said["boxes"] == pictures.boxes[i][there].tolist()
         assert said["answer"].split() == [DIGIT_NAMES[digit] for digit in said["digits"]]
         assert said["phrase"] in said["answer"].split()
         mask_HW = np.asarray(Image.open(io.BytesIO(sample.members[MASK_MEMBER])))
@@ -166,7 +166,7 @@ def test_a_detector_is_trained_once_and_loaded_as_it_was(digits, pictures, tmp_p
 
 
 def test_an_answer_is_about_the_digit_where_it_lies(pictures):
-    place, digit, cell = (of[0][1] for of in (pictures.places, pictures.digits, pictures.cells))
+    place, digit, cell = (of[0][1] for of in (pictures.boxes, pictures.digits, pictures.cells))
     shifted = np.add(place, [2, -1, 3, 0]).tolist()
     mask = io.BytesIO()
     Image.fromarray(pictures.masks[0] == digit + 1).save(mask, "PNG")

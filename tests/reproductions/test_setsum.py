@@ -55,17 +55,17 @@ def test_train_and_test_share_no_digit_and_lose_none(digits):
 
 def test_composites_show_their_digits_where_players_are(digits):
     train, _ = digits
-    images, shown = train.composites(20, np.random.default_rng(0))
+    images, shown = train.draw_composites(20, np.random.default_rng(0))
     regions = PatchGrid(grid=2).cut(16, 16).numpy()
     known = {t.tobytes(): d for t, d in zip(train.tiles_MHW, train.digit_M, strict=True)}
     for image, four in zip(images, shown, strict=True):
         assert [known[image[regions == p].tobytes()] for p in range(4)] == four.tolist()
-    again = train.composites(20, np.random.default_rng(0))
+    again = train.draw_composites(20, np.random.default_rng(0))
     assert np.array_equal(images, again[0])
 
 
 def test_packed_composites_are_what_the_model_was_trained_on(digits):
-    images, shown = digits[1].composites(3, np.random.default_rng(0))
+    images, shown = digits[1].draw_composites(3, np.random.default_rng(0))
     expected = normalise_composites(torch.from_numpy(images))
     for index, entry in enumerate(setsum.DigitComposites(images, shown).entries()):
         assert isinstance(entry.image, bytes)
@@ -136,7 +136,7 @@ def test_training_repeats_itself_and_is_loaded_as_it_was(digits, tmp_path, blank
     ).load()
     assert loaded.weights_hash == hash_weights(first)
 
-    images, _ = digits[1].composites(2, np.random.default_rng(0))
+    images, _ = digits[1].draw_composites(2, np.random.default_rng(0))
     x_BCHW = normalise_composites(torch.from_numpy(images))
     visible = np.array([[True, False, True, False], [False, False, True, True]])
     with torch.inference_mode():
