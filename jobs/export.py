@@ -42,7 +42,7 @@ def main(settings: dict[str, Any]) -> None:
     """Says how many maps there are, how large and where."""
     from pipeline.export import export
 
-    found = export(**settings, progress=partial(show_progress, "exported", things="maps"))
+    found = export(**settings, progress=partial(show_progress, "exported", unit="maps"))
     if found.failed:
         print(f"{found.failed:,} maps left out: their rows have failed")
     size = f"{found.size / 1e6:,.1f} MB"

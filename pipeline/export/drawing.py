@@ -123,8 +123,8 @@ class MapRenderer:
             every = self._once(
                 place, lambda: RunImageReader(row["fingerprint"], self._made, self._plugins)
             )
-            if every.trouble:
-                raise UsageError(f"the photographs are needed, but {every.trouble}")
+            if every.open_error:
+                raise UsageError(f"the photographs are needed, but {every.open_error}")
             mine = copy(every)  # which holds the image last read
             mine.read(row["shard"], row["key"])
             seen[place] = mine

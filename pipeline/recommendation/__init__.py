@@ -47,16 +47,16 @@ class Candidates:
             try:
                 alone = {**settings, "methods": {name: node}}
                 work: Any = studies.build_work("curves", alone, model=model)
-                if lacking := [o for o in objectives if (name, o) not in work.wanted]:
+                if lacking := [o for o in objectives if (name, o) not in work.expected_rows]:
                     raise UsageError(f"it has no order for {lacking[0]}")
-                work.check()
+                work.check_settings()
             except UsageError as error:
                 why_not = format_one_line(error).removeprefix(f"methods.{name}: ")
                 refused[name] = why_not.removeprefix(f"{name}: ")
                 continue
             method = work.methods[name]
             price[name] = getattr(method, "usual_forwards", method.most_forwards)(work.n_players)
-            judged[name] = work.forwards(work.wanted, ()) - price[name]
+            judged[name] = work.estimate_forwards(work.expected_rows, ()) - price[name]
         if len(price) < 2:
             why_not = "; ".join(f"{name}: {why}" for name, why in refused.items())
             raise UsageError(f"methods: two that fit are the least; {why_not or 'give more'}")

@@ -240,8 +240,8 @@ class Gallery:
                 raise
             except (ValueError, OSError) as error:
                 errors.append(f"not drawn: {error}")
-            maps |= photographs.maps
-            classes = photographs.classes(mine[0])
+            maps |= photographs.encoded_regions
+            classes = photographs.format_row_classes(mine[0])
             height, width = photographs.pixels_HWC.shape[:2]
             shown.append(
                 ImageView(

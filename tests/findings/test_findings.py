@@ -51,7 +51,7 @@ from pipeline.storage import RunDir
 from tests.support.files import encode, write_tar
 from tests.support.processes import job
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
-from tests.tracking.test_tracking import illustrated, inspected
+from tests.support.wandb_files import read_image_table
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 SIZE, CORNER = 28, 8
@@ -465,7 +465,7 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     assert "10 images of 1 findings" in again and "computing" not in again
     run("aggregate", "tracking=offline")
     (tracked,) = map(inspected, tmp_path.glob("run/wandb/offline-run-*"))
-    (finding,), pictures = illustrated(tracked, "findings")
+    (finding,), pictures = read_image_table(tracked, "findings")
     assert "findings" in tracked["state"]["summary"]
     assert (finding["predicted"], finding["put"]) == (1, 1)
     assert (finding["cut-outs"]["width"], finding["cut-outs"]["height"]) == (8 * SIZE, SIZE)

@@ -27,6 +27,7 @@ from pipeline.tracking import charts, metadata, records
 from pipeline.tracking.progress import ProgressWatcher
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
+from tests.support.wandb_files import read_image_table, read_wandb_run
 
 OFFLINE = {
     "mode": "offline",
@@ -54,20 +55,6 @@ OUTCOME = Outcome(
     counters=Counters(forwards=7, seconds=1.5),
     row_counts=RowCounts(present=4, failures=Counter({"no image": 1})),
 )
-
-
-def inspected(run: Path) -> dict:
-    """A .wandb file as `wandb leet inspect` reads it: records by type, and the final state."""
-    command = [sys.executable, "-m", "wandb", "leet", "inspect", "--json"]
-    (path,) = run.glob("*.wandb")
-    lines = subprocess.run([*command, str(path)], capture_output=True, text=True, check=True)
-    state = subprocess.run(
-        [*command, "--summary", str(path)], capture_output=True, text=True, check=True
-    )
-    found: dict = {"state": json.loads(state.stdout), "folder": run}
-    for record in map(json.loads, lines.stdout.splitlines()):
-        found.setdefault(record["type"], []).append(record[record["type"]])
-    return found
 
 
 def evaluated(out: Path, settings: dict) -> None:
@@ -105,7 +92,7 @@ def run(tmp_path_factory):
     for _ in range(2):
         evaluated(folder / "run", config)
         tracking.log_aggregation(settings, found)
-    runs = [inspected(path) for path in sorted((folder / "run").glob("wandb/offline-run-*"))]
+    runs = [read_wandb_run(path) for path in sorted((folder / "run").glob("wandb/offline-run-*"))]
     return SimpleNamespace(place=place, config=config, settings=settings, found=found, runs=runs)
 
 
@@ -126,14 +113,6 @@ def items(one: dict) -> list[dict]:
 def table(one: dict, key: str) -> dict:
     """A table that a run has logged, from the file that it names."""
     return json.loads((one["folder"] / "files" / one["state"]["summary"][key]["path"]).read_text())
-
-
-def illustrated(one: dict, study: str) -> tuple[list[dict], dict]:
-    """Rows of a study's table of images, and the files beside it."""
-    kept = next(a for a in one["artifact"] if f"{study}images" in a["name"])
-    files = {entry["path"]: entry for entry in kept["manifest"]["contents"]}
-    images = json.loads(Path(files[f"{study}/images.table.json"]["local_path"]).read_text())
-    return [dict(zip(images["columns"], row, strict=True)) for row in images["data"]], files
 
 
 @pytest.mark.thorough
@@ -194,7 +173,7 @@ def test_tables_hold_numbers_photographs_and_orders(run, aggregation):
     assert [row["auc_probability"] for row in rows] == [
         pytest.approx(row["auc_probability"]) for row in found.summary
     ]
-    rows, pictures = illustrated(aggregation, "summary")
+    rows, pictures = read_image_table(aggregation, "summary")
     assert Counter((row["key"], row["method"], row["objective"]) for row in rows) == Counter(
         ("a", title, objective)
         for title in ("moxi", "cam, s=2.5")
@@ -217,7 +196,7 @@ def test_a_run_without_findings_has_no_table_of_them(tmp_path):
     settings = AGGREGATE | {"out": run.out, "tracking": OFFLINE}
     tracking.log_aggregation(settings, studies.summarize_run(settings))
     (folder,) = tmp_path.glob("wandb/offline-run-*")
-    assert not {"findings", "findings/images"} & inspected(folder)["state"]["summary"].keys()
+    assert not {"findings", "findings/images"} & read_wandb_run(folder)["state"]["summary"].keys()
 
 
 @pytest.mark.thorough
@@ -435,7 +414,7 @@ def test_what_w_and_b_does_not_take_in_a_name_is_left_out_and_no_two_become_one(
     settings = {"out": str(tmp_path / ("猫:" * 40)), "tracking": OFFLINE | odd}
     tracking.log_sweep_cell(settings, {"model": "a"}, {"auc*": 0.5})
     (run,) = tmp_path.glob("*/wandb/offline-run-*")
-    assert inspected(run)["state"]["summary"]["auc*"] == 0.5
+    assert read_wandb_run(run)["state"]["summary"]["auc*"] == 0.5
 
 
 OFFLINE_RUN = """

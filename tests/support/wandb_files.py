@@ -1,0 +1,44 @@
+"""Read back the files of an offline W&B run, so that tests can check what was logged."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+
+def read_wandb_run(directory: Path) -> dict:
+    """Read an offline run with W&B's own reader, `wandb leet inspect`.
+
+    Args:
+        directory: The run's directory, which contains one `.wandb` file.
+
+    Returns:
+        A list of records for each record type, such as "history" or "artifact". The key "state"
+        holds the final config and summary, and "folder" holds `directory`.
+    """
+    command = [sys.executable, "-m", "wandb", "leet", "inspect", "--json"]
+    (path,) = directory.glob("*.wandb")
+    records = subprocess.run([*command, str(path)], capture_output=True, text=True, check=True)
+    state = subprocess.run(
+        [*command, "--summary", str(path)], capture_output=True, text=True, check=True
+    )
+    run: dict = {"state": json.loads(state.stdout), "folder": directory}
+    for record in map(json.loads, records.stdout.splitlines()):
+        run.setdefault(record["type"], []).append(record[record["type"]])
+    return run
+
+
+def read_image_table(run: dict, study: str) -> tuple[list[dict], dict]:
+    """Read the table of sample images that a study has logged.
+
+    Args:
+        run: The result of `read_wandb_run`.
+        study: The name of the study's summary, such as "summary" or "findings".
+
+    Returns:
+        The rows of the table, and the manifest entries of its artifact by path.
+    """
+    artifact = next(entry for entry in run["artifact"] if f"{study}images" in entry["name"])
+    files = {entry["path"]: entry for entry in artifact["manifest"]["contents"]}
+    table = json.loads(Path(files[f"{study}/images.table.json"]["local_path"]).read_text())
+    return [dict(zip(table["columns"], row, strict=True)) for row in table["data"]], files
