@@ -115,7 +115,7 @@ class Anywhere:
         if self.kind == "box":
             return BoxQuestion(box_4=place_4, label=1, columns={"answer": "box"})
         network: Any = model.module
-        (logits_Khw,) = network.maps(whole.image_CHW[None])
+        (logits_Khw,) = network.compute_logit_maps(whole.image_CHW[None])
         left, top, right, bottom = place_4.int().tolist()
         region_HW = torch.zeros(whole.image_CHW.shape[1:], dtype=torch.bool)
         region_HW[top:bottom, left:right] = True
@@ -180,7 +180,7 @@ def measured(kind: str, images: int, grid: int, rounds: int) -> list[str]:
     model, call = made(kind)
     module: Any = model.module
     others = {"similarity": Similarity(text="a cat"), "words": Words(prompt=PROMPT, reply=REPLY)}
-    answer: Any = others.get(module.answers) or Anywhere(module.answers)
+    answer: Any = others.get(module.answer_kind) or Anywhere(module.answer_kind)
     settings: dict[str, Any] = {"method": "moxi_insertion", "grid": grid, "answer": answer}
     side = model.input_hw[0]
     x_BCHW = torch.rand(images, 3, side, side)

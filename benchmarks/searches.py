@@ -94,8 +94,8 @@ def main() -> None:
     out = Path(options.out)
     out.mkdir(parents=True, exist_ok=True)
     model = loaded(options.model, options.size)
-    cut = PatchGrid(grid=options.grid) if options.grid else Slico(region_size=options.locate)
-    parts = [options.score, model.input_hw[0], options.grid or options.locate]
+    cut = PatchGrid(grid=options.grid) if options.grid else Slico(region_size=options.region)
+    parts = [options.score, model.input_hw[0], options.grid or options.region]
     title = "-".join(map(str, [*parts, *([Path(options.model).stem] if options.model else [])]))
     kept = out / f"{title}.json"
     rows = json.loads(kept.read_text()) if kept.exists() else {}

@@ -15,12 +15,12 @@ from pipeline.models import Model
 
 def load_preset_settings(group: str, name: str) -> dict[str, Any]:
     """What commands compose of conf/<group>/<name>.yaml."""
-    return _composition().preset(group, name)
+    return _composition().load_preset(group, name)
 
 
 def build_preset(group: str, name: str) -> Any:
     """The component of conf/<group>/<name>.yaml, None where there is no such file."""
-    if name not in _composition().offered(group):
+    if name not in _composition().list_presets(group):
         return None
     node = load_preset_settings(group, name)
     return build_component(node if "_target_" in node else node[name])
@@ -42,7 +42,7 @@ def select_answer(
     """The answer to explain: the one that is `given`, by name or itself, or else the usual one of
     what the model gives; None for a class. `words`: settings of an answer in words, None for its
     own. Raises UsageError where the model gives no such."""
-    kind = getattr(model.module, "answers", None)
+    kind = getattr(model.module, "answer_kind", None)
     found = resolve_component("answer", given or kind) if given or kind else None
     check_answer_fits_model(found, model)
     said = {name: text for name, text in words.items() if text is not None}
@@ -59,7 +59,7 @@ def resolve_component(group: str, given: Any) -> Any:
         return given
     found = build_preset(group, given)
     if found is None:
-        known = ", ".join(_composition().offered(group))
+        known = ", ".join(_composition().list_presets(group))
         raise UsageError(f"{group}={given!r} does not exist: choose from {known}")
     return found
 

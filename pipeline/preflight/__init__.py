@@ -225,7 +225,7 @@ def _features(report: CheckReport, checked: CheckBatch) -> None:
         if model.has_features
         else "none: the network does not end in one linear classifier"
     )
-    if getattr(model.module, "apart", False):
+    if getattr(model.module, "one_at_a_time", False):
         report.warnings.append(
             "images are asked about one at a time, which is slow: the network reads no batches, or "
             "answers by all images of one"

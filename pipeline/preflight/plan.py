@@ -230,11 +230,11 @@ def _rehearsal(
     session.program_factory = guesses
     yield from session.evaluate_full_image(work.masking, 0)
     game = yield from session.open_game(work.masking)
-    session.program_factory = partial(guesses, asked=cost.searched)
+    session.program_factory = partial(guesses, visible_fractions=cost.searched)
     explanation, spent = yield from session.play(method.explain(game), work.masking)
     cost.seconds += spent.seconds
     own = work.masking == work.curve_masking
-    session.program_factory = partial(guesses, asked=cost.judged)
+    session.program_factory = partial(guesses, visible_fractions=cost.judged)
     for objective, found in explanation.items():
         along = replace(found, path=found.path if own else None, method=method)
         judgement = work.judge.judge(along, objective, game)

@@ -73,7 +73,7 @@ class CheckBatch:
                 if isinstance(one, ValueError):
                     found.append(convert_value_to_logits(torch.zeros(1)))
                     continue
-                with nullcontext() if one is None else network.about([one]):
+                with nullcontext() if one is None else network.use_questions([one]):
                     x_1CHW = x_1CHW.to(self.model.device, self.model.dtype)
                     found.append(self.model.logits(x_1CHW).float().cpu())
         return torch.cat(found)
