@@ -38,6 +38,7 @@ from pipeline.studies.work import (
     resolve_target_setting,
 )
 from pipeline.undesirable.controls import (
+    CELL_MASK_CONTROLS,
     DRAWS_PER_CONTROL,
     SAME_AREA_CONTROLS,
     build_control_mask,
@@ -222,7 +223,9 @@ class MasksWork(Work):
     @property
     def _drawn(self) -> list[str]:
         """Controls that are masks, each as often as it is drawn."""
-        names = [name for name in MASK_CONTROLS if name in self.controls and name in MASK_CONTROLS]
+        names = [
+            name for name in MASK_CONTROLS if name in self.controls and name in CELL_MASK_CONTROLS
+        ]
         return [name for name in names for _ in range(DRAWS_PER_CONTROL.get(name, 1))]
 
     def _batches(self, wanted: RequestedRows) -> dict[Undesirable, RequestedRows]:

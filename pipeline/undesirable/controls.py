@@ -11,13 +11,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import MASK_CONTROLS
 from pipeline.methods.undesirable import OptimisedMasks, Undesirable
 from pipeline.studies.work import Row
 from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
 
 SAME_AREA_CONTROLS = ("random", "shifted", "inverse_saliency")
-MASK_CONTROLS = (*SAME_AREA_CONTROLS, "full_blur")
+CELL_MASK_CONTROLS = (*SAME_AREA_CONTROLS, "full_blur")
 """Controls that are masks over the same cells."""
 DRAWS_PER_CONTROL = {"random": 8, "shifted": 8}
 """How often a control is drawn; the others are what they are."""

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 
-from pipeline.components.limits import MASK_CONTROLS
+from pipeline.components.limits import CELL_MASK_CONTROLS
 from pipeline.data import Sample
 from pipeline.engine import Engine, ObjectRows, Request
 from pipeline.errors import UsageError
@@ -266,7 +266,7 @@ def test_controls_of_the_same_area_keep_every_value():
     assert (
         build_control_mask("full_blur", mask_cc, saliency_cc, np.random.default_rng(0)).sum() == 0
     )
-    assert set(SAME_AREA_CONTROLS) < set(MASK_CONTROLS)
+    assert set(SAME_AREA_CONTROLS) < set(CELL_MASK_CONTROLS)
 
 
 def test_controls_are_scaled_to_the_area_of_the_mask():
