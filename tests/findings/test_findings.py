@@ -464,7 +464,7 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     again = run("findings", "to=curated")
     assert "10 images of 1 findings" in again and "computing" not in again
     run("aggregate", "tracking=offline")
-    (tracked,) = map(inspected, tmp_path.glob("run/wandb/offline-run-*"))
+    (tracked,) = map(read_wandb_run, tmp_path.glob("run/wandb/offline-run-*"))
     (finding,), pictures = read_image_table(tracked, "findings")
     assert "findings" in tracked["state"]["summary"]
     assert (finding["predicted"], finding["put"]) == (1, 1)
