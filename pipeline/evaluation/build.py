@@ -99,7 +99,7 @@ def build_curves_work(
         target=resolve_target_setting(settings, classes.names),
         classes=classes,
         answer=answer,
-        lender=source["run"] if source else "",
+        source_run=source["run"] if source else "",
     )
 
 

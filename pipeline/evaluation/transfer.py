@@ -73,7 +73,7 @@ class TransferWork(CurvesWork):
     def open_session(self, ready: PreparedImage) -> EngineCoroutine[ImageSession]:
         """Players that heat has cut are those of the order; a plan, which has none, takes any."""
         if ready.regions_HW is None:
-            ready = ready._replace(regions_HW=self.blank_regions_HW, begun={})
+            ready = ready._replace(regions_HW=self.blank_regions_HW, masking_states={})
         return (yield from super().open_session(ready))
 
     def compute_rows(self, ready: PreparedImage, wanted: RequestedRows, known: KnownRows) -> Task:

@@ -205,6 +205,11 @@ class CurvesWork(Explainer, Work):
             return self.judge.forwards(n) + again * method.most_forwards(n)
         return len(method.objectives) * self.judge.forwards(n)
 
+    @property
+    def metric_directions(self) -> dict[str, bool]:
+        """The directions that the metric declares."""
+        return dict(getattr(self.judge, "more_is_better", {}))
+
     def check_settings(self) -> None:
         """Cut a blank image and rehearse; raises UsageError where settings do not fit."""
         maskings = {"masking": self.masking}

@@ -191,7 +191,7 @@ class Conclusion:
         """Of the difference the other way round."""
         words: dict[DifferenceOutcome, DifferenceOutcome] = {"above": "below", "below": "above"}
         word = words.get(self.outcome, self.outcome)
-        return replace(self, word=word, low=-self.high, high=-self.low)
+        return replace(self, outcome=word, low=-self.high, high=-self.low)
 
 
 def get_min_sample_size(confidence: float) -> int:

@@ -1,18 +1,20 @@
-"""The shortest titles that tell a run's methods apart.
+"""Build the shortest titles that distinguish the groups of rows in a run.
 
-A title is the method, then every label that varies among the groups. Groups that labels leave alike
-get settings that differ in how they were made (`players.grid=2`), or at last their fingerprint.
+A group is the set of rows with one fingerprint. Its title is the method's name, followed by every
+label that varies between the groups, such as the masking. If two titles are still equal, the
+settings in which their groups differ are appended (`players.grid=2`). The last resort is the start
+of the fingerprint.
 """
 
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from pipeline.report import GroupName
 
 GroupKey = Mapping[str, Any]
-"""Labels and fingerprint of a group."""
+"""The label columns and the fingerprint of a group of rows."""
 
 LABEL_HEADINGS = {
     "dataset": "data set",
@@ -23,115 +25,187 @@ LABEL_HEADINGS = {
     "judge": "judge",
     "order_model": "order of",
 }
-"""Labels that titles may need besides the method, as tables call them."""
-FIRST = ("players", "masking", "curve_masking", "judge", "model", "target")
-ELSEWHERE = (
-    *(*FIRST, "methods", "engine", "dataset", "names", "out"),
-    *("cluster", "tracking", "published", "table"),
-)
-"""Settings that are asked for by name, or that do not say how rows were made."""
+"""The label columns that a title may contain besides the method, with their headings in tables."""
+PREFIXED_LABELS = ("curve_masking", "order_model")
+"""Labels that a title shows with their heading, because their value alone would be ambiguous."""
+PREFERRED_SETTINGS = ("players", "masking", "curve_masking", "judge", "model", "target")
+"""The settings that are tried first, after the method's settings, to distinguish equal titles."""
+SEPARATELY_RANKED_SETTINGS = (*PREFERRED_SETTINGS, "methods", "engine", "dataset")
+IGNORED_SETTINGS = ("names", "out", "cluster", "tracking", "published", "table")
+"""Settings that do not affect the values of a row."""
+HASH_PREFIX_LENGTH = 8
+MAX_VALUE_LENGTH = 32
+
+
+class _SettingKey(NamedTuple):
+    """The dotted name of a setting. Settings with a lower priority number are tried first."""
+
+    priority: int
+    name: str
+
+
+_FlatSettings = Mapping[_SettingKey, str]
 
 
 def build_group_names(
     keys: Sequence[GroupKey], provenance: Sequence[Mapping[str, Any]]
 ) -> dict[str, GroupName]:
-    """Names by fingerprint; `provenance`: what the run's parts say of how they were made."""
-    made = {f: entry for entry in provenance for f in entry.get("fingerprints", {}).values()}
-    groups = {key["fingerprint"]: key for key in keys}
-    settings = [_settings(key, made.get(f, {})) for f, key in groups.items()]
-    columns = find_varying_labels(keys)
-    heads = {name: f"{LABEL_HEADINGS[name]} " for name in ("curve_masking", "order_model")}
-    labels = [
-        [f"{heads.get(c, '')}{key[c]}" for c in columns if key.get(c) is not None]
-        for key in groups.values()
-    ]
-    titles = [(key["method"], *said) for key, said in zip(groups.values(), labels, strict=True)]
-    models = [(str(key.get("model")),) for key in groups.values()]
-    of_models = [
-        {place: text for place, text in one.items() if place[1].startswith(("model", "weights"))}
-        for one in settings
-    ]
-    found = zip(
-        groups.items(),
-        labels,
-        _differences(titles, settings),
-        _differences(models, of_models),
-        strict=True,
-    )
-    return {
-        fingerprint: GroupName(
-            method=key["method"],
-            variant=", ".join((*said, *more)),
-            model=f"{key.get('model')}" + (f" ({', '.join(model)})" if model else ""),
-        )
-        for (fingerprint, key), said, more, model in found
+    """Give each group of rows a name that no other group of the run has.
+
+    Args:
+        keys: The labels and fingerprint of each group. A fingerprint may occur several times.
+        provenance: The metadata of the run's Parquet files, which holds the settings.
+
+    Returns:
+        The name of each group, by fingerprint.
+    """
+    metadata_by_fingerprint = {
+        fingerprint: metadata
+        for metadata in provenance
+        for fingerprint in metadata.get("fingerprints", {}).values()
     }
+    groups = list({key["fingerprint"]: key for key in keys}.values())
+    group_settings = [
+        _flatten_group_settings(key, metadata_by_fingerprint.get(key["fingerprint"], {}))
+        for key in groups
+    ]
+
+    varying_columns = find_varying_labels(keys)
+    labels = [_format_labels(key, varying_columns) for key in groups]
+    titles = [(key["method"], *labels[index]) for index, key in enumerate(groups)]
+    title_suffixes = _find_distinguishing_settings(titles, group_settings)
+
+    models = [str(key.get("model")) for key in groups]
+    model_settings = [_select_model_settings(flat) for flat in group_settings]
+    model_suffixes = _find_distinguishing_settings([(model,) for model in models], model_settings)
+
+    names = {}
+    for index, key in enumerate(groups):
+        model = models[index]
+        if model_suffixes[index]:
+            model += f" ({', '.join(model_suffixes[index])})"
+        variant = ", ".join((*labels[index], *title_suffixes[index]))
+        names[key["fingerprint"]] = GroupName(method=key["method"], variant=variant, model=model)
+    return names
 
 
 def find_varying_labels(keys: Sequence[GroupKey]) -> list[str]:
-    """Labels that differ among groups; the judging masking only where it is not always the own."""
-    found = [column for column in LABEL_HEADINGS if len({key.get(column) for key in keys}) > 1]
+    """Return the label columns whose values differ between groups.
+
+    Args:
+        keys: The labels of each group.
+
+    Returns:
+        Keys of `LABEL_HEADINGS`. `curve_masking` is left out if it always equals `masking`.
+    """
+    columns = [column for column in LABEL_HEADINGS if len({key.get(column) for key in keys}) > 1]
     if all(key.get("curve_masking") == key.get("masking") for key in keys):
-        found = [column for column in found if column != "curve_masking"]
-    return found
+        return [column for column in columns if column != "curve_masking"]
+    return columns
 
 
 def shorten_title(title: str, labels: Sequence[str]) -> str:
-    """A title less labels that its place tells already."""
+    """Remove labels from a title, for a context that already shows them.
+
+    Args:
+        title: A title such as `gradcam, grid4, judged under blur`.
+        labels: The label values to remove, such as `blur`.
+
+    Returns:
+        The title without these labels, such as `gradcam, grid4`.
+    """
     for label in labels:
         title = re.sub(rf", (judged under )?{re.escape(label)}(?=, |$)", "", title, count=1)
     return title
 
 
-def _differences(
-    heads: Sequence[tuple[str, ...]], settings: Sequence[Mapping[tuple[int, str], str]]
-) -> list[list[str]]:
-    """For each head what tells it from equal heads: the first settings that do, no more of them."""
-    found: list[list[str]] = [[] for _ in heads]
-    for head in dict.fromkeys(heads):
-        alike = [i for i, other in enumerate(heads) if other == head]
-        for place in sorted(
-            {place: None for i in alike for place in settings[i]}, key=lambda p: p[0]
-        ):
-            texts = {i: settings[i].get(place) for i in alike}
-            apart = len({tuple(found[i]) for i in alike})
-            if len({(*found[i], text) for i, text in texts.items()}) > apart:
-                for i, text in texts.items():
-                    found[i] += [] if text is None else [f"{place[1]}={text}" if place[1] else text]
-    return found
-
-
-def _settings(key: GroupKey, made: Mapping[str, Any]) -> dict[tuple[int, str], str]:
-    """Leaves of a group's provenance by (rank, name), likely causes before their consequences."""
-    config, prints = made.get("config", {}), made.get("fingerprints", {})
-    method = next((m for m, f in prints.items() if f == key["fingerprint"]), key["method"])
-    data = config.get("dataset", {})
-    ranked = [
-        ("", config.get("methods", {}).get(method)),
-        *((name, config.get(name)) for name in FIRST),
-        ("engine.precision", config.get("engine", {}).get("precision")),
-        ("", {name: node for name, node in config.items() if name not in ELSEWHERE}),
-        ("dataset", {name: data.get(name) for name in ("label", "exif", "window")}),
-        ("preprocessing", made.get("preprocessing")),
-        ("weights", (key.get("weights") or made.get("weights_hash") or "")[:8] or None),
-        ("schema_version", made.get("schema_version")),
-        ("", key["fingerprint"][:8]),
+def _format_labels(key: GroupKey, columns: Sequence[str]) -> list[str]:
+    """Return a group's values in the given label columns, as they appear in its title."""
+    return [
+        f"{LABEL_HEADINGS[column]} {key[column]}" if column in PREFIXED_LABELS else str(key[column])
+        for column in columns
+        if key.get(column) is not None
     ]
+
+
+def _select_model_settings(flat_settings: _FlatSettings) -> _FlatSettings:
+    """Return only the settings that describe the model and its weights."""
     return {
-        (rank, name): text
-        for rank, (prefix, node) in enumerate(ranked)
-        for name, text in _leaves(prefix, node)
+        key: value
+        for key, value in flat_settings.items()
+        if key.name.startswith(("model", "weights"))
     }
 
 
-def _leaves(name: str, node: Any) -> Iterator[tuple[str, str]]:
-    """Dotted names and short values; a component's class goes by the component's name."""
+def _find_distinguishing_settings(
+    titles: Sequence[tuple[str, ...]], group_settings: Sequence[_FlatSettings]
+) -> list[list[str]]:
+    """Return for each title the `name=value` texts that distinguish it from equal titles.
+
+    Settings are tried in the order of their priority. A setting is used only if it separates groups
+    that the earlier settings did not separate.
+    """
+    suffixes: list[list[str]] = [[] for _ in titles]
+    for title in dict.fromkeys(titles):
+        indices = [index for index, other in enumerate(titles) if other == title]
+        candidates = dict.fromkeys(key for index in indices for key in group_settings[index])
+        for key in sorted(candidates, key=lambda candidate: candidate.priority):
+            values = {index: group_settings[index].get(key) for index in indices}
+            n_distinct_before = len({tuple(suffixes[index]) for index in indices})
+            n_distinct_after = len({(*suffixes[index], values[index]) for index in indices})
+            if n_distinct_after <= n_distinct_before:
+                continue
+            for index, value in values.items():
+                if value is not None:
+                    suffixes[index].append(f"{key.name}={value}" if key.name else value)
+    return suffixes
+
+
+def _flatten_group_settings(key: GroupKey, metadata: Mapping[str, Any]) -> _FlatSettings:
+    """Return everything that may distinguish a group, with causes before their consequences.
+
+    For example, `model.name` comes before the hash of the weights, which changes with the name.
+    """
+    config = metadata.get("config", {})
+    fingerprints = metadata.get("fingerprints", {})
+    method = next(
+        (name for name, fingerprint in fingerprints.items() if fingerprint == key["fingerprint"]),
+        key["method"],
+    )
+    dataset = config.get("dataset", {})
+    excluded = (*SEPARATELY_RANKED_SETTINGS, *IGNORED_SETTINGS)
+    weights_hash = key.get("weights") or metadata.get("weights_hash") or ""
+    nodes_by_priority = [
+        ("", config.get("methods", {}).get(method)),
+        *((name, config.get(name)) for name in PREFERRED_SETTINGS),
+        ("engine.precision", config.get("engine", {}).get("precision")),
+        ("", {name: node for name, node in config.items() if name not in excluded}),
+        ("dataset", {name: dataset.get(name) for name in ("label", "exif", "window")}),
+        ("preprocessing", metadata.get("preprocessing")),
+        ("weights", weights_hash[:HASH_PREFIX_LENGTH] or None),
+        ("schema_version", metadata.get("schema_version")),
+        ("", key["fingerprint"][:HASH_PREFIX_LENGTH]),
+    ]
+    return {
+        _SettingKey(priority, name): value
+        for priority, (prefix, node) in enumerate(nodes_by_priority)
+        for name, value in _iter_leaves(prefix, node)
+    }
+
+
+def _iter_leaves(name: str, node: Any) -> Iterator[tuple[str, str]]:
+    """Yield the dotted name and the shortened value of each leaf of nested settings.
+
+    A `_target_` is yielded as the class name, under the name of the component itself.
+    """
     if isinstance(node, Mapping):
-        for inner, value in node.items():
-            if inner == "_target_":
-                yield name or "method", str(value).rpartition(".")[2]
+        for child_name, child in node.items():
+            if child_name == "_target_":
+                yield name or "method", str(child).rpartition(".")[2]
             else:
-                yield from _leaves(f"{name}.{inner}" if name else inner, value)
+                yield from _iter_leaves(f"{name}.{child_name}" if name else child_name, child)
     elif node is not None:
         text = node if isinstance(node, str) else json.dumps(node)
-        yield name, text if len(text) <= 32 else f"…{text[-31:]}"
+        if len(text) > MAX_VALUE_LENGTH:
+            text = f"…{text[-(MAX_VALUE_LENGTH - 1) :]}"
+        yield name, text

@@ -60,8 +60,8 @@ class Broken:
 
 
 def test_what_works_passes(work):
-    work.check()
-    replace(work, target=9).check()
+    work.check_settings()
+    replace(work, target=9).check_settings()
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_what_works_passes(work):
 )
 def test_what_cannot_work_is_refused_by_name(change, said, work):
     with pytest.raises(UsageError, match=f"^{said}") as caught:
-        replace(work, **change).check()
+        replace(work, **change).check_settings()
     assert "\n" not in str(caught.value)
 
 

@@ -1,0 +1,139 @@
+"""Look up a study by its name.
+
+The package of a study has three modules with fixed names. Each is imported only when it is needed,
+so that a worker does not load the code of the report, and `verify` does not load PyTorch.
+
+- `rows` defines exactly one `RowKind`, which describes the study's table.
+- `build` defines `build(settings, device, model)`, which returns the study's `Work`.
+- `study` defines `STUDY`, a `Study` that aggregates the stored rows.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from importlib import import_module
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+from pipeline.components.options import read_options
+from pipeline.errors import UsageError
+from pipeline.storage import RowKind, RunDir
+from pipeline.studies.options import AggregationOptions
+from pipeline.studies.summary import StudySummary
+
+if TYPE_CHECKING:
+    from pipeline.models import Model
+    from pipeline.studies.work import Work
+
+STUDY_PACKAGES = {"curves": "evaluation", "evidence": "findings", "masks": "undesirable"}
+"""The package that implements each study."""
+STUDY_NAMES = list(STUDY_PACKAGES)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Study:
+    """The functions that interpret the stored rows of one study.
+
+    Attributes:
+        kind: The schema and location of the study's rows.
+        aggregate: Computes the summary of the rows in a run directory. It raises UsageError if no
+            rows match the options.
+        is_more_better: Takes the settings of an evaluation, a column, a facet and a method name,
+            and returns whether higher values of the column are better in the rows of that facet
+            and method. A facet or method of None means all of them. The result is None if those
+            rows do not all have the same direction.
+    """
+
+    kind: RowKind
+    aggregate: Callable[[RunDir, AggregationOptions], StudySummary]
+    is_more_better: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None]
+
+
+def build_work(
+    study: str, settings: Mapping[str, Any], device: str = "cpu", model: "Model | None" = None
+) -> "Work":
+    """Build the per-image computation of a study from the settings of its job.
+
+    Args:
+        study: One of `STUDY_NAMES`.
+        settings: The complete settings, from which the components are built.
+        device: The device on which the model is loaded if `model` is None.
+        model: The model of these settings, if it is already loaded.
+
+    Returns:
+        The object that computes the study's rows for each image.
+
+    Raises:
+        UsageError: If the settings are invalid or do not fit each other.
+    """
+    return _import_study_module(study, "build").build(settings, device, model)
+
+
+def get_study_name(settings: Mapping[str, Any]) -> str:
+    """Return the study that the stored settings of a run belong to.
+
+    Args:
+        settings: The settings of `evaluate` or `undesirable`. Only the latter has `trials`.
+
+    Returns:
+        `masks` or `curves`.
+    """
+    return "masks" if "trials" in settings else "curves"
+
+
+def load_row_kinds() -> list[RowKind]:
+    """Return the row kind of every study, without importing PyTorch."""
+    return [load_row_kind(name) for name in STUDY_NAMES]
+
+
+def load_row_kind(study: str) -> RowKind:
+    """Return the description of a study's rows, without importing PyTorch.
+
+    Args:
+        study: One of `STUDY_NAMES`.
+
+    Returns:
+        The schema and location of the rows.
+    """
+    module = _import_study_module(study, "rows")
+    return next(value for value in vars(module).values() if isinstance(value, RowKind))
+
+
+def load_study(name: str) -> Study:
+    """Import the aggregation code of a study.
+
+    Args:
+        name: One of `STUDY_NAMES`.
+
+    Returns:
+        The functions that interpret the study's rows.
+    """
+    return _import_study_module(name, "study").STUDY
+
+
+def summarize_run(settings: Mapping[str, Any]) -> list[StudySummary]:
+    """Aggregate the stored rows of every study in a run directory. Nothing is written.
+
+    Args:
+        settings: The run directory as `out`, and any fields of `AggregationOptions`.
+
+    Returns:
+        A summary for each study that has rows, in the order of `STUDY_NAMES`.
+
+    Raises:
+        UsageError: If the options are invalid, or if no study has rows.
+    """
+    out = settings["out"]
+    options = read_options(AggregationOptions, settings)
+    runs = [RunDir(out, kind) for kind in load_row_kinds()]
+    summaries = [
+        load_study(run.kind.study).aggregate(run, options) for run in runs if run.list_parts()
+    ]
+    if not summaries:
+        commands = " or ".join(f"`{run.kind.job}`" for run in runs)
+        raise UsageError(f"out={out}: This directory has no rows. Run {commands} first.")
+    return summaries
+
+
+def _import_study_module(study: str, module_name: str) -> ModuleType:
+    """Import the module `rows`, `build` or `study` from the package of a study."""
+    return import_module(f"..{STUDY_PACKAGES[study]}.{module_name}", __package__)

@@ -1,0 +1,288 @@
+"""The base class of the computation that a study performs for one image.
+
+A worker handles each image in two steps. `Work.prepare_image` runs on a reader thread and does not
+use the model. `Work.compute_rows` is a coroutine that the engine drives, so that the forward passes
+of many images share a batch.
+"""
+
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, Literal
+
+from torch import Tensor
+
+from pipeline.answers import Answer
+from pipeline.data import Sample, SampleRef
+from pipeline.data.class_matching import remap_sample_label
+from pipeline.data.shards import Shards
+from pipeline.engine import Task
+from pipeline.errors import UsageError
+from pipeline.models import Model
+from pipeline.storage import RowKind
+from pipeline.studies.work.class_matching import ClassMatch
+from pipeline.studies.work.label_check import check_samples_have_labels
+from pipeline.studies.work.loading import preprocess_sample
+
+logger = logging.getLogger(__name__)
+
+Row = dict[str, Any]
+"""The values of one result row, by column name."""
+RequestedRows = Sequence[tuple[str, Any]]
+"""The (method name, facet) of each row to compute for an image.
+
+The facet distinguishes the rows of one method. Its meaning depends on the study: it is the
+objective for curves, and the trial for masks.
+"""
+KnownRows = Mapping[tuple[str, Any], Row]
+"""Stored rows that hold a reusable part of a requested row, such as its order.
+
+The keys are (method name, facet). A requested row with nothing to reuse has no entry.
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Work(ABC):
+    """The computation of a study's rows for one image, with everything that determines them.
+
+    Attributes:
+        kind: The schema and location of the rows that this work produces.
+        source_kind: The kind of the stored rows that this work reuses. None means `kind`.
+        data: The dataset.
+        model: The model that is explained.
+        fingerprints: The fingerprint of each method's rows, by method name.
+        order_fingerprints: The fingerprint of the reusable part of each method's rows. A stored
+            row with the same order fingerprint is passed in as a known row.
+        target: The class to explain: the prediction, the label, or a class index.
+        answer: The output to explain if it is not a class, such as a box or generated text.
+        source_run: Another run directory from which known rows are read, or an empty string.
+        classes: The correspondence between the dataset's classes and the model's classes.
+    """
+
+    kind: ClassVar[RowKind]
+    source_kind: ClassVar[RowKind | None] = None
+    data: Shards
+    model: Model
+    fingerprints: Mapping[str, str]
+    order_fingerprints: Mapping[str, str] = field(default_factory=dict)
+    target: Literal["prediction", "label"] | int = "prediction"
+    answer: Answer | None = None
+    source_run: str = ""
+    classes: ClassMatch = field(default_factory=ClassMatch)
+
+    @property
+    @abstractmethod
+    def expected_rows(self) -> list[tuple[str, Any]]:
+        """The (method name, facet) of every row that a finished image has."""
+
+    @property
+    def metric_directions(self) -> dict[str, bool]:
+        """Whether more is better, by measure name. It is empty for a study without a metric."""
+        return {}
+
+    @abstractmethod
+    def check_settings(self) -> None:
+        """Check that the components work together, before the first image is read.
+
+        Raises:
+            UsageError: If a setting would make every image fail.
+        """
+
+    @abstractmethod
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Estimate the cost of one image.
+
+        Args:
+            requested: The rows to compute.
+            known: The (method name, facet) of the requested rows that have a reusable part.
+
+        Returns:
+            The expected number of forward passes.
+        """
+
+    @abstractmethod
+    def measure_smallest_request(self) -> tuple[int, int]:
+        """Measure the smallest request that an image sends to the engine. This runs the model.
+
+        The result determines how many images must be in progress at once to fill a batch.
+
+        Returns:
+            The number of samples in the request, and the number of tokens per sample.
+        """
+
+    @abstractmethod
+    def prepare_image(self, ref: SampleRef, requested: RequestedRows, known: KnownRows) -> Any:
+        """Do the part of an image's work that needs no forward pass. Any thread may call this.
+
+        Args:
+            ref: The location of the sample.
+            requested: The rows to compute.
+            known: The stored rows whose parts can be reused.
+
+        Returns:
+            The input of `compute_rows`, typically the decoded image with its players.
+
+        Raises:
+            ValueError: If the sample cannot be read or decoded.
+        """
+
+    @abstractmethod
+    def compute_rows(self, image: Any, requested: RequestedRows, known: KnownRows) -> Task:
+        """Compute the rows of one image. This coroutine reports errors as rows and never raises.
+
+        Args:
+            image: The result of `prepare_image`.
+            requested: The rows to compute.
+            known: The stored rows whose parts can be reused.
+
+        Returns:
+            A coroutine for the engine. It returns one row for each entry of `requested`, with the
+            status `ok` or `failed`.
+        """
+
+    @abstractmethod
+    def build_row(self, shard: str, key: str, method_name: str, facet: Any) -> Row:
+        """Build the columns that identify a row.
+
+        Args:
+            shard: The shard that contains the image.
+            key: The key of the image in the shard.
+            method_name: The name of the method in the settings.
+            facet: The objective or trial of the row.
+
+        Returns:
+            The columns that are known before anything is computed.
+        """
+
+    def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
+        """Read the bytes of a sample without decoding the image.
+
+        Args:
+            ref: The location of the sample.
+            *members: The extensions of additional files to read, as `Shards.read` takes them.
+
+        Returns:
+            The sample, with its label converted to the model's class index.
+
+        Raises:
+            ValueError: If the sample cannot be read.
+        """
+        sample = self.data.read(ref, *members)
+        if self.classes.model_indices is None:
+            return sample
+        return remap_sample_label(sample, self.classes.model_indices)
+
+    def load_image(self, ref: SampleRef) -> tuple[Sample, Tensor]:
+        """Read a sample, decode its image and apply the model's preprocessing.
+
+        Args:
+            ref: The location of the sample.
+
+        Returns:
+            The sample and the normalised image of shape (C, H, W).
+
+        Raises:
+            ValueError: If the sample cannot be read or decoded.
+        """
+        sample = self.read_sample(ref)
+        return sample, preprocess_sample(self.model, sample)
+
+    def check_labels(self, refs: Iterable[SampleRef]) -> None:
+        """Warn if the dataset's classes do not match the model's, and check that labels exist.
+
+        The samples are read only if the run explains the labels, or if `dataset.label` is not the
+        default.
+
+        Args:
+            refs: The first few samples of the dataset.
+
+        Raises:
+            UsageError: If labels are explained but no dataset class is a class of the model, or if
+                the samples are read and none of them has a label.
+        """
+        if self.classes.warning:
+            if self.target == "label" and self.classes.has_no_common_class:
+                raise UsageError(f"target=label: {self.classes.warning}")
+            logger.warning("labels: %s", self.classes.warning)
+        expects_labels = self.target == "label" or self.data.label != "cls"
+        if expects_labels and self.answer is None:
+            check_samples_have_labels(self.data, refs)
+
+    def get_requested_class(self, sample: Sample) -> int | None:
+        """Return the class that the setting `target` selects for a sample.
+
+        Args:
+            sample: The sample, whose label is used for `target=label`.
+
+        Returns:
+            The class index, or None if the model's prediction is to be explained.
+
+        Raises:
+            ValueError: If the label is missing or ambiguous, or if the class index is negative.
+        """
+        if self.target == "prediction":
+            return None
+        target = sample.label if self.target == "label" else self.target
+        if target is None:
+            raise ValueError("The sample has no label to explain. Use target=prediction.")
+        if self.target == "label" and sample.same_name_labels:
+            indices = " and ".join(map(str, (sample.label, *sample.same_name_labels)))
+            raise ValueError(
+                f"The sample's label is ambiguous, because it is the name of the classes {indices}."
+                " Use target=prediction."
+            )
+        if target < 0:
+            raise ValueError(
+                f"Class {target} is not one of the model's classes. Correct the label, or use "
+                "target=prediction."
+            )
+        return target
+
+    def select_target(self, requested_class: int | None, prediction: int, n_classes: int) -> int:
+        """Return the class to explain, once the model has classified the image.
+
+        Args:
+            requested_class: The result of `get_requested_class`.
+            prediction: The model's top-1 class for the whole image.
+            n_classes: The number of outputs of the model.
+
+        Returns:
+            The requested class, or the prediction if no class was requested.
+
+        Raises:
+            ValueError: If the model has no output for the requested class.
+        """
+        target = prediction if requested_class is None else requested_class
+        if target >= n_classes:
+            raise ValueError(
+                f"Class {target} is not one of the model's {n_classes} classes. Use a model that "
+                "was trained on this dataset, or use target=prediction."
+            )
+        return target
+
+    def build_failed_rows(
+        self,
+        shard: str,
+        key: str,
+        requested: RequestedRows,
+        error: Exception | str,
+        **columns: Any,
+    ) -> list[Row]:
+        """Build the rows that record a failure.
+
+        Args:
+            shard: The shard that contains the image.
+            key: The key of the image in the shard.
+            requested: The rows that could not be computed.
+            error: The cause. The message of an unexpected exception is prefixed with its type.
+            **columns: Values that were determined before the failure, such as `label`,
+                `prediction`, `target` and `content`.
+
+        Returns:
+            One row with the status `failed` for each entry of `requested`.
+        """
+        is_expected = isinstance(error, str) or type(error) in (ValueError, UsageError)
+        message = str(error) if is_expected else f"{type(error).__name__}: {error}"
+        failure = columns | {"status": "failed", "error": message}
+        return [self.build_row(shard, key, name, facet) | failure for name, facet in requested]

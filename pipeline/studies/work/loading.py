@@ -1,0 +1,142 @@
+"""Build the model, the dataset and the methods from settings, and read images for a model."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from torch import Tensor
+
+from pipeline.components import build_component, build_from_settings
+from pipeline.data import Sample, SampleRef, build_dataset
+from pipeline.data.images import read_sample_image
+from pipeline.data.shards import Shards
+from pipeline.errors import UsageError
+from pipeline.models import PRECISION_DTYPES, Model
+from pipeline.studies.work.class_matching import ClassMatch, match_classes, resolve_target
+from pipeline.studies.work.fingerprints import build_shared_identity
+
+
+class MatchedDataset(NamedTuple):
+    """A dataset whose classes have been matched to a model.
+
+    Attributes:
+        data: The dataset.
+        classes: The correspondence between the dataset's classes and the model's classes.
+        identity: The description of the model and the data that goes into every fingerprint.
+    """
+
+    data: Shards
+    classes: ClassMatch
+    identity: dict[str, Any]
+
+
+def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
+    """Load the model that the settings describe.
+
+    Args:
+        settings: Settings with `model`, `engine.precision` and optionally `plugins`.
+        device: The PyTorch device to load the model on.
+
+    Returns:
+        The loaded model.
+
+    Raises:
+        UsageError: If the precision is unknown, or the model or its preprocessing is invalid.
+    """
+    precision = settings["engine"]["precision"]
+    if precision not in PRECISION_DTYPES:
+        raise UsageError(
+            f"engine.precision={precision!r}: This precision is not supported. "
+            f"Use one of {list(PRECISION_DTYPES)}."
+        )
+    plugins = settings.get("plugins", ())
+    model = build_from_settings(settings, "model").load(device, precision, plugins)
+    # Build the transform now, so that invalid preprocessing fails once and not for every image.
+    _ = model.transform
+    return model
+
+
+def build_methods(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Build the explanation methods that the settings list.
+
+    Args:
+        settings: Settings with `methods` and optionally `plugins`.
+
+    Returns:
+        Each method by its name in the settings.
+
+    Raises:
+        UsageError: If the settings of a method are invalid.
+    """
+    plugins = settings.get("plugins", ())
+    return {
+        name: build_component(method_settings, f"methods.{name}", plugins)
+        for name, method_settings in settings["methods"].items()
+    }
+
+
+def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> MatchedDataset:
+    """Open the dataset of a run and match its classes to the model.
+
+    Args:
+        settings: The complete settings of the run.
+        model: The loaded model of these settings.
+
+    Returns:
+        The dataset, its class match, and the shared part of the run's fingerprints.
+
+    Raises:
+        UsageError: If no method is selected, or if the dataset or the target is invalid.
+    """
+    if not settings["methods"]:
+        raise UsageError(
+            "methods is empty. Choose at least one method, such as "
+            "methods=[moxi_insertion,gradcam]."
+        )
+    data = build_dataset(settings)
+    classes = match_classes(data, model, explains_classes=not settings.get("answer"))
+    if model.class_names and classes.model_indices is None:
+        # The samples may give their labels as the model's class names instead of as indices.
+        data = data.with_model_class_names(classes.names)
+    identity = build_shared_identity(
+        model,
+        model_settings=settings["model"],
+        dataset_settings=settings["dataset"],
+        target=resolve_target(settings["target"], classes.names),
+        precision=settings["engine"]["precision"],
+    )
+    return MatchedDataset(data, classes, identity)
+
+
+def read_image(model: Model, data: Shards, ref: SampleRef) -> tuple[Sample, Tensor]:
+    """Read a sample and preprocess its image. The label keeps the dataset's class index.
+
+    Args:
+        model: The model whose preprocessing is applied.
+        data: The dataset.
+        ref: The location of the sample.
+
+    Returns:
+        The sample and the normalised image of shape (C, H, W).
+
+    Raises:
+        ValueError: If the sample cannot be read or decoded.
+    """
+    sample = data.read(ref)
+    return sample, preprocess_sample(model, sample)
+
+
+def preprocess_sample(model: Model, sample: Sample) -> Tensor:
+    """Decode the image of a sample and apply a model's preprocessing.
+
+    Args:
+        model: The model whose preprocessing is applied.
+        sample: The sample with the encoded image.
+
+    Returns:
+        The normalised image of shape (C, H, W).
+
+    Raises:
+        ValueError: If the image cannot be decoded.
+    """
+    n_channels = model.preprocessing["input_size"][0]
+    return model.transform(read_sample_image(sample, n_channels))

@@ -1,0 +1,62 @@
+"""The metadata with which every Parquet file records how its rows were computed."""
+
+import json
+import platform
+from collections.abc import Mapping
+from importlib.metadata import version
+from typing import Any
+
+from pipeline.data.class_matching import load_imagenet_spellings
+from pipeline.studies.work.base import Work
+from pipeline.studies.work.fingerprints import SCHEMA_VERSION
+from pipeline.system.credentials import redact_secrets
+
+RECORDED_PACKAGES = ("pixel-quorum", "torch", "torchvision", "timm", "torchcam", "ray", "pyarrow")
+TIMM_IMAGENET_SUFFIXES = (".in1k", "_in1k")
+"""The name of a timm model ends in one of these if the model predicts the ImageNet classes."""
+
+
+def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
+    """Collect the metadata that is stored with the rows of a run.
+
+    Args:
+        settings: The complete settings. They are stored with secrets removed.
+        work: The work that was built from these settings.
+
+    Returns:
+        A JSON-serialisable mapping with the settings, the fingerprints, the class names, the hash
+        of the weights and the versions of the libraries.
+    """
+    versions = {"python": platform.python_version()}
+    versions |= {package: version(package) for package in RECORDED_PACKAGES}
+    return {
+        "schema_version": SCHEMA_VERSION,
+        "config": redact_secrets(_to_json_types(settings)),
+        "fingerprints": dict(work.fingerprints),
+        "wanted": [list(method_and_facet) for method_and_facet in work.expected_rows],
+        "more_is_better": work.metric_directions,
+        "class_names": _describe_class_names(work),
+        "weights_hash": work.model.weights_hash,
+        "preprocessing": _to_json_types(work.model.preprocessing),
+        "versions": versions,
+    }
+
+
+def _describe_class_names(work: Work) -> list[str] | str | None:
+    """Return the class names to store, or `imagenet`, or None if the dataset's names apply."""
+    names = list(work.classes.names)
+    if not names:
+        is_imagenet_model = work.model.name.endswith(TIMM_IMAGENET_SUFFIXES)
+        if is_imagenet_model and work.model.n_classes == len(load_imagenet_spellings()):
+            return "imagenet"
+        return None
+    if names == work.data.names():
+        return None
+    if names == [spellings[0] for spellings in load_imagenet_spellings()]:
+        return "imagenet"
+    return names
+
+
+def _to_json_types(value: Any) -> Any:
+    """Return a copy of a value as it would be read back from JSON, with lists for tuples."""
+    return json.loads(json.dumps(value))
