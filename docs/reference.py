@@ -215,7 +215,7 @@ def limits(schema: type, prefix: str = "") -> Iterator[tuple[str, str]]:
     for field in dataclasses.fields(schema):
         limit: Any = field.metadata.get("limit")
         if limit is not None:
-            yield f"{prefix}{field.name}", limit.words
+            yield f"{prefix}{field.name}", limit.description
         if isinstance(field.type, type) and dataclasses.is_dataclass(field.type):
             yield from limits(field.type, f"{prefix}{field.name}.")
 
@@ -244,7 +244,7 @@ def table(found: list[Setting], allowed: Mapping[str, str] | None = None) -> Ite
         yield "| setting | default | meaning |\n|---|---|---|"
     for one in found:
         words = (allowed or {}).get(one.name, "")
-        meaning = " ".join(filter(None, (one.comment, words and f"({words.partition(';')[0]})")))
+        meaning = " ".join(filter(None, (one.comment, words and f"({words.partition('. ')[0]})")))
         yield f"| `{one.name}` | {cell(f'`{one.default}`')} | {cell(meaning)} |"
 
 

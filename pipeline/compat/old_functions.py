@@ -1,4 +1,7 @@
-"""Functions that earlier releases offered to plugins, by what does the same today."""
+"""Functions that earlier releases offered to plugins, implemented with today's code.
+
+`old_names.toml` makes them available under their old names, in their old modules.
+"""
 
 from collections.abc import Callable, Generator
 from typing import Any
@@ -16,61 +19,148 @@ from pipeline.models import Model
 from pipeline.players import build_prefix_coalitions
 
 
-def Moxi(**settings: Any) -> Subset:
-    """Greedy search for one `objective`."""
+def build_moxi(**settings: Any) -> Subset:
+    """Build MoXI's greedy search from the arguments of the former class `Moxi`.
+
+    Args:
+        **settings: The old constructor arguments, such as `objective`.
+
+    Returns:
+        The equivalent `Subset` method.
+    """
     return build_component({"_target_": "pipeline.methods.moxi.Moxi"} | settings)
 
 
-def UndesirableGreedy(**settings: Any) -> Subset:
-    """Greedy search for players that stand in the target's way."""
-    place = "pipeline.methods.undesirable_greedy.UndesirableGreedy"
-    return build_component({"_target_": place} | settings)
+def build_undesirable_greedy(**settings: Any) -> Subset:
+    """Build the greedy search for players that lower the target's probability.
+
+    Args:
+        **settings: The constructor arguments of the former class `UndesirableGreedy`.
+
+    Returns:
+        The equivalent `Subset` method.
+    """
+    old_class = "pipeline.methods.undesirable_greedy.UndesirableGreedy"
+    return build_component({"_target_": old_class} | settings)
 
 
-def by_heat(method: Any, game: Game) -> Generator[Any, Any, Any]:
-    """`HeatMap.explain` of any method with `heat`."""
+def explain_by_heatmap(method: Any, game: Game) -> Generator[Any, Any, Any]:
+    """Run `HeatMap.explain` for a method that does not inherit from `HeatMap`.
+
+    Args:
+        method: An object with a `heat` coroutine.
+        game: The game of one image.
+
+    Returns:
+        A coroutine that returns the attribution.
+    """
     return HeatMap.explain(method, game)
 
 
-def gradient_heat(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
-    """`HeatMap.heat` of any method with `heatmaps`."""
+def request_heatmap(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
+    """Run `HeatMap.heat` for a method that does not inherit from `HeatMap`.
+
+    Args:
+        method: An object with a batched `heatmaps` method.
+        image_CHW: The normalised image.
+        target: The class to explain.
+
+    Returns:
+        A coroutine that returns the heatmap.
+    """
     return HeatMap.heat(method, image_CHW, target)
 
 
-def mean_over_points(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
-    """`Stepping.mean` of any method with `points` and `summed`."""
+def average_over_points(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
+    """Run `MultiPointGradientMethod.mean` for a method that does not inherit from that class.
+
+    Args:
+        method: An object with `points` and `summed`.
+        image_CHW: The normalised image.
+        target: The class to explain.
+
+    Returns:
+        A coroutine that returns the mean of the method's values over its points.
+    """
     return MultiPointGradientMethod.mean(method, image_CHW, target)
 
 
-def hooked(extractor: Callable[..., _CAM], model: Model) -> _CAM:
-    """torchcam's extractor on the model's `feature_layer`, to be used within `with`."""
-    read = model.feature_map
-    return extractor(model.module, read.layer, reshape_transform=read.layout.to_maps)
+def attach_cam_extractor(extractor: Callable[..., _CAM], model: Model) -> _CAM:
+    """Hook a torchcam extractor to the model's feature layer.
+
+    Args:
+        extractor: A class of `torchcam.methods`.
+        model: The loaded model.
+
+    Returns:
+        The extractor. Use it in a `with` block, which removes the hooks at its end.
+    """
+    feature_map = model.feature_map
+    return extractor(model.module, feature_map.layer, reshape_transform=feature_map.layout.to_maps)
 
 
 @torch.enable_grad()
-def differentiable_logits(model: Model, images_BCHW: Tensor) -> Tensor:
-    """Logits (B, K) with their graph."""
+def compute_differentiable_logits(model: Model, images_BCHW: Tensor) -> Tensor:
+    """Run the model with autograd enabled.
+
+    Args:
+        model: The loaded model.
+        images_BCHW: The normalised images.
+
+    Returns:
+        The logits of shape (B, K), with their graph.
+    """
     return require_gradient(model.module(images_BCHW.detach().requires_grad_(True)))
 
 
-def coalitions(order: list[int], n_players: int, objective: str) -> Tensor:
-    """What is visible after each pick, bool (len(order), N)."""
+def build_curve_coalitions(order: list[int], n_players: int, objective: str) -> Tensor:
+    """Build the coalition after each step of an insertion or deletion curve.
+
+    Args:
+        order: The players in the order in which they are inserted or deleted.
+        n_players: The number of players.
+        objective: "insertion" or "deletion".
+
+    Returns:
+        A boolean tensor of shape (len(order), N). True means visible.
+    """
     picked_CN = build_prefix_coalitions(order, n_players)
     return picked_CN if objective == "insertion" else ~picked_CN
 
 
-def singles(n_players: int, objective: str) -> Tensor:
-    """Coalitions (N, N): one player visible each, or hidden."""
-    one_NN = torch.eye(n_players, dtype=torch.bool)
-    return one_NN if objective == "insertion" else ~one_NN
+def build_single_player_coalitions(n_players: int, objective: str) -> Tensor:
+    """Build the coalitions that differ from the empty or the full image in one player.
+
+    Args:
+        n_players: The number of players.
+        objective: With "insertion" only one player is visible. Otherwise only one is hidden.
+
+    Returns:
+        A boolean tensor of shape (N, N). True means visible.
+    """
+    single_NN = torch.eye(n_players, dtype=torch.bool)
+    return single_NN if objective == "insertion" else ~single_NN
 
 
-def mean_of_steps(y_G: Any) -> float:
-    """Mean over all points but the first."""
+def average_curve_steps(y_G: Any) -> float:
+    """Average a curve over all its points except the first.
+
+    Args:
+        y_G: The values of the curve.
+
+    Returns:
+        The mean.
+    """
     return compute_auc(y_G, y_G, "mean")
 
 
-def judged_under(masking: Any) -> dict[str, str]:
-    """The column that says it, where it is not the run's."""
+def get_curve_masking_column(masking: Any) -> dict[str, str]:
+    """Name the masking of a metric that does not use the run's `curve_masking`.
+
+    Args:
+        masking: The metric's own masking, or None.
+
+    Returns:
+        The row's column `curve_masking`, or an empty dictionary for None.
+    """
     return {} if masking is None else {"curve_masking": get_component_name(masking)}

@@ -77,7 +77,9 @@ def test_nothing_is_imported_before_the_whole_tree_is_checked():
     module = "pipeline.reproductions.setsum.digits"
     sys.modules.pop(module, None)
     node = {"_target_": f"{module}.Digits", "x": {"_target_": "builtins.print"}}
-    with pytest.raises(UsageError, match=r"x\._target_: builtins\.print is not part of pipeline"):
+    with pytest.raises(
+        UsageError, match=r"x\._target_: builtins\.print is not part of Pixel Quorum"
+    ):
         build_component(node)
     assert module not in sys.modules
 
@@ -129,7 +131,7 @@ def test_plugins_are_allowed_by_the_command_in_hand_alone(tmp_path, monkeypatch)
     data = {"_target_": "tinymod.Data"}
     part(tmp_path / "run", {"dataset": data, "players": GRID, "plugins": ["tinymod"]})
     given = [f"out={tmp_path / 'run'}", "tracking=disabled", "resamples=2"]
-    with pytest.raises(UsageError, match=r"tinymod\.Data is not part of pipeline"):
+    with pytest.raises(UsageError, match=r"tinymod\.Data is not part of Pixel Quorum"):
         aggregate.job(aggregate.settings(given))
     assert "tinymod" not in sys.modules
     with pytest.raises(ZeroDivisionError):
@@ -157,15 +159,15 @@ def test_nested_components_are_built():
 @pytest.mark.parametrize(
     ("settings", "said"),
     [
-        ({"limit": "abc"}, "dataset.limit='abc': give a whole number or null"),
-        ({"limit": 1.5}, "dataset.limit=1.5: give a whole number"),
-        ({"limit": True}, "dataset.limit=True: give a whole number"),
-        ({"exif": 1}, "dataset.exif=1: give true or false"),
-        ({"name": 7}, 'dataset.name=7: give text, in quotes: "7"'),
-        ({"name": None}, "dataset.name=None: give text"),
-        ({"shards": {"a": 1}}, "give text or a list"),
-        ({"limt": 3}, "dataset.limt: Shards has no such setting; use one of limit"),
-        ({"limit": 0}, "dataset.limit=0: give at least 1"),
+        ({"limit": "abc"}, "dataset.limit='abc': The value must be a whole number or null"),
+        ({"limit": 1.5}, "dataset.limit=1.5: The value must be a whole number"),
+        ({"limit": True}, "dataset.limit=True: The value must be a whole number"),
+        ({"exif": 1}, "dataset.exif=1: The value must be true or false"),
+        ({"name": 7}, 'dataset.name=7: The value must be text. Put it in quotes: "7"'),
+        ({"name": None}, "dataset.name=None: The value must be text"),
+        ({"shards": {"a": 1}}, "must be text or a list"),
+        ({"limt": 3}, "dataset.limt: Shards has no such setting. Use one of limit"),
+        ({"limit": 0}, "dataset.limit=0: The value must be at least 1"),
     ],
 )
 def test_arguments_fail_with_the_key(settings, said):
@@ -178,8 +180,8 @@ def test_arguments_fail_with_the_key(settings, said):
 @pytest.mark.parametrize(
     ("target", "said"),
     [
-        ("pipeline.masking.blur.Blurr", "use one of Blur"),
-        ("pipeline.masking.nowhere.Blur", "No module named 'pipeline.masking.nowhere'"),
+        ("pipeline.masking.blur.Blurr", "Use one of Blur"),
+        ("pipeline.masking.nowhere.Blur", "No module named 'pixel_quorum.masking.nowhere'"),
         ("Blur", "package.module.Class"),
         (None, "package.module.Class"),
     ],
@@ -191,12 +193,16 @@ def test_targets_that_lead_nowhere_are_named(target, said):
 
 
 def test_missing_arguments_and_targets_are_named():
-    with pytest.raises(UsageError, match=r"dataset\.shards is not set: Shards needs it"):
+    with pytest.raises(
+        UsageError, match=r"dataset\.shards is not set: give it a value, as Shards needs one"
+    ):
         build_component({"_target_": "pipeline.data.shards.Shards", "name": "x"}, "dataset")
     with pytest.raises(UsageError, match=r"methods\.x: no _target_"):
         build_component({"grid": 2}, "methods.x")
     wrong = {"_target_": "pipeline.methods.random.Random", "seed": "a"}
-    with pytest.raises(UsageError, match=r"methods\.random_0\.seed='a': give a whole number"):
+    with pytest.raises(
+        UsageError, match=r"methods\.random_0\.seed='a': The value must be a whole number"
+    ):
         work.build_methods({"methods": {"random_0": wrong}})
 
 

@@ -40,9 +40,9 @@ from jobs import (
     verify,
 )
 from jobs.__main__ import main as pixel_quorum
-from pipeline import config
 from pipeline.api.presets import build_model_component
-from pipeline.config import CONF_DIR, Command, _exit, help_text, record_command
+from pipeline.config import CONF_DIR, Command, composition, help_text, history, record_command
+from pipeline.config.command import _exit_with_message
 from pipeline.config.error_messages import read_experiment_jobs
 from pipeline.config.schema import ClusterConfig
 from pipeline.errors import UsageError
@@ -75,28 +75,31 @@ def settings(*overrides: str, command: Command = evaluate.main) -> dict:
     [
         (
             "methods=[moxi]",
-            "methods/moxi does not exist: use one of moxi_backward, moxi_backward_vit, moxi_beam",
+            "methods/moxi does not exist. Use one of moxi_backward, moxi_backward_vit, moxi_beam",
         ),
-        ("model=resent", "choose model from clip, dual_encoder"),
-        ("cluster=5", "cluster/5 does not exist: choose cluster from local, ray"),
-        ("modle=timm", "modle: no such setting; use one of model"),
-        ("players.grd=9", "players.grd: no such setting; use one of grid"),
-        ("engine.precison=fp32", "engine.precison: no such setting; use one of precision"),
-        ("masking.sigma=3", "masking.sigma: no such setting"),
-        ("methods.moxi_fast.qality.x.y=1", "methods.moxi_fast.qality: no such setting; use"),
+        ("model=resent", "Choose model from clip, dual_encoder"),
+        ("cluster=5", "cluster/5 does not exist. Choose cluster from local, ray"),
+        ("modle=timm", "modle: There is no such setting. Use one of model"),
+        ("players.grd=9", "players.grd: There is no such setting. Use one of grid"),
+        ("engine.precison=fp32", "engine.precison: There is no such setting. Use one of precision"),
+        ("masking.sigma=3", "masking.sigma: There is no such setting."),
+        (
+            "methods.moxi_fast.qality.x.y=1",
+            "methods.moxi_fast.qality: There is no such setting. Use",
+        ),
         ("methods.moxi_both_ends.search.x=1", "methods.moxi_both_ends is not among methods=[moxi_"),
-        ("cluster.actors=many", "cluster.actors='many': give a whole number"),
-        ("cluster.tries=null", "cluster.tries=null: give a value"),
-        ("lock.wait_s=soon", "lock.wait_s='soon': give a number"),
-        ("+foo=1", "+foo: no such setting"),
-        ("+engine.foo=1", "+engine.foo: no such setting; use one of"),
-        ("+lock.wait=1", "+lock.wait: no such setting; use one of wait_s"),
-        ("out=", "out is empty: give out=<directory>"),
-        ("model=timm", "model.name is not set: give model.name=<value>"),
+        ("cluster.actors=many", "cluster.actors='many': The value must be a whole number"),
+        ("cluster.tries=null", "cluster.tries=null: This setting cannot be null"),
+        ("lock.wait_s=soon", "lock.wait_s='soon': The value must be a number"),
+        ("+foo=1", "+foo: There is no such setting."),
+        ("+engine.foo=1", "+engine.foo: There is no such setting. Use one of"),
+        ("+lock.wait=1", "+lock.wait: There is no such setting. Use one of wait_s"),
+        ("out=", "out is empty. Give the run directory as out=<directory>"),
+        ("model=timm", "model.name is not set: give it as model.name=<value>"),
         ("out=${nowhere}", "nowhere"),
-        ("quickstart", "'quickstart': give key=value"),
-        ("experiment=undesirable_demo", "is not for evaluate: pixel-quorum undesirable exp"),
-        ("experiment=quikstart", "experiment/quikstart does not exist: use quickstart"),
+        ("quickstart", "'quickstart': Write settings as key=value"),
+        ("experiment=undesirable_demo", "is not for evaluate. Run `pixel-quorum undesirable exp"),
+        ("experiment=quikstart", "experiment/quikstart does not exist. Use quickstart"),
         ("plugins=[nowhere]", "plugins: nowhere is not installed"),
     ],
 )
@@ -108,7 +111,9 @@ def test_bad_requests_are_told_in_one_line(override, said):
 
 
 def test_a_misspelt_setting_is_told_before_the_one_that_is_missing():
-    with pytest.raises(UsageError, match=r"dataset\.shardz: no such setting; use one of shards"):
+    with pytest.raises(
+        UsageError, match=r"dataset\.shardz: There is no such setting. Use one of shards"
+    ):
         evaluate.main.settings(
             ["out=x", "dataset=webdataset", "dataset.name=x", "+dataset.shardz=x"]
         )
@@ -119,22 +124,22 @@ def test_a_misspelt_setting_is_told_before_the_one_that_is_missing():
     [
         (["model.name=resnet81"], ["resnet81", "close"]),
         (["players.grid=9"], ["players.grid=9", "160x160", "use one of"]),
-        (["+players.gird=9"], ["players.gird", "use one of grid"]),
-        (["players.grid=many"], ["players.grid='many': give a whole number"]),
+        (["+players.gird=9"], ["players.gird", "Use one of grid"]),
+        (["players.grid=many"], ["players.grid='many': The value must be a whole number"]),
         (["target=label2"], ["target='label2'", "'prediction' or 'label'"]),
         (["dataset.shards=/nowhere/x.tar"], ["/nowhere/x.tar does not exist"]),
-        (["dataset.limit=abc"], ["dataset.limit='abc': give a whole number"]),
+        (["dataset.limit=abc"], ["dataset.limit='abc': The value must be a whole number"]),
         (
             ["methods=[moxi_insertion]", "methods.moxi_insertion.stop=in"],
-            ["methods.moxi_insertion.stop='in': give one of full"],
+            ["methods.moxi_insertion.stop='in': The value must be one of full"],
         ),
         (
             ["methods=[moxi_insertion]", "methods.moxi_insertion.score.read=in"],
-            ["methods.moxi_insertion.score.read='in': give"],
+            ["methods.moxi_insertion.score.read='in': The value must be"],
         ),
         (
             ["methods=[moxi_both_ends]", "methods.moxi_both_ends.search.again.risk=-1"],
-            ["methods.moxi_both_ends.search.again.risk=-1: give at least 0"],
+            ["methods.moxi_both_ends.search.again.risk=-1: The value must be at least 0"],
         ),
         (["+methods.foo=1"], ["methods.foo"]),
         (["model.weights=/nowhere.pt"], ["/nowhere.pt", "no such file"]),
@@ -153,7 +158,7 @@ def test_bad_components_are_told_before_anything_is_computed(overrides, said):
 
 def test_braces_that_the_shell_expanded_are_noticed():
     shards = [f"dataset.shards=x-{i}.tar" for i in range(3)]
-    with pytest.raises(UsageError, match=r"as x-0.tar and as x-1.tar; .* quote them: 'dataset"):
+    with pytest.raises(UsageError, match=r"as x-0.tar and as x-1.tar\. .* quote them: 'dataset"):
         evaluate.main.settings(["dataset.name=x", *shards])
 
 
@@ -210,7 +215,7 @@ def test_help_holds_the_comments_and_follows_the_choices():
 def test_a_run_directory_keeps_settings_and_commands(tmp_path, monkeypatch):
     overrides = ["dataset.name=x", "dataset.shards=a b.tar", f"out={tmp_path}", "players=patch7"]
     found = evaluate.main.settings(overrides)
-    monkeypatch.setattr(config, "CURRENT_COMMAND", ["pixel-quorum", "evaluate", *overrides])
+    monkeypatch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", "evaluate", *overrides])
     record_command([found])
     record_command([found])
     record_command([found], is_repeat=True)
@@ -242,7 +247,9 @@ def test_a_run_goes_on_with_the_defaults_with_which_it_was_begun(tmp_path, monke
         assert command.settings([*given, "model=resnet18"])["model"]["name"].startswith("resnet18")
     told.write_text("\n".join(reversed(lines)))
     assert asked(evaluate.main) == now
-    monkeypatch.setattr(config, "commands", Mock(side_effect=PermissionError("no credentials")))
+    monkeypatch.setattr(
+        composition, "read_command_history", Mock(side_effect=PermissionError("no credentials"))
+    )
     assert settings("out=s3://bucket/run")["players"]["grid"] == 7  # which a run tells itself
 
 
@@ -265,7 +272,7 @@ def test_a_model_is_called_as_people_call_it(name, choice, known):
 
 
 def test_weights_that_do_not_tell_their_network_are_asked_for_it():
-    with pytest.raises(UsageError, match=r"give model=resnet50 model.weights=mine.pth, or for a"):
+    with pytest.raises(UsageError, match=r"as in model=resnet50 model.weights=mine.pth\. For a"):
         settings("model=mine.pth")
 
 
@@ -294,7 +301,9 @@ def test_photographs_may_stand_alone(tmp_path, monkeypatch):
     assert data("packed/cars-000000.tar")["name"] == "cars"
     assert data("pets", "hydra/job_logging=none")["path"] == "./pets"
     assert evaluate.main.settings(["dataset=pets/"])["dataset"]["path"] == "pets/"
-    with pytest.raises(UsageError, match="'resnet50': give key=value, such as model=resnet50"):
+    with pytest.raises(
+        UsageError, match="'resnet50': Write settings as key=value, such as model=resnet50"
+    ):
         data("pets", "resnet50")
 
 
@@ -315,7 +324,8 @@ def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
     with pytest.raises(SystemExit, match="2"):
         pixel_quorum()
     assert (
-        capsys.readouterr().err == "error: 'evalute' is no job; use one of evaluate, reevaluate\n"
+        capsys.readouterr().err
+        == "error: 'evalute' is not a job. Use one of evaluate, reevaluate.\n"
     )
 
 
@@ -388,8 +398,8 @@ def test_what_a_store_refuses_is_one_line(capsys):
     from botocore.exceptions import NoCredentialsError
 
     with pytest.raises(SystemExit) as ended:
-        _exit(NoCredentialsError())
+        _exit_with_message(NoCredentialsError())
     assert ended.value.code == 1
-    assert capsys.readouterr().err.startswith("error: Unable to locate credentials; mend it")
+    assert capsys.readouterr().err.startswith("error: Unable to locate credentials. Fix this")
     with pytest.raises(ZeroDivisionError):
-        _exit(ZeroDivisionError())
+        _exit_with_message(ZeroDivisionError())

@@ -64,7 +64,7 @@ def test_a_value_out_of_range_is_refused_by_name(command, override, composed):
     *path, last = name.split(".")
     node = functools.reduce(dict.__getitem__, path, settings)
     node[last] = yaml.safe_load(value)
-    with pytest.raises(UsageError, match=rf"^{name}=\S+: give ") as caught:
+    with pytest.raises(UsageError, match=rf"^{name}=\S+: The value must be ") as caught:
         limits.check_limits(settings, schema=command.schema)
     assert "\n" not in str(caught.value)
 
@@ -86,7 +86,9 @@ def test_an_address_that_nobody_listens_at_is_refused_within_seconds(tmp_path):
     asked = given(evaluate.main, tmp_path)
     started = time.monotonic()
     for address in ("127.0.0.1:1", "ray://127.0.0.1:1", "nonsense", "127.0.0.1:99999"):
-        with pytest.raises(UsageError, match=r"^cluster.address=\S+: give .* nobody answers"):
+        with pytest.raises(
+            UsageError, match=r"^cluster.address=\S+: .* No connection could be made"
+        ):
             evaluate.main.settings([*asked, f"cluster.address={address}"])
     assert time.monotonic() - started < 60  # not the minutes that Ray would wait
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -98,11 +100,11 @@ def test_an_address_that_nobody_listens_at_is_refused_within_seconds(tmp_path):
 def test_out_has_to_be_a_directory_that_can_be_written_to(tmp_path):
     (tmp_path / "file").write_text("")
     for out in (f"{tmp_path}/file", f"{tmp_path}/file/below"):
-        with pytest.raises(UsageError, match=r"^out=\S+: give a directory"):
+        with pytest.raises(UsageError, match=r"^out=\S+: The value must be a directory"):
             evaluate.main.settings([*GIVEN, f"out={out}"])
     if os.getuid():  # root may write anywhere
         (tmp_path / "shut").mkdir(mode=0o500)
-        with pytest.raises(UsageError, match=r"^out=\S+: give a directory"):
+        with pytest.raises(UsageError, match=r"^out=\S+: The value must be a directory"):
             evaluate.main.settings([*GIVEN, f"out={tmp_path}/shut/run"])
     assert evaluate.main.settings([*GIVEN, "out=memory://run"])
 

@@ -14,7 +14,7 @@ from hydra.utils import get_class
 
 from pipeline.config import CONF_DIR
 from pipeline.config.class_fields import NO_DEFAULT, read_dataclass_fields
-from pipeline.config.yaml_files import Files, fill_in_defaults
+from pipeline.config.yaml_files import YamlSource, fill_in_defaults
 from pipeline.errors import UsageError
 
 GOOD = """# Café
@@ -30,7 +30,7 @@ dataset:
 def loaded(folder, raw: bytes):
     (folder / "experiment").mkdir(exist_ok=True)
     (folder / "experiment" / "own.yaml").write_bytes(raw)
-    return Files("test", f"settings://{folder}").load_config("experiment/own")
+    return YamlSource("test", f"settings://{folder}").load_config("experiment/own")
 
 
 def test_every_unicode_encoding_and_line_end_is_read(tmp_path):
@@ -51,17 +51,17 @@ def test_a_directory_that_looks_like_a_number_keeps_its_name(tmp_path):
 @pytest.mark.parametrize(
     ("right", "wrong", "said"),
     [
-        ("  name", "\tname", "6: a tab; write blanks"),
-        ("out: ", "out ", "4: no colon; write name: value"),
-        ("name: x", "name x", "6: no colon with a blank behind it"),
-        ("name: x", "name:x", "6: no colon with a blank behind it"),
-        ("name: x", "name: x: y", "6: a second colon"),
-        ("name: x", "name: x\n  name: y", "7: name is given twice; remove one"),
-        ("  name", "   name", "7: the name stands not below those around it"),
-        ("a (1).txt", "{0..9}.txt", "7: put all of the text in quotes"),
-        ("a (1).txt", "%a.txt", "7: put text that begins with % in quotes"),
-        ("a (1).txt", "[a, b", "8: a bracket or a quote is not closed"),
-        (GOOD, "- a\n- b\n", " a list, no settings; write name: value"),
+        ("  name", "\tname", "6: YAML does not allow tabs here"),
+        ("out: ", "out ", "4: The line has no colon. Write it as `name: value`"),
+        ("name: x", "name x", "6: The line has no colon followed by a space"),
+        ("name: x", "name:x", "6: The line has no colon followed by a space"),
+        ("name: x", "name: x: y", "6: The line has a second colon"),
+        ("name: x", "name: x\n  name: y", "7: The key name is given twice. Remove one"),
+        ("  name", "   name", "7: The indentation differs"),
+        ("a (1).txt", "{0..9}.txt", "7: Put the whole value in quotes"),
+        ("a (1).txt", "%a.txt", "7: Put text that begins with % in quotes"),
+        ("a (1).txt", "[a, b", "8: A bracket or a quote is not closed"),
+        (GOOD, "- a\n- b\n", " The file holds a list. Write each setting as"),
         (GOOD, "# @package a b\n", " Too many components"),
     ],
 )

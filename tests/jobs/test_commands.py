@@ -11,7 +11,7 @@ import yaml
 from PIL import Image
 
 from jobs import aggregate, evaluate, run
-from pipeline import config
+from pipeline.config import history
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RunDir
@@ -31,7 +31,7 @@ def test_a_usage_error_is_exit_status_2_and_leaves_nothing_behind(tmp_path, fork
 @pytest.mark.thorough
 def test_photographs_of_another_folder_of_the_same_name_stay_apart(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(config, "CURRENT_COMMAND", ["pixel-quorum", "run"])
+    monkeypatch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", "run"])
     for place in ("a/pets", "b/pets"):
         Path(place).mkdir(parents=True)
 
@@ -44,7 +44,7 @@ def test_photographs_of_another_folder_of_the_same_name_stay_apart(tmp_path, mon
     run.check_run_directory(asked("a/pets/*.jpg"))
     with pytest.raises(UsageError, match=r"runs/pets has results of .*/a/pets: give out=runs/"):
         run.check_run_directory(asked("b/pets"))
-    monkeypatch.setattr(config, "CURRENT_COMMAND", ["pixel-quorum", "run", "out=runs/pets"])
+    monkeypatch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", "run", "out=runs/pets"])
     run.check_run_directory(asked("b/pets"))
 
 

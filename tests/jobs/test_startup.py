@@ -51,7 +51,7 @@ def test_every_job_is_explained_without_what_computes():
 def test_a_mistake_is_told_without_what_computes():
     chosen = ["model=timm", "model.name=resnet18", "methods.moxi_insertion.budget=3"]
     said, names = loaded("jobs.evaluate", *chosen, "plyers=patch7")
-    assert "error: plyers: no such setting; use one of players" in said
+    assert "error: plyers: There is no such setting. Use one of players" in said
     assert names & SLOW == set()
 
 

@@ -84,7 +84,7 @@ def test_no_home_at_all(home, tmp_path, monkeypatch, given):
     assert place.is_relative_to(tmp_path)
     system.write_atomically(str(place), b"x")
     if given is None:
-        with pytest.raises(UsageError, match="out=~/x: there is no home folder"):
+        with pytest.raises(UsageError, match="out=~/x: There is no home directory"):
             expand_home_paths({"out": "~/x"})
     system.ensure_writable_cache_dirs()
     assert os.path.isdir(os.environ["HOME"]) and not os.path.exists("~")
