@@ -71,7 +71,7 @@ def remap_sample_label(sample: Sample, places: ClassMapping) -> Sample:
     if sample.label is None or (of := places.get(sample.label, ())) == (sample.label,):
         return sample
     content = blake2b(f"{sample.content} {of}".encode(), digest_size=8).hexdigest()
-    return replace(sample, label=of[0] if of else None, alike=of[1:], content=content)
+    return replace(sample, label=of[0] if of else None, same_name_labels=of[1:], content=content)
 
 
 def _plain(name: str) -> str:

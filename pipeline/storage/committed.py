@@ -89,7 +89,7 @@ class CommittedIndex:
             others |= more
             for shard, chunk in by_shard.items():
                 chunks[shard].append(chunk)
-        return cls(len(wanted), chunks, others=others)
+        return cls(len(wanted), chunks, has_other_rows=others)
 
     def with_orders_from(
         self, run: RunDir, wanted: Sequence[tuple[str, Any]], orders: Sequence[str]

@@ -111,7 +111,7 @@ class CsvFile:
         if "label" not in found.known_columns and (label := find_label_column(found.other_columns)):
             others = {name: place for name, place in found.other_columns.items() if name != label}
             places = {**found.known_columns, "label": found.other_columns[label]}
-            found = replace(found, places=places, others=others)
+            found = replace(found, known_columns=places, other_columns=others)
         if found.other_columns:
             lacking = (
                 ", ".join(name for name in _COLUMNS if name not in found.known_columns) or "other"

@@ -22,7 +22,6 @@ from pipeline.data.packers import Box
 from pipeline.errors import UsageError
 from pipeline.system.error_messages import translate_errors
 
-__all__ = [
     "AnnotationRow",
     "KeyedAnnotations",
     "box_from_xywh",
