@@ -29,7 +29,7 @@ Managing runs   verify, compact, select, sync, submit
 Data, models    pack, demo, prototypes, evidential
 Papers          fig5, setsum, undesirable, answers
 
-`pixel-quorum <job> --help` explains a job, --help-all describes all, --version shows the version."""
+`pixel-quorum <job> --help` explains a job. --help-all describes all jobs. See also --version."""
 
 
 def main() -> None:

@@ -91,6 +91,7 @@ class _AliasFinder(MetaPathFinder):
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        """Return the spec of an alias or of a module with old attributes, and otherwise None."""
         package = fullname.partition(".")[0]
         if package != PACKAGE and not _is_our_alias(package):
             return None
@@ -109,6 +110,7 @@ class _AliasLoader(SourceFileLoader):
     """Registers a module under a second name. `python -m` reads the module's source through it."""
 
     def exec_module(self, module: ModuleType) -> None:
+        """Import the module by its current name, and put it in place of the empty `module`."""
         sys.modules[self.name] = import_module(resolve_module_name(self.name))
 
 
@@ -116,6 +118,7 @@ class _OldAttributeLoader(SourceFileLoader):
     """Loads a module as usual, but gives it a `__getattr__` (PEP 562) that serves old names."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
+        """Create an empty module whose `__getattr__` looks up old names."""
         module = ModuleType(spec.name)
         vars(module)["__getattr__"] = partial(_get_old_attribute, spec.name)
         return module

@@ -12,8 +12,8 @@ from pipeline.system.error_messages import format_one_line
 
 _TYPE_DESCRIPTIONS = {"Integer": "a whole number", "Float": "a number", "Boolean": "true or false"}
 _SHORTHAND_HINTS = {
-    "model": " Any model of timm, torchvision or the Hugging Face hub can be given as model=<name>.",
-    "dataset": " Your own images can be given as dataset=<folder>/.",
+    "model": " Give any model of timm, torchvision or the Hugging Face hub as model=<name>.",
+    "dataset": " Give your own images as dataset=<folder>/.",
 }
 
 

@@ -74,7 +74,7 @@ class EngineConfig:
 
 @dataclass
 class ClusterConfig:
-    """Where workers run and when they are given up. `conf/cluster/local.yaml` explains each field."""
+    """The placement and time limits of workers. `conf/cluster/local.yaml` explains each field."""
 
     address: str | None = setting(_CLUSTER_DEFAULTS["address"], REACHABLE_ADDRESS)
     actors: int | None = setting(_CLUSTER_DEFAULTS["actors"], at_least(1))

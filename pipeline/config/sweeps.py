@@ -1,4 +1,4 @@
-"""Parse the overrides of a sweep (`-m key=a,b`) into axes, and compose the settings of its cells."""
+"""Parse the overrides of a sweep (`-m key=a,b`) into axes, and compose its cells' settings."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -26,7 +26,14 @@ def format_one_line(error: BaseException | str) -> str:
 
 
 def end_sentence(text: str) -> str:
-    """Return `text` with a full stop at its end, unless it already ends like a sentence."""
+    """Make another library's message end like a sentence, so that advice can follow it.
+
+    Args:
+        text: The message.
+
+    Returns:
+        The text with a full stop added, unless it already ends in `.`, `?` or `!`.
+    """
     return text if text.endswith((".", "?", "!")) else f"{text}."
 
 

@@ -1,77 +1,93 @@
-"""Programs written against earlier releases import modules and classes by their names of then."""
+"""Programs written against earlier releases can import modules and classes by their old names."""
 
 import ast
-import importlib
 import pickle
 import re
+from importlib import import_module
 from pathlib import Path
 
 import pytest
-from pipeline.compat.renamed import MODULES, NAMES
 
-import pipeline
+from pipeline.compat.imports import OLD_ATTRIBUTES, OLD_MODULES, resolve_class_path
+from tests.support.processes import ROOT
 
-OFFERED = "jobs answers api data game judges masking methods models players scores searches".split()
-"""Folders that programs and plugins import from, beside `pipeline` itself."""
+PUBLIC_PACKAGES = "answers api data game judges masking methods models players scores searches"
 
 
-@pytest.mark.parametrize("earlier", MODULES)
-def test_an_earlier_module_is_todays(earlier):
-    assert importlib.import_module(f"pipeline.{earlier}") is importlib.import_module(
-        f"pipeline.{MODULES[earlier]}"
-    )
+@pytest.mark.parametrize("old_name", OLD_MODULES)
+def test_an_old_module_is_the_current_module(old_name):
+    current = import_module(f"pixel_quorum.{OLD_MODULES[old_name]}")
+    assert import_module(f"pipeline.{old_name}") is current
+    assert import_module(f"pixel_quorum.{old_name}") is current
+
+
+@pytest.mark.parametrize("module_name", OLD_ATTRIBUTES)
+def test_an_old_attribute_is_the_current_object(module_name):
+    module = import_module(f"pixel_quorum.{module_name}")
+    for old_name, current_path in OLD_ATTRIBUTES[module_name].items():
+        current_module, _, name = current_path.rpartition(".")
+        current = getattr(import_module(f"pixel_quorum.{current_module or module_name}"), name)
+        assert getattr(module, old_name) is current, old_name
+
+
+def test_the_public_names_of_the_first_release_exist():
+    """`tensors` was internal to `explain`, which now reads its images and its model together."""
+    public = re.compile(rf"jobs\b|pipeline$|pipeline\.({'|'.join(PUBLIC_PACKAGES.split())})\b")
+    missing = set()
+    for line in (ROOT / "tests" / "fixtures" / "released_names.txt").read_text().splitlines():
+        module_name, _, names = line.partition(":")
+        if public.match(module_name):
+            module = import_module(module_name)
+            missing |= {f"{module_name}.{n}" for n in names.split() if not hasattr(module, n)}
+    assert missing == {"pipeline.api.inputs.tensors"}
+
+
+def test_no_package_exports_an_object_under_the_name_of_a_submodule():
+    """Python binds a submodule in its package again when it is imported by another name."""
+    for file in (ROOT / "pipeline").rglob("__init__.py"):
+        submodules = {path.stem for path in file.parent.iterdir()}
+        for node in ast.parse(file.read_text()).body:
+            if isinstance(node, ast.ImportFrom) and node.module:
+                exported = {alias.asname or alias.name for alias in node.names}
+                is_from_submodule = node.module.split(".")[-1] in submodules
+                assert not (is_from_submodule and submodules & exported), file
+
+
+def test_an_old_module_name_hides_nothing_in_its_package():
+    """Importing a module by its old name binds that name in the parent package."""
+    for old_name in OLD_MODULES:
+        package, _, name = f"pixel_quorum.{old_name}".rpartition(".")
+        tree = ast.parse(Path(import_module(package).__file__).read_text())
+        imported = {
+            alias.name
+            for node in tree.body
+            if isinstance(node, ast.ImportFrom)
+            for alias in node.names
+        }
+        assert name not in imported, old_name
+
+
+def test_pickles_find_their_classes():
+    from pipeline.metrics.regions import Regions
+
+    assert pickle.loads(b"cpipeline.judges.regions\nRegions\n.") is Regions
 
 
 @pytest.mark.parametrize(
-    ("module", "earlier", "now"), [(m, old, new) for m in NAMES for old, new in NAMES[m].items()]
+    ("path", "expected"),
+    [
+        ("pipeline.judges.regions.Regions", "pipeline.metrics.regions.Regions"),
+        ("pixel_quorum.masking.blur.Blur", "pipeline.masking.blur.Blur"),
+        ("pipeline.methods.moxi.MoxiMinus", "pipeline.methods.moxi_minus.MoxiMinus"),
+        ("mypkg.judges.Own", "mypkg.judges.Own"),
+    ],
 )
-def test_an_earlier_name_is_todays(module, earlier, now):
-    place, _, name = now.rpartition(".")
-    found = getattr(importlib.import_module(f"pipeline.{module}"), earlier)
-    assert found is getattr(importlib.import_module(f"pipeline.{place or module}"), name)
-
-
-def test_what_programs_used_of_the_first_release_is_there():
-    """But `tensors`, of `explain` alone, whose images and model are read together. Modules of the
-    other folders are there too, and may hold other functions."""
-    lacking = set()
-    for line in (
-        (Path(__file__).parents[1] / "fixtures" / "released_names.txt").read_text().splitlines()
-    ):
-        module, _, names = line.partition(":")
-        there = importlib.import_module(module)
-        folder, _, _ = there.__name__.removeprefix("pipeline.").partition(".")
-        if folder in ("pipeline", *OFFERED):
-            lacking |= {f"{module}.{name}" for name in names.split() if not hasattr(there, name)}
-    assert lacking == {"pipeline.api.inputs.tensors"}
-
-
-def test_no_package_calls_anything_else_as_a_module_of_its_own():
-    """Python binds a module in its package once more when it is imported by an earlier name."""
-    for file in Path(pipeline.__file__).parent.rglob("__init__.py"):
-        modules = {path.stem for path in file.parent.iterdir()}
-        for node in ast.walk(ast.parse(file.read_text())):
-            if isinstance(node, ast.ImportFrom) and (node.module or "").split(".")[-1] in modules:
-                assert not modules & {one.asname or one.name for one in node.names}, file
-
-
-def test_an_earlier_module_hides_nothing_of_todays_package():
-    """Python binds it there by its earlier name."""
-    for earlier in MODULES:
-        package, _, name = f"pipeline.{earlier}".rpartition(".")
-        file = importlib.import_module(package).__file__
-        assert not re.search(rf"(?m)^(def|class) {name}\b", Path(file).read_text()), earlier
-
-
-def test_stored_objects_find_their_classes():
-    from pipeline.workers.lease import Lease
-
-    assert pickle.loads(b"cpipeline.workers.lease\nLease\n.") is Lease
+def test_class_paths_in_settings_are_updated(path, expected):
+    assert resolve_class_path(path) == expected
 
 
 def test_other_names_are_still_unknown():
     with pytest.raises(ImportError, match="nothing"):
-        importlib.import_module("pipeline.nothing")
-    module = importlib.import_module("pipeline.models.weights")
+        import_module("pipeline.nothing")
     with pytest.raises(AttributeError, match="nothing"):
-        _ = module.build_empty
+        _ = import_module("pipeline.models.weights").nothing

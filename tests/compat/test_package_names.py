@@ -1,5 +1,6 @@
-"""`pixel_quorum` beside a `pipeline` and `jobs` of somebody else, and as another name for ours."""
+"""`pixel_quorum` works beside a user's own `pipeline` and `jobs`, and imports by ordinary means."""
 
+import ast
 import subprocess
 import sys
 from pathlib import Path
@@ -8,21 +9,23 @@ import pytest
 
 from tests.support.processes import ROOT
 
-THEIRS = "import pipeline.steps, jobs; assert (pipeline.steps.mine, jobs.mine) == (1, 2)\n"
-OURS = """
+USE_THEIR_PACKAGES = (
+    "import pipeline.steps, jobs; assert (pipeline.steps.mine, jobs.mine) == (1, 2)\n"
+)
+USE_OUR_PACKAGE = """
 import pickle
 from pixel_quorum import UsageError, explain, limits
 from pixel_quorum.api import judge
-from pixel_quorum.components import component
-from pixel_quorum.components.identity import content
+from pixel_quorum.components import build_component, describe_component
+from pixel_quorum.judges.regions import Regions
 from pixel_quorum.masking.black import Black
-from pixel_quorum.workers.lease import Lease
-import pixel_quorum.jobs.demo, pixel_quorum.workers.messages
+import pixel_quorum.jobs.demo, pixel_quorum.metrics.regions
 for name in ("pipeline", "pixel_quorum"):
-    black = component({"_target_": f"{name}.masking.black.Black"})
-    assert type(black) is Black and content(black)["class"] == "pipeline.masking.black.Black"
+    black = build_component({"_target_": f"{name}.masking.black.Black"})
+    assert type(black) is Black
+    assert describe_component(black)["class"] == "pipeline.masking.black.Black"
 assert pickle.loads(pickle.dumps(black)) == black
-assert Lease is pixel_quorum.workers.messages.Lease
+assert Regions is pixel_quorum.metrics.regions.Regions
 import numpy as np
 import torch
 from PIL import Image
@@ -34,21 +37,21 @@ model.weight.data = torch.tensor([[1.0], [-1.0]]).expand(2, 16).clone()
 image = Image.new("RGB", (8, 8))
 image.paste("white", (0, 0, 4, 4))
 transform = lambda image: torch.from_numpy(np.array(image)).permute(2, 0, 1) / 255
-found = explain(model, image, transform=transform, masking=Black(), grid=2)
-assert found.order[0][0] == 0, found.order
+result = explain(model, image, transform=transform, masking=Black(), grid=2)
+assert result.order[0][0] == 0, result.order
 """
 
 
-def run(code: str, folder: Path) -> None:
-    """As a notebook in this folder: its modules are found first."""
-    done = subprocess.run(
-        [sys.executable, "-c", code],
-        cwd=folder,
-        env={"PYTHONPATH": str(ROOT), "OMP_NUM_THREADS": "1"},
-        capture_output=True,
-        text=True,
-    )
-    assert done.returncode == 0, done.stderr
+def run_python(directory: Path, *arguments: str) -> subprocess.CompletedProcess:
+    """Run Python as a notebook in this directory would, which finds the local modules first."""
+    env = {"PYTHONPATH": str(ROOT), "OMP_NUM_THREADS": "1", "PATH": ""}
+    command = [sys.executable, *arguments]
+    return subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True)
+
+
+def assert_runs(code: str, directory: Path) -> None:
+    result = run_python(directory, "-c", code)
+    assert result.returncode == 0, result.stderr
 
 
 @pytest.fixture
@@ -66,48 +69,69 @@ def project(tmp_path) -> Path:
 
 @pytest.mark.thorough
 def test_it_works_after_packages_of_the_same_names(project):
-    run(THEIRS + OURS, project)
+    assert_runs(USE_THEIR_PACKAGES + USE_OUR_PACKAGE, project)
 
 
 def test_it_works_before_them(project):
-    later = "from pixel_quorum.earlier.aliases import current; import pixel_quorum.jobs.__main__\n"
-    run("import pixel_quorum.components.identity\n" + THEIRS + later + THEIRS, project)
+    first = "import pixel_quorum.components\n"
+    later = "import pixel_quorum.compat.old_rows, pixel_quorum.jobs.__main__\n"
+    assert_runs(first + USE_THEIR_PACKAGES + later + USE_THEIR_PACKAGES, project)
 
 
 @pytest.mark.parametrize("names", ["pipeline, pixel_quorum", "pixel_quorum, pipeline"])
-def test_a_file_is_one_module_by_both_names(names, tmp_path):
+def test_a_file_is_one_module_under_all_its_names(names, tmp_path):
     code = f"""
 import sys, {names}
-import pipeline.config, pixel_quorum.limits, pipeline.limits, pixel_quorum.config.words
-import pixel_quorum.components.identity
+import pipeline.config, pixel_quorum.limits, pipeline.limits, pixel_quorum.components.limits
 import jobs.__main__, pixel_quorum.jobs.__main__
-from pipeline import token
-from pixel_quorum import ray_token
-assert pipeline is pixel_quorum and pipeline.components is pixel_quorum.components.identity
-assert jobs.__main__ is pixel_quorum.jobs.__main__ and token is ray_token
+assert pipeline is pixel_quorum and pipeline.limits is pixel_quorum.components.limits
+assert jobs.__main__ is pixel_quorum.jobs.__main__
 files = [getattr(m, "__file__", None) for m in {{id(m): m for m in sys.modules.values()}}.values()]
-ours = [file for file in files if file and file.startswith({str(ROOT)!r})]
+ours = [file for file in files if file and file.startswith({str(ROOT / "pipeline")!r})]
 assert len(ours) == len(set(ours)) > 8
 """
-    run(code, tmp_path)
-
-
-def started(folder: Path, *command: str) -> subprocess.CompletedProcess:
-    """`python -m ...` there."""
-    env = {"PYTHONPATH": str(ROOT), "PATH": ""}
-    given = [sys.executable, "-m", *command]
-    return subprocess.run(given, cwd=folder, env=env, capture_output=True, text=True)
+    assert_runs(code, tmp_path)
 
 
 @pytest.mark.thorough
-def test_what_is_submitted_from_there_starts_there(project):
-    command = ["--", "pixel-quorum", "demo", "out=x"]
-    done = started(project, "pixel_quorum", "submit", "submit=local", "--dry-run", *command)
-    assert f"{sys.executable} -m pixel_quorum demo out=x &" in done.stdout, done.stderr
+def test_a_job_submitted_from_such_a_project_starts_by_our_own_name(project):
+    job = ["--", "pixel-quorum", "demo", "out=x"]
+    result = run_python(project, "-m", "pixel_quorum", "submit", "submit=local", "--dry-run", *job)
+    assert f"{sys.executable} -m pixel_quorum demo out=x &" in result.stdout, result.stderr
 
 
-def test_the_other_command_says_what_works_there(project):
+def test_jobs_run_as_modules_beside_another_pipeline(project):
     (project / "jobs" / "__init__.py").unlink()
     (project / "jobs").rmdir()
-    (*_, said) = started(project, "jobs.demo").stderr.splitlines()
-    assert "`pipeline` is another project's here" in said and "-m pixel_quorum <job>" in said
+    result = run_python(project, "-m", "jobs.demo", "--help")
+    assert result.returncode == 0 and "Change settings" in result.stdout, result.stderr
+
+
+def test_the_source_never_imports_itself_as_pipeline_or_jobs():
+    """Those names may belong to the user's project."""
+    for file in [*(ROOT / "pipeline").rglob("*.py"), *(ROOT / "jobs").glob("*.py")]:
+        for node in ast.walk(ast.parse(file.read_text())):
+            modules = []
+            if isinstance(node, ast.Import):
+                modules = [alias.name for alias in node.names]
+            elif isinstance(node, ast.ImportFrom) and not node.level:
+                modules = [node.module]
+            assert not {name.partition(".")[0] for name in modules} & {"pipeline", "jobs"}, file
+
+
+@pytest.mark.thorough
+def test_importing_the_package_leaves_the_import_system_alone(tmp_path):
+    code = """
+import builtins, importlib.machinery, os, sys
+original_import, environment = builtins.__import__, dict(os.environ)
+import pixel_quorum.run, pixel_quorum.config
+assert dict(os.environ) == environment
+import pixel_quorum.api, pixel_quorum.jobs.evaluate, pixel_quorum.run.image_pipeline, timm, pyarrow
+assert builtins.__import__ is original_import
+for name, module in list(sys.modules.items()):
+    if name.startswith(("pixel_quorum", "timm.", "torchvision.", "torch.utils.")):
+        assert vars(module).get("__builtins__", vars(builtins)) is vars(builtins), name
+(finder,) = [f for f in sys.meta_path if type(f).__module__.startswith("pixel_quorum")]
+assert all(finder.find_spec(name, None) is None for name in ("pandas", "pyarrow", "timm.utils"))
+"""
+    assert_runs(code, tmp_path)

@@ -94,7 +94,7 @@ def test_sweeps_leave_hydras_files_nowhere(tmp_path):
 
 @pytest.mark.thorough
 def test_a_package_of_ones_own_needs_no_fork(tmp_path, demo_shards, shared_ray, monkeypatch):
-    """A masking, players, a method, a score and a search of another package (tests/fixtures/tinypkg),
+    """A masking, players, a method, a score and a search of the plugin tests/fixtures/tinypkg,
     their YAML beside them, through Ray and into the report."""
     monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests" / "fixtures"))
     out = tmp_path / "run"
