@@ -1,2 +1,2 @@
-# Hidden pixels are black
+# Hidden pixels are black.
 _target_: pipeline.masking.black.Black

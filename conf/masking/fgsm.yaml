@@ -1,4 +1,4 @@
-# Hidden pixels show an adversarial image, made in one step
+# Hidden pixels show an adversarial image from a one-step attack (FGSM).
 _target_: pipeline.masking.adversarial.Adversarial
 attack: fgsm
 steps: 1

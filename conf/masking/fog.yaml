@@ -1,3 +1,3 @@
-# Hidden pixels show the image corrupted as in ImageNet-C; pip install imagecorruptions-imaug
+# Hidden pixels show the image with ImageNet-C's fog (pip install imagecorruptions-imaug).
 _target_: pipeline.masking.corruption.Corruption
 kind: fog

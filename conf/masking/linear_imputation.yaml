@@ -1,2 +1,2 @@
-# ROAD's imputation: hidden pixels are the mean of their neighbours, and noise
+# Hidden pixels are interpolated from their neighbours, plus noise (ROAD).
 _target_: pipeline.masking.linear_imputation.LinearImputation

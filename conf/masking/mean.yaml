@@ -1,2 +1,2 @@
-# Hidden pixels have the image's mean colour
+# Hidden pixels have the image's mean colour.
 _target_: pipeline.masking.mean.Mean

@@ -1,2 +1,2 @@
-# Hidden pixels show an adversarial image, made in several steps
+# Hidden pixels show an adversarial image from a multi-step attack (PGD).
 _target_: pipeline.masking.adversarial.Adversarial

@@ -1,2 +1,2 @@
-# Vision Transformers: hidden patches are dropped, not painted over
+# For Vision Transformers: the tokens of hidden patches are left out.
 _target_: pipeline.masking.token_drop.TokenDrop

@@ -1,4 +1,4 @@
-# As SMDL-Attribution cuts CUB and ImageNet at 224 x 224, in 25 groups
+# SMDL-Attribution's 25 groups of cells for CUB and ImageNet at 224 x 224.
 _target_: pipeline.players.saliency_groups.SaliencyGroups
-prior:  # any method with heat maps
+prior:  # Any method that computes heatmaps.
   _target_: pipeline.methods.gradcam.GradCam

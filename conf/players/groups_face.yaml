@@ -1,6 +1,6 @@
-# As SMDL-Attribution cuts faces (Celeb-A, VGGFace2) at 112 x 112, in 98 groups
+# SMDL-Attribution's 98 groups of cells for faces (Celeb-A, VGGFace2) at 112 x 112.
 _target_: pipeline.players.saliency_groups.SaliencyGroups
-prior:  # any method with heat maps
+prior:  # Any method that computes heatmaps.
   _target_: pipeline.methods.gradcam.GradCam
 cells: 28
 size: 8

@@ -1,4 +1,4 @@
-# Cells grouped by a method's heat, hot with hot (SMDL-Attribution)
+# Groups of cells with similar values in another method's heatmap (SMDL-Attribution).
 _target_: pipeline.players.saliency_groups.SaliencyGroups
-prior:  # any method with heat maps
+prior:  # Any method that computes heatmaps.
   _target_: pipeline.methods.gradcam.GradCam

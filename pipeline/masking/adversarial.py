@@ -1,8 +1,12 @@
-"""Adversarial fill: hidden pixels show the image changed to lower the model's own prediction.
+"""Fill hidden pixels from an adversarial image, which lowers the model's own prediction.
 
-PGD (Madry et al. 2018, arXiv:1706.06083), untargeted, from the clean image x, with c = argmax f(x):
-x' <- clip(x' + step_size * sign(grad CE(f(x'), c))) to [x - epsilon, x + epsilon] and to [0, 1];
-FGSM (Goodfellow et al. 2015, arXiv:1412.6572) is one such step of epsilon.
+The attack is untargeted PGD (Madry et al. 2018, arXiv:1706.06083). It starts from the clean image x
+with the prediction c = argmax f(x), and repeats
+
+    x' <- x' + step_size * sign(grad CE(f(x'), c)),
+
+clipped to [x - epsilon, x + epsilon] and to [0, 1]. FGSM (Goodfellow et al. 2015, arXiv:1412.6572)
+is a single such step of size epsilon.
 """
 
 from collections.abc import Generator
@@ -13,90 +17,118 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from pipeline.components import limits
-from pipeline.components.limits import above, at_least, one_of, setting
+from pipeline.components.limits import above, at_least, check_limits, one_of, setting
 from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
-from pipeline.masking import ImageWithFill, PixelMasking, count_gradient_tokens
+from pipeline.masking.batch_budget import count_gradient_tokens
+from pipeline.masking.pixels import ImageWithFill, PixelMasking
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class Adversarial(PixelMasking):
-    """There is no random start; fgsm leaves `steps` and `step_size` unread."""
+    """A masking whose hidden pixels show the image after a PGD or FGSM attack.
+
+    The attack has no random start. FGSM ignores `steps` and `step_size`.
+    """
 
     component_id: ClassVar[str] = "pipeline.masking.adversarial.Adversarial"
 
     attack: str = setting("pgd", one_of("pgd", "fgsm"))  # fgsm | pgd
-    epsilon: float = setting(8 / 255, above(0))  # raw pixels of 0..1: 8/255
-    steps: int = setting(10, at_least(1))
-    step_size: float = setting(2 / 255, above(0))  # of pgd, raw pixels of 0..1: 2/255
+    # The largest change of a pixel, on a scale of 0 to 1. The default is 8/255.
+    epsilon: float = setting(8 / 255, above(0))
+    steps: int = setting(10, at_least(1))  # The number of PGD steps.
+    # The change of a pixel in one PGD step, on a scale of 0 to 1. The default is 2/255.
+    step_size: float = setting(2 / 255, above(0))
 
     def __post_init__(self):
-        limits.check_limits(self, "masking")
-
-    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithFill:
-        """The image stands in for its fill until `prepare`."""
-        return ImageWithFill(image_CHW, image_CHW, regions_HW.flatten())
-
-    def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
-        """Attack the image, in one batch with others."""
-        (fill_CHW,) = yield Request(AttackProgram(self), ObjectRows([begun.image_CHW]))
-        ready = yield from super().prepare(model, begun)
-        return ready._replace(fill_CHW=fill_CHW.to(model.dtype))
-
-    def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """The whole image attacked (C, H, W), float32, on the model's device."""
-        return self.attack_images(model, to_device(image_CHW, model.device)[None])[0]
-
-    def attack_images(self, model: Model, images_BCHW: Tensor) -> Tensor:
-        """Whole images attacked (B, C, H, W), float32; only forwards are in the model's dtype."""
-        if model.output != "softmax":
-            raise UsageError(
-                f"masking.attack={self.attack}: it raises the cross entropy of a softmax, the "
-                f"model has model.output={model.output}"
-            )
-        # in normalised pixels, a raw distance is scaled channel by channel, and signs are the same
-        black, white = (to_device(model.normalise(grey), model.device) for grey in (0.0, 1.0))
-        scale = white - black
-        clean_BCHW = images_BCHW.float()
-        low_BCHW = (clean_BCHW - self.epsilon * scale).clamp(black, white)
-        high_BCHW = (clean_BCHW + self.epsilon * scale).clamp(black, white)
-        with torch.no_grad():
-            predicted_B = model.module(clean_BCHW.to(model.dtype)).argmax(1)
-        x_BCHW = clean_BCHW
-        for _ in range(self.gradient_steps):
-            x_BCHW = x_BCHW.detach().requires_grad_()
-            with torch.enable_grad():
-                logits_BK = model.module(x_BCHW.to(model.dtype)).float()
-                # summed: every image has its own gradient, whatever it shares the batch with
-                cross_entropy(logits_BK, predicted_B, reduction="sum").backward(inputs=[x_BCHW])
-            slope_BCHW = cast(Tensor, x_BCHW.grad)
-            step = self.epsilon if self.attack == "fgsm" else self.step_size
-            x_BCHW = x_BCHW.detach() + step * scale * slope_BCHW.sign()
-            x_BCHW = x_BCHW.clamp(low_BCHW, high_BCHW)
-        return x_BCHW
+        check_limits(self, "masking")
 
     @property
     def gradient_steps(self) -> int:
-        """Steps, each a forward and a backward; one forward more makes the prediction."""
+        """The number of attack steps, each of which is a forward and a backward pass."""
         return 1 if self.attack == "fgsm" else self.steps
+
+    def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithFill:
+        """Use the clean image as a placeholder for the fill, which `prepare` computes."""
+        return ImageWithFill(image_CHW, image_CHW, regions_HW.flatten())
+
+    def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
+        """Have the engine attack the image, in one batch with other images."""
+        (fill_CHW,) = yield Request(AttackProgram(self), ObjectRows([begun.image_CHW]))
+        prepared = yield from super().prepare(model, begun)
+        return prepared._replace(fill_CHW=fill_CHW.to(model.dtype))
+
+    def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
+        """Return the attacked image (C, H, W), in float32 and on the model's device."""
+        return self.attack_images(model, to_device(image_CHW, model.device)[None])[0]
+
+    def attack_images(self, model: Model, images_BCHW: Tensor) -> Tensor:
+        """Perturb each image so that the model's prediction for it becomes less probable.
+
+        Args:
+            model: The classifier to attack.
+            images_BCHW: Normalised images on the model's device.
+
+        Returns:
+            The attacked images in float32. Only the forward passes use the model's dtype.
+
+        Raises:
+            UsageError: If the model's output is not a softmax.
+        """
+        if model.output != "softmax":
+            raise UsageError(
+                f"masking.attack={self.attack}: The attack maximises the cross-entropy of a "
+                f"softmax, but the model has model.output={model.output}. Use another masking, "
+                "such as masking=blur."
+            )
+        # Normalisation scales a distance in raw pixels channel by channel, and keeps its sign.
+        black_C11 = to_device(model.normalise(0.0), model.device)
+        white_C11 = to_device(model.normalise(1.0), model.device)
+        scale_C11 = white_C11 - black_C11
+        clean_BCHW = images_BCHW.float()
+        low_BCHW = (clean_BCHW - self.epsilon * scale_C11).clamp(black_C11, white_C11)
+        high_BCHW = (clean_BCHW + self.epsilon * scale_C11).clamp(black_C11, white_C11)
+        with torch.no_grad():
+            predictions_B = model.module(clean_BCHW.to(model.dtype)).argmax(1)
+        step_size = self.epsilon if self.attack == "fgsm" else self.step_size
+        attacked_BCHW = clean_BCHW
+        for _ in range(self.gradient_steps):
+            gradient_BCHW = _compute_loss_gradient(model, attacked_BCHW, predictions_B)
+            attacked_BCHW = attacked_BCHW.detach() + step_size * scale_C11 * gradient_BCHW.sign()
+            attacked_BCHW = attacked_BCHW.clamp(low_BCHW, high_BCHW)
+        return attacked_BCHW
 
 
 @dataclass(frozen=True)
 class AttackProgram(PerRowProgram):
-    """Fills of rows of images (C, H, W), on the device."""
+    """An engine program that attacks images. Each row is an image (C, H, W).
 
-    how: Adversarial
+    Attributes:
+        masking: The masking that holds the settings of the attack.
+    """
+
+    masking: Adversarial
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """With gradients."""
+        """Return the tokens of a whole image with a backward pass."""
         return count_gradient_tokens(model)
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """All steps of all images."""
+        """Run all attack steps and return the attacked images, which stay on the device."""
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
-        fills_BCHW = self.how.attack_images(model, torch.stack(images))
-        spent(len(images) * (1 + self.how.gradient_steps))
+        fills_BCHW = self.masking.attack_images(model, torch.stack(images))
+        # One more forward pass makes the prediction for the clean image.
+        spent(len(images) * (1 + self.masking.gradient_steps))
         return fills_BCHW
+
+
+def _compute_loss_gradient(model: Model, images_BCHW: Tensor, classes_B: Tensor) -> Tensor:
+    """Return the gradient of the cross-entropy of the given classes with respect to the images."""
+    images_BCHW = images_BCHW.detach().requires_grad_()
+    with torch.enable_grad():
+        logits_BK = model.module(images_BCHW.to(model.dtype)).float()
+        # With a sum, the gradient of an image does not depend on the size of its batch.
+        cross_entropy(logits_BK, classes_B, reduction="sum").backward(inputs=[images_BCHW])
+    return cast(Tensor, images_BCHW.grad)

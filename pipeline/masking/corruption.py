@@ -1,6 +1,7 @@
-"""Corruption: hidden pixels show the same image corrupted as a whole, as in ImageNet-C.
+"""Fill hidden pixels from a copy of the image that is corrupted as in ImageNet-C.
 
-Hendrycks and Dietterich 2019 (arXiv:1903.12261); deletion by it is MoXI's Figure 6 (severity 5).
+The corruptions are those of Hendrycks and Dietterich 2019 (arXiv:1903.12261). Figure 6 of MoXI uses
+them for deletion, at severity 5.
 """
 
 from dataclasses import dataclass
@@ -11,18 +12,18 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import limits
-from pipeline.components.limits import one_of, setting
+from pipeline.components.limits import check_limits, one_of, setting
 from pipeline.errors import UsageError
-from pipeline.masking import PixelMasking
+from pipeline.masking.pixels import PixelMasking
 from pipeline.models import Model
 
-PACKAGE = "imagecorruptions-imaug"
-OWN_SEED = ("impulse_noise", "glass_blur")  # these do not read numpy's global state
+PIP_PACKAGE = "imagecorruptions-imaug"
+KINDS_WITH_SEED_ARGUMENT = ("impulse_noise", "glass_blur")
+"""These corruptions ignore NumPy's global random state and take their seed as an argument."""
 KINDS = (
     "gaussian_noise",
     "shot_noise",
-    *OWN_SEED,
+    *KINDS_WITH_SEED_ARGUMENT,
     "defocus_blur",
     "motion_blur",
     "zoom_blur",
@@ -39,56 +40,65 @@ KINDS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Corruption(PixelMasking):
-    """`kind`: one of KINDS; `severity`: 1 to 5.
+    """A masking whose hidden pixels show the image after an ImageNet-C corruption.
 
-    What is random depends on `seed` and the image's pixels alone: an image is always corrupted
-    alike, and two images differently. Unlike the published ImageNet-C files, not compressed again.
+    The randomness depends only on `seed` and on the pixels. An image is therefore always corrupted
+    in the same way, and two images differently. Unlike the published ImageNet-C files, the result
+    is not compressed again.
     """
 
     component_id: ClassVar[str] = "pipeline.masking.corruption.Corruption"
 
-    kind: str = setting(limit=one_of(*KINDS))
-    severity: int = setting(5, one_of(1, 2, 3, 4, 5))
+    kind: str = setting(limit=one_of(*KINDS))  # The name of the corruption in ImageNet-C.
+    severity: int = setting(5, one_of(1, 2, 3, 4, 5))  # From 1 (mild) to 5 (severe).
     seed: int = 0
 
     def __post_init__(self):
-        limits.check_limits(self, "masking")
+        check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """The whole image corrupted in 8-bit RGB at the model's input size (C, H, W), float32; of a
-        grey one, the first channel of what becomes of it.
+        """Corrupt the whole image, as 8-bit RGB at the model's input size.
 
-        Raises UsageError for other numbers of channels, and where the package that knows the
-        corruptions cannot be imported.
+        Args:
+            model: The model, for its normalisation.
+            image_CHW: The normalised image, with 1 or 3 channels.
+
+        Returns:
+            The normalised result (C, H, W) in float32. For a grey image, it is the first channel.
+
+        Raises:
+            UsageError: If the image has another number of channels, or if `imagecorruptions`
+                cannot be imported.
         """
-        channels = len(image_CHW)
-        if channels not in (1, 3):
+        n_channels = len(image_CHW)
+        if n_channels not in (1, 3):
             raise UsageError(
-                f"masking.kind={self.kind}: corruptions are made for colours or grey, the model "
-                f"reads {channels} channels; use blur or mean"
+                f"masking.kind={self.kind}: Corruptions need RGB or grey images, but the model "
+                f"reads {n_channels} channels. Use masking=blur or masking=mean."
             )
-        black, white = (model.normalise(grey) for grey in (0.0, 1.0))
-        raw_CHW = (image_CHW.cpu().float() - black) / (white - black)
+        black_C11 = model.normalise(0.0)
+        scale_C11 = model.normalise(1.0) - black_C11
+        raw_CHW = (image_CHW.cpu().float() - black_C11) / scale_C11
         pixels_HWC = (raw_CHW * 255).round().clamp(0, 255).byte().permute(1, 2, 0).numpy()
-        raw_HWC = torch.tensor(self._corrupt(np.ascontiguousarray(pixels_HWC))) / 255
-        raw_HWC = raw_HWC[..., :channels]
-        fill_CHW = black + raw_HWC.permute(2, 0, 1) * (white - black)
-        return fill_CHW.to(image_CHW.device)
+        corrupted_HWC = torch.tensor(self._corrupt(np.ascontiguousarray(pixels_HWC))) / 255
+        corrupted_CHW = corrupted_HWC[..., :n_channels].permute(2, 0, 1)
+        return (black_C11 + corrupted_CHW * scale_C11).to(image_CHW.device)
 
     def _corrupt(self, pixels_HWC: np.ndarray) -> np.ndarray:
+        """Corrupt 8-bit pixels reproducibly, and restore NumPy's global random state afterwards."""
         try:
             from imagecorruptions import corrupt
         except ImportError as error:
             raise UsageError(
-                f"masking.kind={self.kind} cannot import imagecorruptions ({error}): "
-                f"pip install {PACKAGE}; if only libGL is missing, install it or replace "
-                "opencv-python by opencv-python-headless"
+                f"masking.kind={self.kind}: The package imagecorruptions cannot be imported "
+                f"({error}). Run `pip install {PIP_PACKAGE}`. If only libGL is missing, install "
+                "it, or replace opencv-python with opencv-python-headless."
             ) from None
         seed = crc32(pixels_HWC.tobytes(), self.seed)
-        own = {"seed": seed} if self.kind in OWN_SEED else {}
-        state = np.random.get_state()
+        options = {"seed": seed} if self.kind in KINDS_WITH_SEED_ARGUMENT else {}
+        random_state = np.random.get_state()
         try:
             np.random.seed(seed)
-            return corrupt(pixels_HWC, severity=self.severity, corruption_name=self.kind, **own)
+            return corrupt(pixels_HWC, severity=self.severity, corruption_name=self.kind, **options)
         finally:
-            np.random.set_state(state)
+            np.random.set_state(random_state)

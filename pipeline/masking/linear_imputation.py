@@ -1,7 +1,8 @@
-"""ROAD's noisy linear imputation: hidden pixels are the mean of their neighbours, and noise.
+"""ROAD's noisy linear imputation: a hidden pixel is the mean of its neighbours, plus noise.
 
-Rong et al., ICML 2022 (arXiv:2202.00449), section 4: weight 1/6 for the four next pixels, 1/12 for
-the diagonal ones, at the border those that exist; Gaussian noise on hidden pixels.
+See section 4 of Rong et al., ICML 2022 (arXiv:2202.00449). The four direct neighbours have the
+weight 1/6, and the diagonal neighbours 1/12. At the border, only existing neighbours count.
+Gaussian noise is then added to the hidden pixels.
 """
 
 from dataclasses import dataclass
@@ -11,50 +12,56 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components import limits
-from pipeline.components.limits import at_least, setting
+from pipeline.components.limits import at_least, check_limits, setting
 from pipeline.engine.device import to_device
-from pipeline.masking import ImageCoalitions, PixelMasking
 from pipeline.masking.multigrid import fill_harmonically
+from pipeline.masking.pixels import PixelMasking
+from pipeline.masking.protocol import ImageCoalitions
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class LinearImputation(PixelMasking):
-    """The noise is as the authors add it, not clipped, and the same for all images of a size, so
-    that equal coalitions show equal pixels. Where all is hidden, and nothing can be imputed, the
-    data set's mean colour is shown, with noise."""
+    """A masking that interpolates the hidden pixels from the visible pixels, and adds noise.
+
+    As in the authors' code, the noise is not clipped. It is the same for all images of one size, so
+    equal coalitions give equal pixels. If every pixel is hidden, nothing can be interpolated, and
+    the model sees the mean colour of the training data plus noise.
+    """
 
     component_id: ClassVar[str] = "pipeline.masking.linear_imputation.LinearImputation"
 
-    noise: float = setting(0.01, at_least(0))  # standard deviation, raw pixels of 0..1
+    # The standard deviation of the noise, for pixels on a scale of 0 to 1.
+    noise: float = setting(0.01, at_least(0))
     seed: int = 0
 
     def __post_init__(self):
-        limits.check_limits(self, "masking")
+        check_limits(self, "masking")
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """Zeros (1, 1, 1): what pixels show of which nothing is known."""
+        """Return a zero (1, 1, 1), the value of pixels that cannot be interpolated."""
         return torch.zeros((1, 1, 1), device=image_CHW.device)
 
     def compose(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Impute all rows (B, C, H, W), in float32, in one go."""
+        """Interpolate the hidden pixels of all rows together in float32, and add the noise."""
         height, width = model.input_hw
-        visible, images = [], []
+        visible_masks = []
+        images = []
         for (image_CHW, _, regions_P), coalitions_CN in parts:
-            rows = to_device(coalitions_CN, model.device)[:, regions_P]
-            visible.append(rows.view(-1, height, width))
-            images.append(image_CHW.float().expand(len(rows), -1, -1, -1))
-        hidden_BHW = ~torch.cat(visible)
-        raw_C11 = model.normalise(1.0) - model.normalise(0.0)  # what 1 in raw pixels is here
-        x_BCHW = fill_harmonically(torch.cat(images), hidden_BHW, float(raw_C11.min()))
-        field_CHW = self.noise * raw_C11 * _field(self.seed, x_BCHW.shape[1:])
-        noisy_BCHW = x_BCHW + to_device(field_CHW, model.device)
-        x_BCHW = torch.where(hidden_BHW[:, None], noisy_BCHW, x_BCHW)
-        return x_BCHW.to(model.dtype, memory_format=torch.channels_last)
+            visible_CP = to_device(coalitions_CN, model.device)[:, regions_P]
+            visible_masks.append(visible_CP.view(-1, height, width))
+            images.append(image_CHW.float().expand(len(visible_CP), -1, -1, -1))
+        hidden_BHW = ~torch.cat(visible_masks)
+        # The distance from black to white after normalisation.
+        scale_C11 = model.normalise(1.0) - model.normalise(0.0)
+        imputed_BCHW = fill_harmonically(torch.cat(images), hidden_BHW, float(scale_C11.min()))
+        noise_CHW = self.noise * scale_C11 * _draw_noise(self.seed, imputed_BCHW.shape[1:])
+        noisy_BCHW = imputed_BCHW + to_device(noise_CHW, model.device)
+        masked_BCHW = torch.where(hidden_BHW[:, None], noisy_BCHW, imputed_BCHW)
+        return masked_BCHW.to(model.dtype, memory_format=torch.channels_last)
 
 
 @lru_cache(maxsize=4)
-def _field(seed: int, shape: torch.Size) -> Tensor:
-    """Standard normal noise (C, H, W)."""
+def _draw_noise(seed: int, shape: torch.Size) -> Tensor:
+    """Return standard normal noise that depends only on the seed and the shape."""
     return torch.randn(shape, generator=torch.Generator().manual_seed(seed))

@@ -1,20 +1,20 @@
-"""The image's own mean colour, channel by channel."""
+"""Fill hidden pixels with the mean colour of the image."""
 
 from dataclasses import dataclass
 from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.masking import PixelMasking
+from pipeline.masking.pixels import PixelMasking
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class Mean(PixelMasking):
-    """No settings."""
+    """A masking that sets hidden pixels to the image's own mean colour. It has no settings."""
 
     component_id: ClassVar[str] = "pipeline.masking.mean.Mean"
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """Mean over the pixels (C, 1, 1)."""
+        """Return the mean of each channel over all pixels, (C, 1, 1)."""
         return image_CHW.mean((1, 2), keepdim=True)

@@ -1,12 +1,17 @@
-"""Harmonic filling: hidden pixels become the weighted mean of their neighbours, for many rows.
+"""Harmonic filling: set every hidden pixel to the weighted mean of its neighbours.
 
-(A x)_i = sum_j w_ij (x_i - x_j) = 0 on hidden pixels, over the neighbours j that exist, visible x
-fixed. Conjugate gradients from a pull-push start (Gortler et al., SIGGRAPH 1996), preconditioned by
-a V-cycle of multigrid (Tatebe 1993). Its coarse functions are bilinear and lie wholly within hidden
-pixels, where A has the same stencil at every resolution: that suits any mask.
+This solves (A x)_i = sum_j w_ij (x_i - x_j) = 0 for the hidden pixels i. The sum runs over the
+neighbours j that exist, and the visible pixels are fixed. The solver is conjugate gradients. It
+starts from a pull-push interpolation (Gortler et al., SIGGRAPH 1996) and is preconditioned with a
+multigrid V-cycle (Tatebe 1993). The coarse basis functions are bilinear and lie entirely within the
+hidden pixels. There, A has the same stencil at every resolution, so the solver suits any mask.
 
-Arrays are NumPy's on a CPU, row by row, so that a row stays in a core's cache and small grids cost
-little beside their sums, and torch's elsewhere, all rows at once; what is done to them is the same.
+The same code runs on NumPy arrays and on tensors. On a CPU it solves one image at a time in NumPy,
+so that the image stays in a core's cache and small grids have little overhead. On other devices it
+solves the whole batch at once in PyTorch.
+
+A "padded" array has a border of one zero on each side, (B, C, h + 2, w + 2). Pixel values are
+padded, and residuals are not.
 """
 
 from concurrent.futures import ThreadPoolExecutor
@@ -18,195 +23,267 @@ import torch
 from torch import Tensor
 
 Array = Any
-"""NumPy's or torch's, float32."""
+"""A float32 NumPy array or tensor."""
 
-TOLERANCE = 1e-5
-"""Of a span of values: the error that a V-cycle estimates at the worst pixel, a fifth of the true
-one or more."""
-MOST = 30
-"""Steps of conjugate gradients: it takes 7 to 9 for blocks, 14 where 99 % are hidden at random."""
-FIRST = 3
-"""Steps before errors are looked at."""
-LEAST = 9
-"""Side of a grid that is solved directly."""
-OWN = 4
-"""How often a pixel counts among the sixteen of its own sum."""
+RELATIVE_TOLERANCE = 1e-5
+"""The largest accepted error of a pixel as a V-cycle estimates it, relative to the range of values.
+The estimate is at least a fifth of the true error."""
+MAX_ITERATIONS = 30
+"""Masks of blocks need 7 to 9 iterations. Hiding 99% of the pixels at random needs 14."""
+ITERATIONS_BEFORE_CHECK = 3
+"""Convergence is only tested after this many iterations."""
+MAX_DIRECT_SIDE = 9
+"""A grid with at most this many points per side is solved by inverting its matrix."""
+CENTRE_WEIGHT = 4
+"""The weight of the pixel itself in the stencil [1, 2, 1] x [1, 2, 1], whose sum is 16."""
 
 
 def fill_harmonically(x_BCHW: Tensor, hidden_BHW: Tensor, span: float = 1.0) -> Tensor:
-    """`x_BCHW` (float32) with hidden pixels filled; a row that is hidden as a whole is zero.
+    """Replace the hidden pixels of each image with a smooth interpolation of its visible pixels.
 
-    The weights are 1/6 for the four next pixels and 1/12 for the diagonal ones. Errors are below
-    1e-4 of `span`, the span of values. A row's result does not depend on the other rows.
+    The four direct neighbours of a pixel have the weight 1/6, and the diagonal neighbours 1/12. The
+    result for an image does not depend on the other images in the batch.
+
+    Args:
+        x_BCHW: The images, in float32.
+        hidden_BHW: True for the pixels to fill.
+        span: The range of the pixel values. The error of the result is below 1e-4 of it.
+
+    Returns:
+        The filled images. An image without any visible pixel becomes zero.
     """
-    nothing_B = hidden_BHW.all((1, 2))
-    x_BCHW = torch.where(nothing_B[:, None, None, None], 0, x_BCHW)
-    hidden_B1HW = (hidden_BHW & ~nothing_B[:, None, None])[:, None].float()
+    all_hidden_B = hidden_BHW.all((1, 2))
+    x_BCHW = torch.where(all_hidden_B[:, None, None, None], 0, x_BCHW)
+    hidden_B1HW = (hidden_BHW & ~all_hidden_B[:, None, None])[:, None].float()
+    tolerance = RELATIVE_TOLERANCE * span
     if x_BCHW.device.type != "cpu":
-        return _solved(x_BCHW, hidden_B1HW, TOLERANCE * span)
-    rows = zip(x_BCHW.split(1), hidden_B1HW.split(1), strict=True)
-    with ThreadPoolExecutor(torch.get_num_threads()) as threads:
-        found = threads.map(lambda r: _solved(r[0].numpy(), r[1].numpy(), TOLERANCE * span), rows)
-        return torch.from_numpy(np.concatenate(list(found)))
+        return _solve(x_BCHW, hidden_B1HW, tolerance)
+
+    def solve_in_numpy(image_1CHW: Tensor, hidden_11HW: Tensor) -> np.ndarray:
+        """Fill a single image."""
+        return _solve(image_1CHW.numpy(), hidden_11HW.numpy(), tolerance)
+
+    with ThreadPoolExecutor(torch.get_num_threads()) as pool:
+        solutions = list(pool.map(solve_in_numpy, x_BCHW.split(1), hidden_B1HW.split(1)))
+    return torch.from_numpy(np.concatenate(solutions))
 
 
-def _solved(x_BCHW: Array, hidden_B1HW: Array, tolerance: float) -> Array:
-    """Conjugate gradients. Planes that are near enough stay as they are, whatever others do."""
-    xp, grid = _module(x_BCHW), MultigridLevel(hidden_B1HW)
-    x = grid.start(x_BCHW * (1 - hidden_B1HW))
-    r = grid.pull(x)
-    z = grid.cycle(r)
-    p, rz = 1 * z, _dot(r, _inner(z))
-    going = xp.ones_like(rz)
-    for k in range(MOST):
-        pull = grid.pull(p)
-        step = going * rz / (-_dot(pull, _inner(p))).clip(1e-30)
-        x += step * p
-        pull *= step
-        r += pull
-        z = grid.cycle(r)
-        if k >= FIRST:
-            most, least = (end(z, (2, 3), keepdims=True) for end in (xp.amax, xp.amin))
-            going = going * (xp.maximum(most, -least) >= tolerance)
-            if xp is np and not going.any():
-                break  # a GPU is not waited for
-        before, rz = rz, _dot(r, _inner(z))
-        p *= rz / before.clip(1e-30)
-        p += z
-    return _inner(x)
+def _solve(x_BCHW: Array, hidden_B1HW: Array, tolerance: float) -> Array:
+    """Fill the hidden pixels by preconditioned conjugate gradients.
+
+    A channel that has converged is frozen, so its result does not depend on the other channels.
+    """
+    xp = _get_array_module(x_BCHW)
+    level = MultigridLevel(hidden_B1HW)
+    solution = level.compute_initial_guess(x_BCHW * (1 - hidden_B1HW))
+    residual = level.compute_residual(solution)
+    correction = level.run_v_cycle(residual)
+    direction = 1 * correction  # This copies in both NumPy and PyTorch.
+    residual_norm = _dot_per_channel(residual, _unpad(correction))
+    is_active = xp.ones_like(residual_norm)
+    for iteration in range(MAX_ITERATIONS):
+        residual_change = level.compute_residual(direction)
+        curvature = -_dot_per_channel(residual_change, _unpad(direction))
+        step = is_active * residual_norm / curvature.clip(1e-30)
+        solution += step * direction
+        residual_change *= step
+        residual += residual_change
+        correction = level.run_v_cycle(residual)
+        if iteration >= ITERATIONS_BEFORE_CHECK:
+            highest = xp.amax(correction, (2, 3), keepdims=True)
+            lowest = xp.amin(correction, (2, 3), keepdims=True)
+            is_active = is_active * (xp.maximum(highest, -lowest) >= tolerance)
+            # A GPU runs all iterations, because this test would make the host wait for it.
+            if xp is np and not is_active.any():
+                break
+        previous_norm = residual_norm
+        residual_norm = _dot_per_channel(residual, _unpad(correction))
+        direction *= residual_norm / previous_norm.clip(1e-30)
+        direction += correction
+    return _unpad(solution)
 
 
 class MultigridLevel:
-    """Masks of one resolution (B, 1, h, w), 1 = hidden, and those below it.
+    """The linear system at one resolution, with a link to the next coarser level.
 
-    Values come in frames of zeros (B, C, h + 2, w + 2), residuals do not. A coarse point sits on
-    every other pixel, from the first to the last or the one behind it.
+    A point of the coarser grid lies on every second pixel. The first point is on the first pixel,
+    and the last point is on the last pixel or just behind it.
+
+    Attributes:
+        hidden: 1 for hidden pixels and 0 for visible pixels, (B, 1, h, w).
+        shape_hw: The height and width of the grid.
+        stencil_sums: The sum of the stencil's weights over the pixels that exist.
+        inverse_diagonal: The inverse of the diagonal of 12 A at hidden pixels, and 0 elsewhere.
+        coarser: The next level. It is None if this level is solved directly, or if the next level
+            would have no hidden point.
+        inverse_matrices: The exact inverses on a grid that is solved directly, otherwise None.
+        visible_weights: The weight of the visible pixels around each point of the coarser grid.
     """
 
     def __init__(self, hidden: Array):
+        xp = _get_array_module(hidden)
         self.hidden = hidden
-        self.sides = hidden.shape[2:]
-        self.sum = _of_ones(*self.sides, None if _module(hidden) is np else hidden.device)
-        self.inverse = hidden / (self.sum - OWN)
-        self.coarse: MultigridLevel | None = None
-        self.direct: Array = None
-        self._found: Array = None
-        if max(self.sides) <= LEAST:
-            self.direct = self._direct()
+        self.shape_hw = hidden.shape[2:]
+        device = None if xp is np else hidden.device
+        self.stencil_sums = _compute_stencil_sums(*self.shape_hw, device)
+        self.inverse_diagonal = hidden / (self.stencil_sums - CENTRE_WEIGHT)
+        self.coarser: MultigridLevel | None = None
+        self.inverse_matrices: Array = None
+        self._correction_buffer: Array = None
+        if max(self.shape_hw) <= MAX_DIRECT_SIDE:
+            self.inverse_matrices = self._invert_matrices()
             return
-        self.seen = _down(1 - hidden)
-        deeper = 0 * self.seen + (self.seen == 0)
-        if _module(hidden) is torch or deeper.any():
-            self.coarse = MultigridLevel(deeper)
+        self.visible_weights = _restrict(1 - hidden)
+        coarse_hidden = 0 * self.visible_weights + (self.visible_weights == 0)  # In float32.
+        if xp is torch or coarse_hidden.any():
+            self.coarser = MultigridLevel(coarse_hidden)
 
-    def pull(self, x: Array) -> Array:
-        """-A x times 12. What it says of visible pixels counts nowhere."""
-        # sixteen times a constant is exact: that its pull is none, small residuals need
-        sums = _sums(x)
-        sums -= self.sum * _inner(x)
-        return sums
+    def compute_residual(self, padded: Array) -> Array:
+        """Compute -12 A x, which is zero where a pixel equals the mean of its neighbours.
 
-    def start(self, x: Array) -> Array:
-        """Pull-push: hidden pixels between means of visible ones, coarser the farther these are."""
-        x = _framed(x)
-        if self.direct is None:
-            means = _down(_inner(x)) / self.seen.clip(1e-6)
-            if self.coarse is not None:
-                means = _inner(self.coarse.start(means * (1 - self.coarse.hidden)))
-            between = 0 * _inner(x)
-            _add_up(between, means)
-            between *= self.hidden
-            _inner(x)[...] += between
-        return x
+        Args:
+            padded: The padded pixel values x.
 
-    def cycle(self, r: Array) -> Array:
-        """About the inverse of A, and symmetric: a Jacobi sweep, coarser grids, a Jacobi sweep."""
-        if self._found is None:
-            self._found = _framed(0 * r)
-        z, inner = self._found, _inner(self._found)
-        if self.direct is not None:
-            inner[...] = (r.reshape(*r.shape[:2], -1) @ self.direct).reshape(r.shape)
-            return z
-        _module(r).multiply(self.inverse, r, out=inner)
-        around = _around(z)  # all that is left of r
-        if self.coarse is None:
-            around *= self.inverse
-            inner += around
-            return z
-        _add_up(inner, _inner(self.coarse.cycle(_down(around))))
-        around = _around(z)
-        around += r
-        _module(r).multiply(self.inverse, around, out=inner)
-        return z
+        Returns:
+            The residual, without padding. Its values at visible pixels are never used.
+        """
+        # Multiplying by 16 is exact, so a constant image has a residual of exactly zero. Small
+        # residuals depend on that.
+        residual = _apply_stencil(padded)
+        residual -= self.stencil_sums * _unpad(padded)
+        return residual
 
-    def _direct(self) -> Array:
-        """Inverses (B, P, P) on hidden pixels, zero elsewhere."""
-        height, width = self.sides
-        size = height * width
-        eye_PP = _zeros(self.hidden, size, size)
-        eye_PP[range(size), range(size)] = 1
-        planes_P1hw = eye_PP.reshape(size, 1, height, width)
-        matrix_PP = (planes_P1hw * self.sum - _sums(_framed(planes_P1hw))).reshape(size, size)
-        hidden_BP = self.hidden.reshape(-1, size)
-        both_BPP = hidden_BP[:, :, None] * hidden_BP[:, None, :]
-        visible_BPP = eye_PP * (1 - hidden_BP)[:, None]
-        return _module(eye_PP).linalg.inv(matrix_PP * both_BPP + visible_BPP) * both_BPP
+    def compute_initial_guess(self, values: Array) -> Array:
+        """Interpolate the hidden pixels by pull-push, from local means of the visible pixels.
+
+        The further a hidden pixel is from a visible pixel, the coarser the means that it gets.
+
+        Args:
+            values: The pixel values without padding. Hidden pixels must be zero.
+
+        Returns:
+            The padded values with the hidden pixels filled in.
+        """
+        padded = _pad(values)
+        if self.inverse_matrices is not None:
+            return padded
+        means = _restrict(_unpad(padded)) / self.visible_weights.clip(1e-6)
+        if self.coarser is not None:
+            means = _unpad(self.coarser.compute_initial_guess(means * (1 - self.coarser.hidden)))
+        interpolated = 0 * _unpad(padded)
+        _add_prolongation(interpolated, means)
+        interpolated *= self.hidden
+        _unpad(padded)[...] += interpolated
+        return padded
+
+    def run_v_cycle(self, residual: Array) -> Array:
+        """Apply a symmetric approximation of the inverse of A.
+
+        The cycle is a Jacobi sweep, a correction from the coarser levels, and another Jacobi sweep.
+
+        Args:
+            residual: The residual, without padding.
+
+        Returns:
+            The padded correction. The next call overwrites this array.
+        """
+        xp = _get_array_module(residual)
+        if self._correction_buffer is None:
+            self._correction_buffer = _pad(0 * residual)
+        correction = self._correction_buffer
+        interior = _unpad(correction)
+        if self.inverse_matrices is not None:
+            residual_BCP = residual.reshape(*residual.shape[:2], -1)
+            interior[...] = (residual_BCP @ self.inverse_matrices).reshape(residual.shape)
+            return correction
+        xp.multiply(self.inverse_diagonal, residual, out=interior)
+        # After a Jacobi sweep from zero, only the neighbours' terms of the residual remain.
+        remaining = _sum_neighbours(correction)
+        if self.coarser is None:
+            remaining *= self.inverse_diagonal
+            interior += remaining
+            return correction
+        _add_prolongation(interior, _unpad(self.coarser.run_v_cycle(_restrict(remaining))))
+        right_side = _sum_neighbours(correction)
+        right_side += residual
+        xp.multiply(self.inverse_diagonal, right_side, out=interior)
+        return correction
+
+    def _invert_matrices(self) -> Array:
+        """Return the inverse (B, P, P) of 12 A among the hidden pixels, with zeros elsewhere."""
+        height, width = self.shape_hw
+        n_pixels = height * width
+        identity_PP = _create_zeros(self.hidden, n_pixels, n_pixels)
+        identity_PP[range(n_pixels), range(n_pixels)] = 1
+        impulses_P1hw = identity_PP.reshape(n_pixels, 1, height, width)
+        responses_P1hw = impulses_P1hw * self.stencil_sums - _apply_stencil(_pad(impulses_P1hw))
+        matrix_PP = responses_P1hw.reshape(n_pixels, n_pixels)
+        hidden_BP = self.hidden.reshape(-1, n_pixels)
+        both_hidden_BPP = hidden_BP[:, :, None] * hidden_BP[:, None, :]
+        # Ones on the diagonal of the visible pixels keep the matrices invertible.
+        visible_BPP = identity_PP * (1 - hidden_BP)[:, None]
+        xp = _get_array_module(identity_PP)
+        return xp.linalg.inv(matrix_PP * both_hidden_BPP + visible_BPP) * both_hidden_BPP
 
 
-def _module(x: Array) -> Any:
-    return np if isinstance(x, np.ndarray) else torch
+def _get_array_module(values: Array) -> Any:
+    """Return `numpy` for a NumPy array and `torch` for a tensor."""
+    return np if isinstance(values, np.ndarray) else torch
 
 
-def _zeros(like: Array, *shape: int) -> Array:
-    return np.zeros(shape, like.dtype) if _module(like) is np else like.new_zeros(shape)
+def _create_zeros(like: Array, *shape: int) -> Array:
+    """Return zeros of the given shape, with the library, dtype and device of `like`."""
+    return np.zeros(shape, like.dtype) if _get_array_module(like) is np else like.new_zeros(shape)
 
 
-def _framed(x: Array) -> Array:
-    height, width = x.shape[2:]
-    framed = _zeros(x, *x.shape[:2], height + 2, width + 2)
-    _inner(framed)[...] = x
-    return framed
+def _pad(values: Array) -> Array:
+    """Return a copy of the values with a border of one zero on each side."""
+    height, width = values.shape[2:]
+    padded = _create_zeros(values, *values.shape[:2], height + 2, width + 2)
+    _unpad(padded)[...] = values
+    return padded
 
 
-def _inner(framed: Array) -> Array:
-    return framed[..., 1:-1, 1:-1]
+def _unpad(padded: Array) -> Array:
+    """Return a writable view of a padded array without its border."""
+    return padded[..., 1:-1, 1:-1]
 
 
-def _around(x: Array) -> Array:
-    """Twelve times the weighted sum of each pixel's neighbours."""
-    sums = _sums(x)
-    sums -= OWN * _inner(x)
+def _sum_neighbours(padded: Array) -> Array:
+    """Return 12 times the weighted sum of each pixel's eight neighbours."""
+    sums = _apply_stencil(padded)
+    sums -= CENTRE_WEIGHT * _unpad(padded)
     return sums
 
 
-def _sums(x: Array) -> Array:
-    """[1, 2, 1] both ways: the pixel itself counts OWN times."""
-    s = x[..., :-1] + x[..., 1:]
-    s = s[..., :-1, :] + s[..., 1:, :]
-    s = s[..., :-1] + s[..., 1:]
-    return s[..., :-1, :] + s[..., 1:, :]
+def _apply_stencil(padded: Array) -> Array:
+    """Convolve with [1, 2, 1] along both axes, which also removes the padding."""
+    sums = padded[..., :-1] + padded[..., 1:]
+    sums = sums[..., :-1, :] + sums[..., 1:, :]
+    sums = sums[..., :-1] + sums[..., 1:]
+    return sums[..., :-1, :] + sums[..., 1:, :]
 
 
-def _down(r: Array) -> Array:
-    """Sums weighted by coarse functions, [1/2, 1, 1/2] both ways around every other pixel."""
-    height, width = r.shape[2:]
-    rows = _zeros(r, *r.shape[:2], height // 2 + 1, width)
-    rows[..., : (height + 1) // 2, :] = r[..., ::2, :]
-    half = 0.5 * r[..., 1::2, :]
-    rows[..., : height // 2, :] += half
-    rows[..., 1:, :] += half
-    found = _zeros(r, *rows.shape[:3], width // 2 + 1)
-    found[..., : (width + 1) // 2] = rows[..., ::2]
-    half = 0.5 * rows[..., 1::2]
-    found[..., : width // 2] += half
-    found[..., 1:] += half
-    return found
-
-
-def _add_up(fine: Array, coarse: Array) -> None:
-    """Add coarse functions, each times its value, to fine values in place."""
+def _restrict(fine: Array) -> Array:
+    """Sum values onto the coarser grid, with the weights [1/2, 1, 1/2] along both axes."""
     height, width = fine.shape[2:]
-    wide = _zeros(coarse, *coarse.shape[:3], 2 * coarse.shape[3] - 1)
+    coarse_rows = _create_zeros(fine, *fine.shape[:2], height // 2 + 1, width)
+    coarse_rows[..., : (height + 1) // 2, :] = fine[..., ::2, :]
+    half_odd_rows = 0.5 * fine[..., 1::2, :]
+    coarse_rows[..., : height // 2, :] += half_odd_rows
+    coarse_rows[..., 1:, :] += half_odd_rows
+    coarse = _create_zeros(fine, *coarse_rows.shape[:3], width // 2 + 1)
+    coarse[..., : (width + 1) // 2] = coarse_rows[..., ::2]
+    half_odd_columns = 0.5 * coarse_rows[..., 1::2]
+    coarse[..., : width // 2] += half_odd_columns
+    coarse[..., 1:] += half_odd_columns
+    return coarse
+
+
+def _add_prolongation(fine: Array, coarse: Array) -> None:
+    """Upsample the coarse values bilinearly and add them to the fine values in place."""
+    height, width = fine.shape[2:]
+    wide = _create_zeros(coarse, *coarse.shape[:3], 2 * coarse.shape[3] - 1)
     wide[..., ::2] = coarse
     wide[..., 1::2] = 0.5 * (coarse[..., :-1] + coarse[..., 1:])
     wide = wide[..., :width]
@@ -214,15 +291,17 @@ def _add_up(fine: Array, coarse: Array) -> None:
     fine[..., 1::2, :] += 0.5 * (wide[..., :-1, :] + wide[..., 1:, :])[..., : height // 2, :]
 
 
-def _dot(a: Array, b: Array) -> Array:
-    """Of each plane (B, C, 1, 1)."""
-    return _module(a).einsum("bchw,bchw->bc", a, b)[..., None, None]
+def _dot_per_channel(first: Array, second: Array) -> Array:
+    """Return the dot product over the pixels of each image and channel, (B, C, 1, 1)."""
+    return _get_array_module(first).einsum("bchw,bchw->bc", first, second)[..., None, None]
 
 
 @lru_cache(maxsize=64)
-def _of_ones(height: int, width: int, device: torch.device | None) -> Array:
-    """Sums of ones (1, 1, h, w): 16 but for the border, whose pixels have fewer neighbours; None:
-    NumPy's."""
+def _compute_stencil_sums(height: int, width: int, device: torch.device | None) -> Array:
+    """Return the stencil's total weight at each pixel, (1, 1, h, w): 16, but less at the border.
+
+    The result is a NumPy array if `device` is None.
+    """
     shape = (1, 1, height, width)
     ones = torch.ones(shape, device=device) if device else np.ones(shape, np.float32)
-    return _sums(_framed(ones))
+    return _apply_stencil(_pad(ones))

@@ -1,9 +1,11 @@
-"""Token drop: a Vision Transformer simply does not get the hidden patches' tokens (MoXI, Sec. 4).
+"""Hide patches from a Vision Transformer by leaving out their tokens (MoXI, Sec. 4).
 
-The image is embedded once, position embeddings added; rows gather [prefix tokens, visible tokens],
-so kept tokens keep their positions. Dropping a token equals hiding it from every layer's attention.
-The empty coalition is the prefix alone (class, distillation, register tokens). How each library's
-networks take tokens is told in `pipeline.models.tokens`.
+The image is embedded once, with its position embeddings. Each row of a batch then gathers the
+prefix tokens (class, distillation and register tokens) and the visible patch tokens, which keep
+their positions. Dropping a token is the same as hiding it from the attention of every layer. The
+empty coalition consists of the prefix tokens alone.
+
+`pipeline.models.tokens` describes how the networks of each library take tokens.
 """
 
 from collections.abc import Generator
@@ -17,7 +19,8 @@ from torch import Tensor
 from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
-from pipeline.masking import ImageCoalitions, count_image_tokens
+from pipeline.masking.batch_budget import count_image_tokens
+from pipeline.masking.protocol import ImageCoalitions
 from pipeline.models import Model
 from pipeline.models.questions import get_network_class_name
 from pipeline.models.tokens import PlainTransformer
@@ -25,16 +28,27 @@ from pipeline.models.tokens.timm import TimmVit
 
 
 class ImageWithTokenPlayers(NamedTuple):
-    """An image (C, H, W) and the player of each patch token (L,), on the host."""
+    """An image that has not been embedded yet. Both tensors are on the host.
+
+    Attributes:
+        image_CHW: The normalised image.
+        player_L: The player that each patch token belongs to.
+    """
 
     image_CHW: Tensor
     player_L: Tensor
 
 
 class EmbeddedImage(NamedTuple):
-    """One image's tokens with positions, (prefix + L, D), on the device; the player of each patch
-    token there, and on the host; how many tokens each player holds (N,), float32, whose products
-    are fast."""
+    """The tokens of one image and their assignment to players.
+
+    Attributes:
+        tokens_LD: The prefix tokens and the patch tokens with position embeddings, on the device.
+        player_L: The player of each patch token, on the device.
+        host_player_L: The same players, on the host.
+        token_counts_N: The number of tokens of each player. It is float32, because matrix products
+            of floats are faster than those of integers.
+    """
 
     tokens_LD: Tensor
     player_L: Tensor
@@ -44,128 +58,184 @@ class EmbeddedImage(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class TokenDrop:
-    """No settings. Needs a plain Vision Transformer: timm's VisionTransformer or Eva, torchvision's
-    or transformers' (`pipeline.models.tokens`)."""
+    """A masking that drops the tokens of hidden patches. It has no settings.
+
+    It needs a plain Vision Transformer: timm's VisionTransformer or Eva, or a ViT of torchvision or
+    transformers (see `pipeline.models.tokens`).
+    """
 
     component_id: ClassVar[str] = "pipeline.masking.token_drop.TokenDrop"
 
     def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithTokenPlayers:
-        """Raises UsageError for models of other kinds and players that cut patches."""
+        """Assign each patch token to a player.
+
+        Raises:
+            UsageError: If the model is not a plain Vision Transformer, or a patch belongs to
+                several players.
+        """
         require_plain_vit(model)
-        return ImageWithTokenPlayers(
-            image_CHW, assign_tokens_to_players(regions_HW, _transformer(model).patch_hw)
-        )
+        player_L = assign_tokens_to_players(regions_HW, _get_transformer(model).patch_hw)
+        return ImageWithTokenPlayers(image_CHW, player_L)
 
     def prepare(
         self, model: Model, begun: ImageWithTokenPlayers
     ) -> Generator[Request, Any, EmbeddedImage]:
-        """Embed the image, in one batch with others."""
+        """Have the engine embed the image, in one batch with other images."""
         (tokens_LD,) = yield Request(EmbedProgram(), ObjectRows([begun.image_CHW]))
-        held_N = begun.player_L.bincount().numpy().astype(np.float32)
-        player_L = begun.player_L
-        return EmbeddedImage(tokens_LD, to_device(player_L, model.device), player_L.numpy(), held_N)
+        return EmbeddedImage(
+            tokens_LD=tokens_LD,
+            player_L=to_device(begun.player_L, model.device),
+            host_player_L=begun.player_L.numpy(),
+            token_counts_N=begun.player_L.bincount().numpy().astype(np.float32),
+        )
 
     def lengths(
         self, model: Model, prepared: EmbeddedImage, coalitions_CN: Tensor
     ) -> int | np.ndarray:
-        """Prefix and visible tokens of each row."""
-        return count_row_tokens(
-            prepared.token_counts_N, coalitions_CN, _transformer(model).n_prefix_tokens
-        )
+        """Count the prefix tokens and the visible patch tokens of each coalition."""
+        n_prefix = _get_transformer(model).n_prefix_tokens
+        return count_row_tokens(prepared.token_counts_N, coalitions_CN, n_prefix)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Gather the tokens of rows of one length and run the blocks on them."""
-        transformer, first = _transformer(model), parts[0]
-        length = int(first.coalitions_CN[0].numpy() @ first.prepared.token_counts_N)
-        kept = [_kept(*part, prefix=transformer.n_prefix_tokens, length=length) for part in parts]
-        x_BLD = torch.cat(
-            [part.prepared.tokens_LD[kept_CL] for part, kept_CL in zip(parts, kept, strict=True)]
+        """Gather the visible tokens of all rows, which are equally long, and run the blocks."""
+        transformer = _get_transformer(model)
+        n_prefix = transformer.n_prefix_tokens
+        n_visible = int(parts[0].coalitions_CN[0].numpy() @ parts[0].prepared.token_counts_N)
+        indices = [
+            _select_token_indices(*part, n_prefix=n_prefix, n_visible=n_visible) for part in parts
+        ]
+        tokens_BLD = torch.cat(
+            [
+                part.prepared.tokens_LD[indices_CL]
+                for part, indices_CL in zip(parts, indices, strict=True)
+            ]
         )
-        rotary = transformer.network.has_rotary_positions
-        patch_BL = (
-            torch.cat(kept)[:, transformer.n_prefix_tokens :] - transformer.n_prefix_tokens
-            if rotary
-            else None
-        )
-        return transformer.compute_features(x_BLD, patch_BL)
+        patch_indices_BL = None
+        if transformer.network.has_rotary_positions:
+            patch_indices_BL = torch.cat(indices)[:, n_prefix:] - n_prefix
+        return transformer.compute_features(tokens_BLD, patch_indices_BL)
 
 
 @dataclass(frozen=True)
 class EmbedProgram(PerRowProgram):
-    """Tokens with positions (prefix + L, D), on the device, of rows of images (C, H, W)."""
+    """An engine program that turns images (C, H, W) into tokens with position embeddings."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Those of the image."""
+        """Return the tokens of a whole image."""
         return count_image_tokens(model)
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """No forward: the blocks are left out."""
+        """Embed the images on the device. No block runs, so no forward pass is counted."""
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         with torch.inference_mode():
-            x_BCHW = torch.stack(images).to(model.dtype)
-            return _transformer(model).embed(x_BCHW)
+            images_BCHW = torch.stack(images).to(model.dtype)
+            return _get_transformer(model).embed(images_BCHW)
 
 
-def count_row_tokens(held_N: np.ndarray, coalitions_CN: Tensor, prefix: int) -> int | np.ndarray:
-    """Tokens of each row, or of all where they are as many; players hold `held_N`."""
-    visible_C = coalitions_CN.numpy() @ held_N
-    same = (visible_C == visible_C[0]).all()
-    return int(visible_C[0]) + prefix if same else visible_C.astype(int) + prefix
+def count_row_tokens(
+    token_counts_N: np.ndarray, coalitions_CN: Tensor, prefix: int
+) -> int | np.ndarray:
+    """Count the tokens that the transformer receives for each coalition.
+
+    Args:
+        token_counts_N: The number of patch tokens of each player.
+        coalitions_CN: The coalitions, on the host.
+        prefix: The number of prefix tokens, which are never dropped.
+
+    Returns:
+        One count for each coalition, or a single count if it is the same for all.
+    """
+    n_visible_C = coalitions_CN.numpy() @ token_counts_N
+    if (n_visible_C == n_visible_C[0]).all():
+        return int(n_visible_C[0]) + prefix
+    return n_visible_C.astype(int) + prefix
 
 
 def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> Tensor:
-    """Player of each patch token, int64 (L,), CPU. Raises UsageError where players cut one."""
+    """Find the player that each patch of a Vision Transformer belongs to.
+
+    Args:
+        regions_HW: The player of each pixel.
+        patch_hw: The height and width of the model's patches in pixels.
+
+    Returns:
+        The player of each patch token, int64 (L,), on the CPU.
+
+    Raises:
+        UsageError: If a patch contains pixels of several players.
+    """
     height, width = patch_hw
     regions_HW = regions_HW.cpu()
-    tiles_LP = (
-        regions_HW.unfold(0, height, height).unfold(1, width, width).reshape(-1, height * width)
-    )
-    if not torch.equal(tiles_LP.amin(1), tiles_LP.amax(1)):
-        rows = regions_HW.shape[0] // height
-        fits = [g for g in range(1, rows + 1) if rows % g == 0]
+    patches = regions_HW.unfold(0, height, height).unfold(1, width, width)
+    players_LP = patches.reshape(-1, height * width)
+    if not torch.equal(players_LP.amin(1), players_LP.amax(1)):
+        n_patch_rows = regions_HW.shape[0] // height
+        valid_grids = [grid for grid in range(1, n_patch_rows + 1) if n_patch_rows % grid == 0]
         raise UsageError(
-            f"token_drop: players cut through the model's {height}x{width} patches; "
-            f"use players.grid from {fits}, or a pixel masking (zero, mean, blur, black)"
+            f"token_drop: The players cut through the model's {height}x{width} patches. Set "
+            f"players.grid to one of {valid_grids}, or use masking=zero, mean, blur or black."
         )
-    return tiles_LP[:, 0]
-
-
-def _kept(prepared: EmbeddedImage, coalitions_CN: Tensor, *, prefix: int, length: int) -> Tensor:
-    """Places of the tokens that each row keeps, (C, prefix + length), on the device."""
-    tokens_LD = prepared.tokens_LD
-    visible_CL = to_device(coalitions_CN, tokens_LD.device)[:, prepared.player_L]
-    if tokens_LD.device.type == "cpu":
-        kept_CL = visible_CL.nonzero()[:, 1].view(len(visible_CL), length)
-    else:  # the same without asking the device how many there are
-        every_CL = torch.arange(visible_CL.shape[1], device=tokens_LD.device).expand_as(visible_CL)
-        slot_CL = torch.where(visible_CL, visible_CL.cumsum(1) - 1, length)
-        kept_CL = every_CL.new_empty(len(visible_CL), length + 1)
-        kept_CL = kept_CL.scatter_(1, slot_CL, every_CL)[:, :length]
-    first_CL = torch.arange(prefix, device=tokens_LD.device).expand(len(visible_CL), -1)
-    return torch.cat([first_CL, kept_CL + prefix], 1)
+    return players_LP[:, 0]
 
 
 def supports_frozen_tokens(model: Model) -> bool:
-    """Whether probes can freeze tokens of a model under token drop: timm's plain blocks, and
-    nothing but prefix tokens read at the end."""
+    """Check whether a probe can reuse the keys and values of visible tokens under token drop.
+
+    Args:
+        model: The model to probe.
+
+    Returns:
+        True if the model consists of timm's plain blocks and its head reads only prefix tokens.
+    """
     transformer = model.transformer
-    network = transformer.network if transformer and transformer.is_whole_body else None
-    return isinstance(network, TimmVit) and network.can_freeze_tokens
+    if not transformer or not transformer.is_whole_body:
+        return False
+    return isinstance(transformer.network, TimmVit) and transformer.network.can_freeze_tokens
 
 
 def require_plain_vit(model: Model) -> Any:
-    """The network. Raises UsageError for one that mixes tokens by other means than attention."""
+    """Return the model's Vision Transformer, after checking that its tokens can be dropped.
+
+    Args:
+        model: The model to check.
+
+    Returns:
+        The transformer's `nn.Module`.
+
+    Raises:
+        UsageError: If the architecture is unknown or mixes tokens by other means than attention.
+    """
     transformer = model.transformer
     if transformer is None or not transformer.can_drop_tokens:
         raise UsageError(
-            f"token_drop: {get_network_class_name(model.module)} is no plain Vision Transformer that is known, so "
-            "tokens cannot be dropped (windows, convolutions, relative positions tie them "
-            "together); use masking=zero, mean, blur or black"
+            f"token_drop: {get_network_class_name(model.module)} is not a supported plain Vision "
+            "Transformer. Tokens cannot be dropped if windows, convolutions or relative positions "
+            "connect them. Use masking=zero, mean, blur or black."
         )
     return transformer.network.module
 
 
-def _transformer(model: Model) -> PlainTransformer:
-    """Of a model that `plain_vit` has let pass."""
+def _select_token_indices(
+    prepared: EmbeddedImage, coalitions_CN: Tensor, *, n_prefix: int, n_visible: int
+) -> Tensor:
+    """Return the indices of each row's prefix tokens and visible tokens, on the device."""
+    device = prepared.tokens_LD.device
+    visible_CL = to_device(coalitions_CN, device)[:, prepared.player_L]
+    n_rows = len(visible_CL)
+    if device.type == "cpu":
+        patch_indices_CL = visible_CL.nonzero()[:, 1].view(n_rows, n_visible)
+    else:
+        # `nonzero` would make the host wait for the device. Instead, scatter each visible index to
+        # its slot, and all hidden indices to a spare last slot that is then cut off.
+        all_indices_CL = torch.arange(visible_CL.shape[1], device=device).expand_as(visible_CL)
+        slots_CL = torch.where(visible_CL, visible_CL.cumsum(1) - 1, n_visible)
+        patch_indices_CL = all_indices_CL.new_empty(n_rows, n_visible + 1)
+        patch_indices_CL = patch_indices_CL.scatter_(1, slots_CL, all_indices_CL)[:, :n_visible]
+    prefix_indices_CL = torch.arange(n_prefix, device=device).expand(n_rows, -1)
+    return torch.cat([prefix_indices_CL, patch_indices_CL + n_prefix], 1)
+
+
+def _get_transformer(model: Model) -> PlainTransformer:
+    """Return the transformer of a model that `require_plain_vit` has accepted."""
     assert model.transformer is not None
     return model.transformer

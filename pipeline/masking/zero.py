@@ -1,4 +1,4 @@
-"""Zero after normalisation: hidden pixels show the data set's mean colour (MoXI's CNN setting)."""
+"""Fill hidden pixels with the mean colour of the training data, as MoXI does for CNNs."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -6,16 +6,16 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.masking import PixelMasking
+from pipeline.masking.pixels import PixelMasking
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class Zero(PixelMasking):
-    """No settings."""
+    """A masking that sets hidden pixels to 0 after normalisation. It has no settings."""
 
     component_id: ClassVar[str] = "pipeline.masking.zero.Zero"
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
-        """Zeros (1, 1, 1)."""
+        """Return a zero of the shape (1, 1, 1)."""
         return torch.zeros((1, 1, 1), device=image_CHW.device)

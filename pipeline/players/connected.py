@@ -1,78 +1,83 @@
-"""Every region in one piece, each pixel joined to its neighbours left, right, above and below."""
+"""Make every region one connected piece. Pixels are connected horizontally and vertically.
 
-from typing import Any
+In shape suffixes, P counts the pieces and E the pairs of neighbouring pieces.
+"""
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
+from pipeline.players.opencv import import_opencv
 
 
 def make_regions_connected(regions_HW: Tensor) -> Tensor:
-    """Regions (H, W), as many as before: each keeps its largest piece (of equals, the first row by
-    row), its other pieces go to the neighbour with the longest common border.
+    """Keep the largest piece of each region, and merge its other pieces into their neighbours.
 
-    Pieces between pieces are given away once one of their neighbours is. The lowest index wins.
+    A piece joins the region with which it shares the longest border. If all of its neighbours are
+    unassigned pieces too, it waits until one of them is assigned. Of two equally large pieces, the
+    first in row-major order is kept. Of two equally long borders, the lower region index wins.
+
+    Args:
+        regions_HW: The player of each pixel.
+
+    Returns:
+        The new player of each pixel. The number of players does not change.
     """
-    piece_HW, owner_P = _pieces(regions_HW.numpy())
-    a_E, b_E, length_E = _borders(piece_HW)
+    piece_HW, owner_P = _split_into_pieces(regions_HW.numpy())
+    first_E, second_E, length_E = _measure_borders(piece_HW)
     n_regions = int(regions_HW.max()) + 1
     while (owner_P < 0).any():
-        border_PN = np.zeros((len(owner_P), n_regions), dtype=np.int64)
-        for one_E, other_E in ((a_E, b_E), (b_E, a_E)):
-            meets_E = (owner_P[one_E] < 0) & (owner_P[other_E] >= 0)
-            at = one_E[meets_E], owner_P[other_E[meets_E]]
-            np.add.at(border_PN, at, length_E[meets_E])
-        given_P = border_PN.any(1)
-        owner_P[given_P] = border_PN[given_P].argmax(1)
+        border_length_PN = np.zeros((len(owner_P), n_regions), dtype=np.int64)
+        for piece_E, neighbour_E in ((first_E, second_E), (second_E, first_E)):
+            can_join_E = (owner_P[piece_E] < 0) & (owner_P[neighbour_E] >= 0)
+            indices = (piece_E[can_join_E], owner_P[neighbour_E[can_join_E]])
+            np.add.at(border_length_PN, indices, length_E[can_join_E])
+        can_join_P = border_length_PN.any(1)
+        owner_P[can_join_P] = border_length_PN[can_join_P].argmax(1)
     return torch.from_numpy(owner_P[piece_HW])
 
 
-def _pieces(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """Each pixel's piece, numbered row by row of first pixels, and each piece's region: -1 for all
-    but the largest of a region."""
-    cv2, found_HW, count = import_opencv(), np.zeros(regions_HW.shape, dtype=np.int64), 0
-    for region in range(int(regions_HW.max()) + 1):
-        inside_HW = regions_HW == region
-        n, own_HW = cv2.connectedComponents(inside_HW.astype(np.uint8), connectivity=4)
-        found_HW[inside_HW] = own_HW[inside_HW] + count - 1
-        count += n - 1
-    _, first_P, piece_HW, size_P = np.unique(
-        found_HW, return_index=True, return_inverse=True, return_counts=True
+def _split_into_pieces(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the piece of each pixel, and the region of each piece.
+
+    Pieces are numbered in the row-major order of their first pixels. Only the largest piece of a
+    region gets that region; the other pieces get -1.
+    """
+    _, first_pixel_P, piece_HW, size_P = np.unique(
+        _label_components(regions_HW), return_index=True, return_inverse=True, return_counts=True
     )
-    by_place_P = np.argsort(first_P)
-    piece_HW = np.argsort(by_place_P)[piece_HW.reshape(regions_HW.shape)]
-    region_P, size_P = regions_HW.flat[first_P[by_place_P]], size_P[by_place_P]
+    by_position_P = np.argsort(first_pixel_P)
+    piece_HW = np.argsort(by_position_P)[piece_HW.reshape(regions_HW.shape)]
+    region_P = regions_HW.flat[first_pixel_P[by_position_P]]
+    size_P = size_P[by_position_P]
     by_size_P = np.lexsort((np.arange(len(size_P)), -size_P))
-    regions, largest = np.unique(region_P[by_size_P], return_index=True)
+    regions_N, largest_N = np.unique(region_P[by_size_P], return_index=True)
     owner_P = np.full(len(size_P), -1, dtype=np.int64)
-    owner_P[by_size_P[largest]] = regions
+    owner_P[by_size_P[largest_N]] = regions_N
     return piece_HW, owner_P
 
 
-def _borders(piece_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Pairs of pieces that meet, and the pairs of pixels along which they do."""
-    beside = piece_HW[:, :-1].ravel(), piece_HW[:, 1:].ravel()
-    below = piece_HW[:-1].ravel(), piece_HW[1:].ravel()
-    one_E, other_E = (np.concatenate(both) for both in zip(beside, below, strict=True))
-    low_E, high_E = np.minimum(one_E, other_E), np.maximum(one_E, other_E)
-    wide = int(piece_HW.max()) + 1
-    pair_E, length_E = np.unique((low_E * wide + high_E)[low_E < high_E], return_counts=True)
-    return pair_E // wide, pair_E % wide, length_E
+def _label_components(regions_HW: np.ndarray) -> np.ndarray:
+    """Return a map (H, W) in which every connected piece of every region has a distinct label."""
+    cv2 = import_opencv()
+    labels_HW = np.zeros(regions_HW.shape, dtype=np.int64)
+    n_pieces = 0
+    for region in range(int(regions_HW.max()) + 1):
+        inside_HW = regions_HW == region
+        n_labels, local_HW = cv2.connectedComponents(inside_HW.astype(np.uint8), connectivity=4)
+        # OpenCV gives the label 0 to everything outside the region.
+        labels_HW[inside_HW] = local_HW[inside_HW] + n_pieces - 1
+        n_pieces += n_labels - 1
+    return labels_HW
 
 
-def import_opencv() -> Any:
-    """The module cv2. Raises UsageError where it lacks superpixels: packages of OpenCV share one
-    folder, and of a plain opencv-python installed last there is but an empty `ximgproc`."""
-    try:
-        import cv2
-
-        if not hasattr(getattr(cv2, "ximgproc", None), "createSuperpixelSLIC"):
-            raise ImportError("the cv2 that is installed has no superpixels")
-    except ImportError as error:
-        raise UsageError(
-            f"players: superpixels need OpenCV's extra modules ({error}): pip install "
-            "--force-reinstall --no-deps opencv-contrib-python-headless"
-        ) from None
-    return cv2
+def _measure_borders(piece_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return the lower index, the higher index and the border length of all neighbouring pieces."""
+    left_or_upper = np.concatenate([piece_HW[:, :-1].ravel(), piece_HW[:-1].ravel()])
+    right_or_lower = np.concatenate([piece_HW[:, 1:].ravel(), piece_HW[1:].ravel()])
+    lower_index = np.minimum(left_or_upper, right_or_lower)
+    higher_index = np.maximum(left_or_upper, right_or_lower)
+    n_pieces = int(piece_HW.max()) + 1
+    pair_codes = (lower_index * n_pieces + higher_index)[lower_index < higher_index]
+    pair_E, length_E = np.unique(pair_codes, return_counts=True)
+    return pair_E // n_pieces, pair_E % n_pieces, length_E

@@ -1,4 +1,4 @@
-"""Regions as a PNG file: what rows keep of players that cannot be cut again from the image."""
+"""Store regions as a PNG. Result rows need this for players that cannot be computed again."""
 
 import io
 
@@ -9,15 +9,29 @@ from torch import Tensor
 
 
 def encode_regions(regions_HW: Tensor) -> bytes:
-    """A grey PNG, a pixel's level its player, of 8 bits up to 256 players, else of 16."""
+    """Serialise regions as a grey PNG in which the level of a pixel is its player.
+
+    Args:
+        regions_HW: The player of each pixel, on the CPU.
+
+    Returns:
+        The content of the file. It has 8 bits per pixel for up to 256 players, and otherwise 16.
+    """
     players_HW = regions_HW.numpy()
-    depth = np.uint8 if players_HW.max() < 256 else np.uint16
+    dtype = np.uint8 if players_HW.max() < 256 else np.uint16
     buffer = io.BytesIO()
-    Image.fromarray(players_HW.astype(depth)).save(buffer, "PNG", optimize=True)
+    Image.fromarray(players_HW.astype(dtype)).save(buffer, "PNG", optimize=True)
     return buffer.getvalue()
 
 
 def decode_regions(content: bytes) -> Tensor:
-    """The regions (H, W) that were packed."""
-    with Image.open(io.BytesIO(content), formats=["PNG"]) as picture:
-        return torch.from_numpy(np.asarray(picture).astype(np.int64))
+    """Read the regions that are stored in a result row.
+
+    Args:
+        content: The result of `encode_regions`.
+
+    Returns:
+        The player of each pixel, int64 (H, W).
+    """
+    with Image.open(io.BytesIO(content), formats=["PNG"]) as image:
+        return torch.from_numpy(np.asarray(image).astype(np.int64))

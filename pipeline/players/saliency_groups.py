@@ -1,7 +1,8 @@
-"""Cells of a grid grouped by the heat of a method, hot with hot: SMDL-Attribution's patches with a
-prior (ICLR 2024, arXiv:2402.09164). A group may lie anywhere in the image, in any number of pieces.
+"""Group the cells of a grid by the heatmap of another method.
 
-The prior decides what belongs together, not what is important.
+These are the patches with a prior of SMDL-Attribution (ICLR 2024, arXiv:2402.09164). Cells with
+similar heatmap values form one player, which may consist of many separate pieces. The prior only
+decides which cells belong together. It does not decide which players are important.
 """
 
 from dataclasses import dataclass
@@ -13,56 +14,66 @@ from torch.nn.functional import interpolate
 
 from pipeline.components import format_with_changed_settings
 from pipeline.errors import UsageError
-from pipeline.players import View
+from pipeline.players.view import View
 
 
 @dataclass(frozen=True, kw_only=True)
 class SaliencyGroups:
-    """Groups of cells, numbered from the hottest.
+    """Players that are groups of cells. Player 0 holds the cells with the highest heatmap values.
 
-    A cell's heat is the map's, bilinear without antialiasing; of equal ones the first, row by row,
-    is the hotter. Cells left over join the last group.
+    The heatmap is resized to the grid bilinearly, without antialiasing. Cells with equal values are
+    ranked in row-major order. Cells that are left over join the last group.
     """
 
     component_id: ClassVar[str] = "pipeline.players.saliency_groups.SaliencyGroups"
 
     prior: Any
-    cells: int = 10  # a side
-    size: int = 4  # cells a group
+    cells: int = 10  # The number of cells per side.
+    size: int = 4  # The number of cells in a group.
 
     def __str__(self) -> str:
-        return format_with_changed_settings(
-            self, f"groups{self.cells}x{self.size}", omit=("cells", "size")
-        )
+        name = f"groups{self.cells}x{self.size}"
+        return format_with_changed_settings(self, name, omit=("cells", "size"))
 
     def __post_init__(self):
         if not hasattr(self.prior, "heat"):
-            raise UsageError("players.prior: give a method with heat maps, such as gradcam's")
+            raise UsageError(
+                "players.prior: The prior must be a method that computes heatmaps. Use "
+                "pipeline.methods.gradcam.GradCam, for example."
+            )
         if not 0 < self.size <= self.cells**2:
             raise UsageError(
-                f"players.size={self.size}: give a number from 1 to {self.cells**2}, the cells of "
-                f"players.cells={self.cells}"
+                f"players.size={self.size}: The value must be from 1 to {self.cells**2}, the "
+                f"number of cells with players.cells={self.cells}."
             )
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Regions (H, W). Raises ValueError for heat that ranks nothing, UsageError where cells
-        would be less than a pixel."""
+        """Rank the cells by the prior's heatmap, and group consecutive cells of that ranking.
+
+        Raises:
+            ValueError: If the heatmap is constant or not finite.
+            UsageError: If a cell would be smaller than a pixel.
+        """
         height, width = view.image_CHW.shape[-2:]
         if self.cells > min(height, width):
             raise UsageError(
-                f"players.cells={self.cells} are more than the model's {height}x{width} input has "
-                "pixels; give less"
+                f"players.cells={self.cells}: A cell would be smaller than a pixel of the model's "
+                f"{height}x{width} input. Use at most {min(height, width)}."
             )
         assert heat_HW is not None
         if not heat_HW.isfinite().all() or float(heat_HW.max()) == float(heat_HW.min()):
-            raise ValueError("players.prior: the heat map is constant or not finite: no groups")
-        heat_11NN = interpolate(
+            raise ValueError(
+                "players.prior: The heatmap is constant or not finite for this image, so it cannot "
+                "group the cells. Use another prior or other players."
+            )
+        n_cells = self.cells**2
+        heat_11cc = interpolate(
             heat_HW[None, None].float(), (self.cells, self.cells), mode="bilinear"
         )
-        ranked = heat_11NN.flatten().argsort(descending=True, stable=True)
-        groups = torch.arange(self.cells**2) // self.size
-        group_P = torch.empty_like(ranked)
-        group_P[ranked] = groups.clamp(max=self.cells**2 // self.size - 1)
+        ranking_P = heat_11cc.flatten().argsort(descending=True, stable=True)
+        last_group = n_cells // self.size - 1
+        group_P = torch.empty_like(ranking_P)
+        group_P[ranking_P] = (torch.arange(n_cells) // self.size).clamp(max=last_group)
         row_H = torch.arange(height) * self.cells // height
         column_W = torch.arange(width) * self.cells // width
         return group_P.view(self.cells, self.cells)[row_H[:, None], column_W]

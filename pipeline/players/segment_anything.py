@@ -1,4 +1,7 @@
-"""Masks of Segment Anything (Kirillov et al., ICCV 2023), made disjoint as in SMDL-Attribution."""
+"""Use the masks of Segment Anything (Kirillov et al., ICCV 2023) as players.
+
+The masks are made disjoint as in SMDL-Attribution.
+"""
 
 import os
 import threading
@@ -12,71 +15,76 @@ from torch import Tensor
 
 from pipeline.components import format_with_changed_settings
 from pipeline.errors import UsageError
-from pipeline.players import View, build_placeholder_regions
-from pipeline.players.label_maps import convert_masks_to_regions
+from pipeline.players.masks import convert_masks_to_regions
+from pipeline.players.regions import build_placeholder_regions
+from pipeline.players.view import View
 from pipeline.system.error_messages import format_one_line
 
-_turn = threading.Lock()
-"""A generator holds the image that it works on: one at a time."""
+_generator_lock = threading.Lock()
+"""A mask generator stores the image that it works on, so only one thread may use it at a time."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentAnything:
-    """Regions that SamAutomaticMaskGenerator finds, and one of all that no mask covers.
+    """Players that are the masks of `SamAutomaticMaskGenerator`, plus one for all other pixels.
 
-    `checkpoint`: the weights of `network`, a .pth file of Meta's; its path is part of a row's
-    address. Segmented is the image as the model sees it (SMDL-Attribution: the file, at its own
-    resolution). The network is loaded once a process, on the GPU where there is one; its forwards
-    are not counted, and rows keep its regions.
+    The model's input is segmented, whereas SMDL-Attribution segments the file at its own
+    resolution. The network is loaded once per process, on the GPU if there is one. Its forward
+    passes are not counted, and the result rows store its regions. The path of the checkpoint is
+    part of a row's fingerprint.
     """
 
     component_id: ClassVar[str] = "pipeline.players.segment_anything.SegmentAnything"
 
-    checkpoint: str  # a .pth file of Meta's, such as /models/sam_vit_h_4b8939.pth
+    checkpoint: str  # Meta's .pth file for the network, such as /models/sam_vit_h_4b8939.pth.
     network: Literal["vit_h", "vit_l", "vit_b"] = "vit_h"
     stability_score_thresh: float = 0.8
 
     kept: ClassVar[bool] = True
 
     def __str__(self) -> str:
-        return format_with_changed_settings(
-            self, f"sam_{self.network}", omit=("checkpoint", "network")
-        )
+        name = f"sam_{self.network}"
+        return format_with_changed_settings(self, name, omit=("checkpoint", "network"))
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Regions (H, W). Raises UsageError where package or checkpoint are missing."""
-        if view.blank:
-            _package()
-            self._check()
-            return build_placeholder_regions(view)
-        with _turn:
-            generator = _generator(self)
-            found = generator.generate(np.ascontiguousarray(view.pixels_HWC))
-        masks = [mask["segmentation"] for mask in found]
-        return convert_masks_to_regions(
-            np.array(masks, bool).reshape(-1, *view.image_CHW.shape[-2:])
-        )
+        """Segment the image. For a blank view, only check the installation.
 
-    def _check(self) -> None:
-        if not os.path.isfile(self.checkpoint):
-            raise UsageError(
-                f"players.checkpoint={self.checkpoint}: no such file; download Segment Anything's "
-                f"{self.network} weights and name the .pth"
-            )
+        Raises:
+            UsageError: If the package or the checkpoint is missing, or the checkpoint does not fit.
+        """
+        if view.blank:
+            _import_segment_anything()
+            _check_checkpoint_exists(self)
+            return build_placeholder_regions(view)
+        with _generator_lock:
+            segments = _load_generator(self).generate(np.ascontiguousarray(view.pixels_HWC))
+        masks_MHW = np.array([segment["segmentation"] for segment in segments], bool)
+        # Reshaping gives the array its three axes even if there is no mask.
+        return convert_masks_to_regions(masks_MHW.reshape(-1, *view.image_CHW.shape[-2:]))
+
+
+def _check_checkpoint_exists(players: SegmentAnything) -> None:
+    """Raise UsageError if the checkpoint is not a file."""
+    if not os.path.isfile(players.checkpoint):
+        raise UsageError(
+            f"players.checkpoint={players.checkpoint}: There is no such file. Download Segment "
+            f"Anything's {players.network} weights and give the path of the .pth file."
+        )
 
 
 @cache
-def _generator(players: SegmentAnything) -> Any:
-    """The network with its weights."""
-    sam = _package()
-    players._check()
+def _load_generator(players: SegmentAnything) -> Any:
+    """Load the network with its weights and return a mask generator for it."""
+    sam = _import_segment_anything()
+    _check_checkpoint_exists(players)
     network = sam.sam_model_registry[players.network]()
     try:
         network.load_state_dict(torch.load(players.checkpoint, "cpu", weights_only=True))
-    except Exception as error:  # of a file that is no checkpoint, of another network's
+    except Exception as error:  # The file may be no checkpoint at all, or that of another network.
         raise UsageError(
-            f"players.checkpoint={players.checkpoint} holds no weights of {players.network}: "
-            f"{format_one_line(error)}"
+            f"players.checkpoint={players.checkpoint}: The file holds no weights of "
+            f"{players.network} ({format_one_line(error)}). Set players.network to the network of "
+            "this checkpoint, or give another file."
         ) from None
     device = "cuda" if torch.cuda.is_available() else "cpu"
     return sam.SamAutomaticMaskGenerator(
@@ -84,12 +92,13 @@ def _generator(players: SegmentAnything) -> Any:
     )
 
 
-def _package() -> Any:
+def _import_segment_anything() -> Any:
+    """Return the optional package `segment_anything`, or raise UsageError if it is missing."""
     try:
         import segment_anything  # type: ignore[import-not-found]
     except ImportError as error:
         raise UsageError(
-            f"players: Segment Anything is not installed ({error}): "
-            "pip install 'pixel-quorum[segment-anything]'"
+            f"players: Segment Anything is not installed ({error}). Run "
+            "`pip install 'pixel-quorum[segment-anything]'`."
         ) from None
     return segment_anything

@@ -88,7 +88,7 @@ def test_methods(card, subtests) -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("card", ["test_vit"], indirect=True)
 def test_maskings(card, monkeypatch, subtests) -> None:
-    monkeypatch.setattr(multigrid, "MOST", 5)  # every step asks the same of the device
+    monkeypatch.setattr(multigrid, "MAX_ITERATIONS", 5)  # every step asks the same of the device
     for masking in presets("masking"):
         with subtests.test(masking):
             tried(card, masking=masking, method="moxi_insertion")

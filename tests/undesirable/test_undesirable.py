@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 import torch
 
-from pipeline.components.limits import CELL_MASK_CONTROLS
 from pipeline.data import Sample
 from pipeline.engine import Engine, ObjectRows, Request
 from pipeline.errors import UsageError
@@ -20,6 +19,7 @@ from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
 from pipeline.undesirable.build import MasksWork
 from pipeline.undesirable.controls import (
+    CELL_MASK_CONTROLS,
     SAME_AREA_CONTROLS,
     build_control_mask,
     compute_phi,

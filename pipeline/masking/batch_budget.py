@@ -1,0 +1,47 @@
+"""How much of the engine's batch budget, which is measured in tokens, a whole image takes."""
+
+from pipeline.engine import ObjectRows, PerRowProgram
+from pipeline.models import Model
+
+PIXELS_PER_TOKEN = 256
+GRADIENT_COST_FACTOR = 3
+"""An image counts this many times if its activations are kept for a backward pass."""
+
+
+def count_image_tokens(model: Model) -> int:
+    """Count the tokens of the batch budget that a forward pass of one image takes.
+
+    Args:
+        model: The model, whose input size determines the count.
+
+    Returns:
+        One token for every `PIXELS_PER_TOKEN` input pixels, and at least 1.
+    """
+    height, width = model.input_hw
+    return max(1, height * width // PIXELS_PER_TOKEN)
+
+
+def count_gradient_tokens(model: Model) -> int:
+    """Count the tokens of the batch budget that a forward and backward pass of one image takes.
+
+    Args:
+        model: The model, whose input size determines the count.
+
+    Returns:
+        The count for a forward pass, times `GRADIENT_COST_FACTOR`.
+    """
+    return GRADIENT_COST_FACTOR * count_image_tokens(model)
+
+
+class WholeImageProgram(PerRowProgram):
+    """The base class of engine programs in which every row is a whole image.
+
+    Attributes:
+        gradients: Whether the program also runs a backward pass, which needs more memory.
+    """
+
+    gradients = False
+
+    def lengths(self, model: Model, rows: ObjectRows) -> int:
+        """Return the tokens of one image, which are the same for every row."""
+        return count_gradient_tokens(model) if self.gradients else count_image_tokens(model)

@@ -1,0 +1,70 @@
+"""Convert heatmaps to and from the small form in which result rows store them."""
+
+import io
+from collections.abc import Sequence
+
+import numpy as np
+import torch
+from torch import Tensor
+from torch.nn.functional import adaptive_avg_pool2d, interpolate
+
+MAX_STORED_CELLS_PER_SIDE = 56
+"""At an input size of 224, one cell of a stored heatmap covers 4 x 4 pixels."""
+
+
+def downsample_heatmap(heat_HW: Tensor) -> Tensor:
+    """Reduce a heatmap to the resolution and precision in which it is stored.
+
+    Metrics only ever see this form. A row is therefore the same whether its heatmap was just
+    computed or was read from a file.
+
+    Args:
+        heat_HW: The importance of each pixel.
+
+    Returns:
+        The mean of each cell, (h, w), with at most 56 cells per side. The means are divided by
+        their largest magnitude and rounded to half precision. The dtype is float32.
+    """
+    height, width = heat_HW.shape
+    size = (min(MAX_STORED_CELLS_PER_SIDE, height), min(MAX_STORED_CELLS_PER_SIDE, width))
+    cells_hw = adaptive_avg_pool2d(heat_HW.double()[None], size)[0]
+    return (cells_hw / cells_hw.abs().max().clamp_min(1e-300)).half().float()
+
+
+def upsample_heatmap(heat_hw: Tensor, size: Sequence[int]) -> Tensor:
+    """Enlarge a stored heatmap by bilinear interpolation.
+
+    Args:
+        heat_hw: The result of `downsample_heatmap`.
+        size: The height and width of the image in pixels.
+
+    Returns:
+        The importance of each pixel, (H, W).
+    """
+    return interpolate(heat_hw[None, None], list(size), mode="bilinear", align_corners=False)[0, 0]
+
+
+def encode_heatmap(heat_hw: Tensor) -> bytes:
+    """Serialise a downsampled heatmap for a result row.
+
+    Args:
+        heat_hw: The result of `downsample_heatmap`.
+
+    Returns:
+        The content of an .npy file with a float16 array (h, w).
+    """
+    buffer = io.BytesIO()
+    np.save(buffer, heat_hw.half().numpy())
+    return buffer.getvalue()
+
+
+def decode_heatmap(content: bytes) -> Tensor:
+    """Read the heatmap that is stored in a result row.
+
+    Args:
+        content: The result of `encode_heatmap`.
+
+    Returns:
+        The downsampled heatmap, float32 (h, w).
+    """
+    return torch.from_numpy(np.load(io.BytesIO(content), allow_pickle=False)).float()

@@ -1,0 +1,35 @@
+"""The interface of the components that cut an image into players."""
+
+from typing import Protocol
+
+from torch import Tensor
+
+from pipeline.players.view import View
+
+
+class Players(Protocol):
+    """A rule that assigns every pixel of an image to a player.
+
+    An implementation may also have these attributes:
+
+    - `prior`: A heatmap method, whose heatmap is passed to the call. The regions are then stored
+      in the result rows, because computing them again would need the model.
+    - `members`: The extensions of the tar members that `View.sample` must hold beside the image.
+    - `kept`: True if the regions must be stored in the result rows, because computing them again
+      would need a model.
+    - `alike`: True if the regions do not depend on the content of the image. An order then also
+      fits a model with another input size.
+    """
+
+    def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
+        """Cut one image into players.
+
+        Args:
+            view: The image.
+            heat_HW: The heatmap of `prior`, or None if the implementation has no `prior`.
+
+        Returns:
+            The player of each pixel, int64 (H, W). Players are numbered from 0 to n - 1, and each
+            has at least one pixel. n may differ from image to image.
+        """
+        ...

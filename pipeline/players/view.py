@@ -1,0 +1,68 @@
+"""One image at the model's input size, as players and other components receive it."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from pipeline.data import Sample
+
+
+@dataclass(eq=False)
+class View:
+    """One image as the model sees it, after resizing and cropping.
+
+    Attributes:
+        image_CHW: The normalised image.
+        preprocessing: The settings by which the image was resized, cropped and normalised.
+        sample: The sample that the image comes from, or None if it is not part of a dataset.
+        blank: True if this is a placeholder that only serves to check the settings.
+    """
+
+    image_CHW: Tensor
+    preprocessing: Mapping[str, Any]
+    sample: Sample | None = None
+    blank: bool = False
+
+    def with_image(self, image_CHW: Tensor) -> "View":
+        """Copy this view with other pixels.
+
+        Args:
+            image_CHW: The normalised image that replaces the current image.
+
+        Returns:
+            A view with the same preprocessing and sample.
+        """
+        return replace(self, image_CHW=image_CHW)
+
+    showing = with_image  # Plugins may use this earlier name.
+
+    @cached_property
+    def pixels_HWC(self) -> np.ndarray:
+        """The image as uint8 RGB, with the normalisation undone.
+
+        An image with fewer than three channels is shown in grey. Of an image with more channels,
+        the first three are used.
+        """
+        n_channels = 3 if len(self.image_CHW) > 2 else 1
+        mean_C = np.asarray(self.preprocessing["mean"][:n_channels], np.float32)
+        std_C = np.asarray(self.preprocessing["std"][:n_channels], np.float32)
+        raw_HWC = self.image_CHW[:n_channels].float().permute(1, 2, 0).numpy() * std_C + mean_C
+        pixels_HWC = (raw_HWC * 255).round().clip(0, 255).astype(np.uint8)
+        return pixels_HWC if n_channels == 3 else pixels_HWC.repeat(3, 2)
+
+
+def build_blank_view(preprocessing: Mapping[str, Any]) -> View:
+    """Build a grey placeholder image, on which settings can be checked before any data is read.
+
+    Args:
+        preprocessing: The model's preprocessing, which gives the input size.
+
+    Returns:
+        A view with `blank=True` whose normalised pixels are all zero.
+    """
+    return View(torch.zeros(preprocessing["input_size"]), preprocessing, blank=True)
