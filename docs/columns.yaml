@@ -22,7 +22,7 @@ interaction: for each place of the order, interaction of that player with those 
 pairs: "of `pairwise`: interaction of each pair i < j, row by row"
 details: "JSON of what only this method knows: `reached`, `phase_a`, `phase_b` of `class_targeted`; `tail`, `front`, `rival` of cheaper searches; `delta`, `recomputed` with `engine.precision=verified`"
 regions: "player of each pixel as a grey PNG, where a model cut the image: a method's heat, Segment Anything"
-fraction: "the curve's x: share of the pixels inserted or deleted, from 0 to 1"
+fraction: "the curve's x: fraction of the pixels inserted or deleted, from 0 to 1"
 probability: "the curve's y: probability of the target"
 log_odds: the same as log-odds
 top1: whether the target is the prediction there
@@ -31,7 +31,7 @@ auc_top1: "the same under `top1`"
 flip: number of players after which the target becomes the prediction (insertion) or stops being it (deletion)
 evaluations: forwards of the method, without those of its curve; with those that cutting the image by heat took
 tokens: tokens of these forwards; where pixels are masked, 256 pixels count as one
-seconds: the method's share of device time
+seconds: the method's fraction of device time
 status: "`ok` or `failed`"
 error: why the row failed
 heat: "of methods that rank pixels: importance in at most 56 x 56 cells, relative to the largest magnitude; an `.npy` file, float16"
