@@ -3,14 +3,14 @@ defaults:
   - findings_schema
   - _self_
 
-out: ???  # a run directory with rows of jobs.evaluate
-method: null  # whose orders say what decisions rest on; null: the run's best search
-images: 24  # of each group that are tried, at most
-groups: 10000  # that are tried, the largest first
-confidence: 0.95  # of intervals
-boxes:  # which share of the evidence lies outside the objects, of samples that say where these are
-  field: boxes  # field of the sample's json; null: do not look
-  form: xyxy  # xyxy: left, top, right, bottom | xywh
-to: null  # folder for the images that rest on findings: a table, and a data set of FiftyOne
-retry: none  # failed: rows that failed before are computed again
-plugins: []  # packages whose classes the rows' files may name: plugins=[mypkg]
+out: ???  # The run directory, which must hold results of `pixel-quorum evaluate`.
+method: null  # The method whose orders are used. Null chooses the run's best MoXI search.
+images: 24  # The largest number of a group's images from which its cues are estimated.
+groups: 10000  # The largest number of groups to test. Large groups are tested first.
+confidence: 0.95  # The confidence level of the intervals.
+boxes:  # Bounding boxes, used to report how much of the evidence lies outside the objects.
+  field: boxes  # The field of a sample's JSON that holds the boxes. Null ignores boxes.
+  form: xyxy  # xyxy (left, top, right, bottom) | xywh (left, top, width, height)
+to: null  # A directory to export the findings' images to, as a table and as a FiftyOne dataset.
+retry: none  # none | failed (compute the rows that failed before again)
+plugins: []  # Packages whose classes the run's stored settings may name, such as plugins=[mypkg].

@@ -1,18 +1,18 @@
-"""What does a model rely on? Groups of images whose decisions rest on the same thing, each tested.
+"""Find the shortcuts that a model relies on, such as a watermark or a colour, and test each.
 
-Takes the orders of a run, finds those that are missing, and asks the model what it makes of each
-image's evidence alone: the pixels that were enough for its decision. Images of one prediction whose
-evidence is alike are a group. A mark, colour, place or pattern that its images have in common is
-then put on photographs of other classes: how often does the prediction come along? The same
-command again goes on where it ended.
+The command reads the orders of an evaluation run, and computes any that are missing. For each image
+it finds the evidence: the pixels that are enough for the prediction. Images with the same
+prediction and similar evidence form a group. A mark, colour, position or pattern that a group has
+in common is then added to images of other classes, to measure how often the prediction follows it.
+If the command is interrupted, run it again to continue.
 
     pixel-quorum findings out=runs/mine
-    pixel-quorum aggregate out=runs/mine    # the report shows them
-    pixel-quorum findings out=runs/mine to=curated    # for FiftyOne, and as a table
+    pixel-quorum aggregate out=runs/mine    # add the findings to the report
+    pixel-quorum findings out=runs/mine to=curated    # export a table and a FiftyOne dataset
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +21,7 @@ from omegaconf import MISSING
 from jobs.evaluate import report_row_counts
 from jobs.reevaluate import BoxesConfig
 from pipeline.components.limits import at_least, inside, one_of, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 from pipeline.errors import UsageError
@@ -29,13 +30,14 @@ if TYPE_CHECKING:
     from pipeline.run.session import RunSession
     from pipeline.storage import RunDir
 
-BEST = ("moxi_fast", "moxi_insertion", "moxi_both_ends", "moxi_rivals")
-"""Whose orders are taken where a run has several: the first that shows the target soonest."""
+PREFERRED_METHODS = ("moxi_fast", "moxi_insertion", "moxi_both_ends", "moxi_rivals")
+"""Without the setting `method`, the first of these that the run has is used. Their orders reach the
+prediction with the fewest players."""
 
 
 @dataclass
 class FindingsConfig:
-    """Settings: see conf/findings.yaml."""
+    """The settings of this job. conf/findings.yaml describes them."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     method: str | None = None
@@ -50,7 +52,11 @@ class FindingsConfig:
 
 @entry_point("findings", FindingsConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Evidence of each image, groups of it, trials of these; then the table."""
+    """Compute the missing orders, run all steps, print the findings and optionally export them.
+
+    Args:
+        settings: The resolved settings of `FindingsConfig`.
+    """
     from pipeline.evaluation.rows import CURVES
     from pipeline.findings.rows import EVIDENCE
     from pipeline.findings.steps import run_steps
@@ -58,19 +64,28 @@ def main(settings: dict[str, Any]) -> None:
     from pipeline.run.lock import listen_for_stop
     from pipeline.run.session import RunSession
     from pipeline.storage import RunDir
+    from pipeline.studies import AggregationOptions
 
-    out = settings["out"]
-    asked = _read_evaluation_settings(RunDir(out, CURVES), settings["method"], settings["plugins"])
-    asked["retry"] = settings["retry"]
-    run = RunDir(out, EVIDENCE)
-    with listen_for_stop(asked) as stop:
-        with RunSession("curves", stop, record=_silent) as session:
-            report_row_counts(session.complete(asked))
-        with RunSession("evidence", stop, record=_silent) as session:
-            asked |= {"boxes": settings["boxes"]}
-            run_steps(run, asked, settings, partial(_complete, session))
-    print(f"\n{summarise_findings(run, settings).terminal_text}")
-    if settings["to"]:
+    config = read_options(FindingsConfig, settings)
+    curves_run = RunDir(config.out, CURVES)
+    evaluation = _read_evaluation_settings(curves_run, config.method, config.plugins)
+    evaluation["retry"] = config.retry
+    run = RunDir(config.out, EVIDENCE)
+    with listen_for_stop(evaluation) as stop:
+        with RunSession("curves", stop, record=_keep_recorded_settings) as session:
+            report_row_counts(session.complete(evaluation))
+        with RunSession("evidence", stop, record=_keep_recorded_settings) as session:
+            run_steps(
+                run,
+                evaluation | {"boxes": asdict(config.boxes)},
+                partial(_compute_step_rows, session),
+                images_per_group=config.images,
+                max_groups=config.groups,
+                confidence=config.confidence,
+            )
+    options = AggregationOptions(confidence=config.confidence, plugins=config.plugins)
+    print(f"\n{summarise_findings(run, options).terminal_text}")
+    if config.to:
         from pipeline.export.findings import export_findings
 
         print(export_findings(run, settings))
@@ -79,36 +94,65 @@ def main(settings: dict[str, Any]) -> None:
 def _read_evaluation_settings(
     run: "RunDir", method: str | None, plugins: Sequence[str]
 ) -> dict[str, Any]:
-    """The settings by which a run was made, the last ones, for one of its methods."""
+    """Return the latest settings with which a run evaluated one method, adapted for findings.
+
+    Raises:
+        UsageError: If the run is empty, lacks the method, or does not explain a classifier.
+    """
     from pipeline.verification import read_last_accepted_settings
 
-    made = [one["config"] for one in run.read_all_metadata() if one.get("config")]
-    if not made:
-        raise UsageError(f"out={run.out}: no results there; run pixel-quorum evaluate first")
-    every = [*made, *read_last_accepted_settings(run)]
-    held = {name: config for config in every for name in config["methods"]}
-    name = method or next((name for name in BEST if name in held), None)
-    if name not in held:
-        said = f"method={method}: it has" if method else "none of its methods searches; it has"
-        raise UsageError(f"out={run.out}: {said} {', '.join(sorted(held))}; give method=<name>")
-    if held[name].get("answer") or held[name].get("model", {}).get("output") == "scalar":
-        raise UsageError(f"out={run.out}: its model gives no classes, which findings are about")
-    once = {"until": {}, "published": {}, "table": None, "plugins": list(plugins)}
-    once["target"] = "prediction"  # what a label rests on is another question
-    return held[name] | once | {"out": run.out, "methods": {name: held[name]["methods"][name]}}
+    stored = [metadata["config"] for metadata in run.read_all_metadata() if metadata.get("config")]
+    if not stored:
+        raise UsageError(
+            f"out={run.out}: This directory has no results. Run pixel-quorum evaluate first."
+        )
+    # Later entries win, so the settings of the last command take precedence.
+    settings_by_method = {
+        name: evaluation
+        for evaluation in [*stored, *read_last_accepted_settings(run)]
+        for name in evaluation["methods"]
+    }
+    name = _choose_method(method, sorted(settings_by_method), run.out)
+    evaluation = settings_by_method[name]
+    if evaluation.get("answer") or evaluation.get("model", {}).get("output") == "scalar":
+        raise UsageError(
+            f"out={run.out}: The model of this run predicts no classes. Findings need the run of a "
+            "classifier."
+        )
+    return evaluation | {
+        "until": {},
+        "published": {},
+        "table": None,
+        "plugins": list(plugins),
+        "target": "prediction",  # Findings explain predictions, even if the run explained labels.
+        "out": run.out,
+        "methods": {name: evaluation["methods"][name]},
+    }
 
 
-def _silent(known: Sequence[Mapping[str, Any]], again: bool) -> None:
-    """The run's own settings stay written down."""
+def _choose_method(requested: str | None, available: Sequence[str], out: str) -> str:
+    """Return the requested method, or else the run's best search. Raise UsageError without one."""
+    for name in [requested] if requested else PREFERRED_METHODS:
+        if name in available:
+            return name
+    if requested:
+        problem = f"The run has no rows of method={requested}."
+    else:
+        problem = f"The run has none of the default methods ({', '.join(PREFERRED_METHODS)})."
+    raise UsageError(f"out={out}: {problem} Set method to one of {', '.join(available)}.")
 
 
-def _complete(session: "RunSession", settings: Mapping[str, Any], question: str) -> str:
-    """The address of rows, once all are there."""
-    print(f"\n{question}", flush=True)
+def _keep_recorded_settings(known: Sequence[Mapping[str, Any]], again: bool) -> None:
+    """Record nothing, so that config.yaml and command.txt still describe the evaluation."""
+
+
+def _compute_step_rows(session: "RunSession", settings: Mapping[str, Any], description: str) -> str:
+    """Announce a step, compute its missing rows, and return their fingerprint."""
+    print(f"\n{description}", flush=True)
     outcome = session.complete(settings)
     report_row_counts(outcome)
-    (address,) = outcome.fingerprints.values()
-    return address
+    (fingerprint,) = outcome.fingerprints.values()
+    return fingerprint
 
 
 if __name__ == "__main__":

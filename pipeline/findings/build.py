@@ -1,64 +1,114 @@
-"""From settings to the work of each step."""
+"""Build the work of one step from the settings that `steps` sends to the workers."""
 
 import json
 from collections.abc import Mapping
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from typing import Any
 
 from pipeline.components import compute_fingerprint
+from pipeline.components.options import read_options
 from pipeline.data import build_dataset
 from pipeline.errors import UsageError
-from pipeline.evaluation.build import build_curves_work as build_curves
-from pipeline.findings.evidence import CureWork, EvidenceWork
+from pipeline.evaluation.build import build_curves_work
+from pipeline.findings.census import CensusWork
+from pipeline.findings.cures import CureWork
+from pipeline.findings.evidence import EvidenceWork
 from pipeline.findings.rows import EVIDENCE, ROWS_VERSION
-from pipeline.findings.trials import CensusWork, TrialImageLoader, TrialWork
+from pipeline.findings.trial_images import TrialImageLoader
+from pipeline.findings.trials import TrialWork
 from pipeline.metrics.boxes import Boxes
 from pipeline.models import Model
 from pipeline.storage import RunDir
 from pipeline.studies.work import Work
 
 
-def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> Work:
-    """Evidence of each image; with `cures`, what leads to mistakes; with `trials` or `census`, that
-    of the groups in this file of the run directory.
+@dataclass(frozen=True, kw_only=True)
+class _StepOptions:
+    """The settings that choose a step. Without `trials`, `census` and `cures` it is the evidence.
 
-    `methods` has one. Raises UsageError for whatever does not fit together.
+    Attributes:
+        out: The run directory.
+        dataset: The settings of the dataset.
+        boxes: The `field` and `form` of the samples' bounding boxes.
+        trials: For the trial step, the path of its JSON file within the run directory.
+        census: For the census step, the path of its JSON file within the run directory.
+        cures: True for the cure step.
     """
-    curves = build_curves(settings, device, model)
-    known = {one.name: getattr(curves, one.name) for one in fields(curves)}
-    ((name, order),) = curves.order_fingerprints.items()
-    if "insertion" not in curves.methods[name].objectives:
+
+    out: str
+    dataset: dict[str, Any]
+    boxes: dict[str, Any]
+    trials: str | None = None
+    census: str | None = None
+    cures: bool = False
+
+
+def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> Work:
+    """Build the work of the evidence, trial, census or cure step.
+
+    Args:
+        settings: The settings of an evaluation with exactly one method, plus `_StepOptions`.
+        device: The device onto which the model is loaded.
+        model: The model, if it has been loaded already.
+
+    Returns:
+        The work that computes the step's rows.
+
+    Raises:
+        UsageError: If the settings do not fit together, the method has no insertion order, or the
+            step's JSON file is missing.
+    """
+    options = read_options(_StepOptions, settings)
+    curves = build_curves_work(settings, device, model)
+    ((method_name, order_fingerprint),) = curves.order_fingerprints.items()
+    if "insertion" not in curves.methods[method_name].objectives:
         raise UsageError(
-            f"method={name}: it finds what to delete, not what is enough; give another"
+            f"method={method_name}: This method only computes a deletion order, but findings need "
+            "an insertion order. Choose another method, such as moxi_fast."
         )
-    boxes, known["source_run"] = settings["boxes"], settings["out"]
-    if boxes["field"]:
-        known["judge"] = Boxes(**boxes)
+    arguments = {field.name: getattr(curves, field.name) for field in fields(curves)}
+    arguments["source_run"] = options.out
+    if options.boxes["field"]:
+        arguments["judge"] = Boxes(**options.boxes)
 
-    def addressed(**content: Any) -> dict[str, Any]:
-        return known | {"fingerprints": {name: compute_fingerprint(content | {"order": order})}}
+    def add_fingerprint(**identity: Any) -> dict[str, Any]:
+        """Return the constructor arguments, with a fingerprint of `identity` and of the order."""
+        fingerprint = compute_fingerprint(identity | {"order": order_fingerprint})
+        return arguments | {"fingerprints": {method_name: fingerprint}}
 
-    if settings.get("cures"):
-        return CureWork(**addressed(cures=ROWS_VERSION))
-    evidence = EvidenceWork(**addressed(evidence=ROWS_VERSION, boxes=boxes))
-    if not (file := settings.get("trials") or settings.get("census")):
+    if options.cures:
+        return CureWork(**add_fingerprint(cures=ROWS_VERSION))
+    evidence = EvidenceWork(**add_fingerprint(evidence=ROWS_VERSION, boxes=options.boxes))
+    step_file = options.trials or options.census
+    if not step_file:
         return evidence
-    run = RunDir(settings["out"], EVIDENCE)
-    try:
-        noted = json.loads(run.fs.cat_file(run.path(file)))
-    except (FileNotFoundError, ValueError) as error:
-        raise UsageError(f"out={run.out}: {file} is gone; run {EVIDENCE.job} again") from error
-    listed = settings["dataset"] | {"keys": run.location(noted["images"])}
-    refs = {
-        (ref.shard, ref.key): ref for ref in build_dataset({**settings, "dataset": listed}).index()
-    }
-    album = TrialImageLoader(evidence, refs, noted["others"])
-    given = addressed(trials=ROWS_VERSION, boxes=boxes, file=file)  # which is named by its content
-    if settings.get("census"):
-        return CensusWork(**given, groups=noted["groups"], image_loader=album)
+
+    run = RunDir(options.out, EVIDENCE)
+    step = _read_step_file(run, step_file)
+    step_dataset = options.dataset | {"keys": run.location(step["images"])}
+    refs = build_dataset({**settings, "dataset": step_dataset}).index()
+    loader = TrialImageLoader(evidence, {(ref.shard, ref.key): ref for ref in refs}, step["others"])
+    # The name of the file is a hash of its content, so it identifies the groups and their images.
+    step_arguments = add_fingerprint(trials=ROWS_VERSION, boxes=options.boxes, file=step_file)
+    if options.census:
+        return CensusWork(**step_arguments, groups=step["groups"], image_loader=loader)
     return TrialWork(
-        **{one: given[one] for one in ("data", "model", "target", "classes", "fingerprints")},
-        groups={tuple(group["tried"][0][:2]): group for group in noted["groups"]},
-        image_loader=album,
-        constant_columns={one: curves.names[one] for one in ("model", "weights")},
+        data=curves.data,
+        model=curves.model,
+        target=curves.target,
+        classes=curves.classes,
+        fingerprints=step_arguments["fingerprints"],
+        groups={tuple(group["tried"][0][:2]): group for group in step["groups"]},
+        image_loader=loader,
+        constant_columns={column: curves.names[column] for column in ("model", "weights")},
     )
+
+
+def _read_step_file(run: RunDir, path: str) -> dict[str, Any]:
+    """Return the content of a step's JSON file, or raise UsageError if it cannot be read."""
+    try:
+        return json.loads(run.fs.cat_file(run.path(path)))
+    except (FileNotFoundError, ValueError) as error:
+        raise UsageError(
+            f"out={run.out}: The file {path} is missing or damaged. Run {EVIDENCE.job} again."
+        ) from error

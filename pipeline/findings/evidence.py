@@ -1,6 +1,6 @@
-"""One image: what its decision rests on, and what stands in its label's way."""
+"""The evidence step: find the players of each image that are enough for its prediction."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any, ClassVar
@@ -8,192 +8,199 @@ from typing import Any, ClassVar
 import numpy as np
 import torch
 from torch import Tensor
-from torch.nn.functional import adaptive_avg_pool2d, interpolate, normalize
+from torch.nn.functional import normalize
 
 from pipeline.engine import Task
 from pipeline.evaluation.rows import CURVES
 from pipeline.evaluation.work import CurvesWork, PreparedImage
-from pipeline.findings.rows import CELLS_PER_SIDE, EVIDENCE
+from pipeline.findings.cells import pool_to_cells
+from pipeline.findings.cells import upsample_cells as upsample_cells
+from pipeline.findings.cells import upsample_cells_to_mask as upsample_cells_to_mask
+from pipeline.findings.rows import EVIDENCE
 from pipeline.game import Coalitions, Objective
 from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.methods import Attribution
-from pipeline.methods.subset import Subset
 from pipeline.metrics.boxes import Boxes
 from pipeline.metrics.regions import Regions
-from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
-from pipeline.scores.target import Target
-from pipeline.searches.greedy import Greedy
+from pipeline.players.boxes import rasterise_boxes, read_sample_boxes
 from pipeline.storage import RowKind
 from pipeline.studies.work import KnownRows, RequestedRows, Row
 
-FEATURES = 64
-"""Numbers that are kept of a model's features: distances are next to the same in so many random
-directions (Johnson and Lindenstrauss)."""
-CURE = Subset(score=Target(visible="others"), search=Greedy(), stop="flip", gain=True, area=0.25)
-"""Hides whatever stands most in a label's way, until the model gives it or a quarter is hidden."""
-SEED = 0
+PROJECTED_FEATURE_SIZE = 64
+"""Features are stored as their projection onto this many random directions, which almost preserves
+their distances (Johnson and Lindenstrauss)."""
+PROJECTION_SEED = 0
 
 
 @dataclass(frozen=True, kw_only=True)
 class EvidenceWork(CurvesWork):
-    """The front of each stored order up to the flip, and the model's features of it alone and of
-    the whole image; where `judge` knows of boxes, how much lies outside them."""
+    """The work that reads each image's stored insertion order and describes its evidence.
+
+    A row holds the players of the evidence, and the model's features of the evidence alone and of
+    the whole image. If `judge` is the metric `Boxes`, the row also holds the fraction of the
+    evidence that lies outside the object's boxes.
+
+    The other steps that work image by image are subclasses that override `_compute_columns`.
+    """
 
     kind: ClassVar[RowKind] = EVIDENCE
     source_kind: ClassVar[RowKind] = CURVES
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, Objective]]:
+        """One row for the insertion order of each method."""
         return [(name, "insertion") for name in self.methods]
 
     def check_settings(self) -> None:
-        """Whoever found the orders has tried these settings."""
+        """Do nothing, because the run that computed the orders has checked these settings."""
 
-    def estimate_forwards(self, wanted: RequestedRows, known: Container[Any]) -> int:
-        return 2 * len(wanted)
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Count two forward passes per row: the evidence alone, and the whole image."""
+        return 2 * len(requested)
 
-    def build_row(self, shard: str, key: str, name: str, facet: Objective) -> Row:
-        row = super().build_row(shard, key, name, facet)
-        row["order_fingerprint"] = self.fingerprints[name]  # trials stand on it
-        return {column: row[column] for column in row if column in EVIDENCE.schema.names}
+    def build_row(self, shard: str, key: str, method_name: str, facet: Objective) -> Row:
+        """Start a row with those columns of a curve's row that the evidence schema has too."""
+        row = super().build_row(shard, key, method_name, facet)
+        # Trials depend on this row in the way that a curve depends on its order.
+        row["order_fingerprint"] = self.fingerprints[method_name]
+        return {column: value for column, value in row.items() if column in EVIDENCE.schema.names}
 
-    def compute_rows(self, ready: PreparedImage, wanted: RequestedRows, known: KnownRows) -> Task:
-        sample, rows = ready.sample, list[Row]()
-        for place in wanted:
-            where = (sample.shard, sample.key)
-            said: Row = {"label": sample.label, "content": sample.content}
+    def compute_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Compute this step's row from each stored order. A missing order gives a failed row."""
+        sample = image.sample
+        rows: list[Row] = []
+        for row_id in requested:
+            columns: Row = {"label": sample.label, "content": sample.content}
             try:
-                if (held := known.get(place)) is None:
-                    raise ValueError("no order is there that says what its decision rests on")
-                said |= {name: held[name] for name in ("label", "prediction", "target")}
-                columns = yield from self._columns(ready, held)
-                rows.append(self.build_row(*where, *place) | said | columns | {"status": "ok"})
+                order_row = known.get(row_id)
+                if order_row is None:
+                    raise ValueError(
+                        "This image has no stored order. Run `pixel-quorum evaluate` first."
+                    )
+                columns |= {name: order_row[name] for name in ("label", "prediction", "target")}
+                results = yield from self._compute_columns(image, order_row)
+                row = self.build_row(sample.shard, sample.key, *row_id)
+                rows.append(row | columns | results | {"status": "ok"})
             except Exception as error:
-                rows += self.build_failed_rows(*where, [place], error, **said)
+                rows += self.build_failed_rows(sample.shard, sample.key, [row_id], error, **columns)
         return rows
 
-    def _columns(self, ready: PreparedImage, held: Row) -> EngineCoroutine[Row]:
-        session = yield from self._begun(ready, held)
-        front, n_players = (yield from self._front(ready, held)), len(session.share_N)
-        shown_2N, heat_N = torch.zeros(2, n_players, dtype=torch.bool), torch.zeros(n_players)
-        shown_2N[0, front] = shown_2N[1] = True
-        heat_N[held["order"]] = 1 - torch.arange(len(held["order"])) / n_players
-        request = session.get_context(self.masking).request(Coalitions(shown_2N, features=True))
-        seen, seconds, *_ = yield request
-        features_2D = seen.features_CD.flatten(1).float()
-        features_2D = normalize(features_2D @ _directions(features_2D.shape[1]))
-        return self._of_region(ready, build_player_mask(ready, front)) | {
+    def _compute_columns(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[Row]:
+        """Return the columns of this step for one image, given the stored row with its order."""
+        session = yield from self._open_target_session(image, order_row)
+        evidence = yield from self._find_evidence(image, order_row)
+        n_players = len(session.share_N)
+        coalitions_2N = torch.zeros(2, n_players, dtype=torch.bool)
+        coalitions_2N[0, evidence] = True
+        coalitions_2N[1] = True
+        context = session.get_context(self.masking)
+        outputs, seconds, *_ = yield context.request(Coalitions(coalitions_2N, features=True))
+        features_2D = outputs.features_CD.flatten(1).float()
+        features_2D = normalize(features_2D @ _get_random_projection(features_2D.shape[1]))
+        heat_N = torch.zeros(n_players)
+        heat_N[order_row["order"]] = 1 - torch.arange(len(order_row["order"])) / n_players
+        return self._describe_region(image, build_player_mask(image, evidence)) | {
             "n_players": n_players,
-            "evidence": np.array(front, np.uint16),
+            "evidence": np.array(evidence, np.uint16),
             "heat": pool_to_cells(heat_N[session.regions_HW]),
-            "probability": float(seen.probability_C[0]),
+            "probability": float(outputs.probability_C[0]),
             "features": features_2D.flatten().half().numpy(),
             "evaluations": 2,
             "seconds": seconds,
         }
 
-    def _front(self, ready: PreparedImage, held: Row) -> EngineCoroutine[list[int]]:
-        """By the row's curve, or by a new one where another judge or masking has made that."""
-        if held["judge"] != "regions" or held["curve_masking"] != held["masking"]:
-            session = yield from self._begun(ready, held)
-            yield from session.evaluate_full_image(self.masking, held["target"])
-            game = yield from session.open_game(self.masking)
-            order = Attribution(order=list(held["order"]), evaluations=0)
-            curve, _ = yield from session.play(
-                Regions().judge(order, "insertion", game), self.masking
-            )
-            held = held | {"flip": curve["flip"], "log_odds": list(curve["log_odds"])}
-        return select_evidence_players(held)
+    def _find_evidence(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[list[int]]:
+        """Return the players of the evidence, which are read from the order's insertion curve.
 
-    def _of_region(self, ready: PreparedImage, region_HW: Tensor) -> Row:
-        size = {"cells": pool_to_cells(region_HW), "share": float(region_HW.float().mean())}
-        return size | {"outside": self._outside(ready, region_HW)}
+        The curve is computed again if the stored curve comes from another metric or masking.
+        """
+        if order_row["judge"] == "regions" and order_row["curve_masking"] == order_row["masking"]:
+            return select_evidence_players(order_row)
+        session = yield from self._open_target_session(image, order_row)
+        yield from session.evaluate_full_image(self.masking, order_row["target"])
+        game = yield from session.open_game(self.masking)
+        attribution = Attribution(order=list(order_row["order"]), evaluations=0)
+        curve, _ = yield from session.play(
+            Regions().judge(attribution, "insertion", game), self.masking
+        )
+        new_curve = {"flip": curve["flip"], "log_odds": list(curve["log_odds"])}
+        return select_evidence_players(order_row | new_curve)
 
-    def _outside(self, ready: PreparedImage, region_HW: Tensor) -> float | None:
-        """Which share of a region lies outside the object's boxes, None where nobody knows."""
+    def _describe_region(self, image: PreparedImage, region_HW: Tensor) -> Row:
+        """Return the columns `cells`, `share` and `outside` for a region of the image."""
+        return {
+            "cells": pool_to_cells(region_HW),
+            "share": float(region_HW.float().mean()),
+            "outside": self._measure_outside_boxes(image, region_HW),
+        }
+
+    def _measure_outside_boxes(self, image: PreparedImage, region_HW: Tensor) -> float | None:
+        """Return the fraction of a region outside the object's boxes, or None without either."""
         if not isinstance(self.judge, Boxes) or not region_HW.any():
             return None
         try:
-            boxes = read_sample_boxes(ready.sample, self.judge.field)
+            boxes = read_sample_boxes(image.sample, self.judge.field)
             inside_HW = rasterise_boxes(
-                boxes, self.judge.form, ready.sample, self.model.preprocessing
+                boxes, self.judge.form, image.sample, self.model.preprocessing
             )
         except ValueError:
             return None
         return float((region_HW & ~inside_HW).sum() / region_HW.sum())
 
-    def _begun(self, ready: PreparedImage, held: Row) -> EngineCoroutine[ImageSession]:
-        assert ready.regions_HW is not None  # what heat has cut is kept beside the order
+    def _open_target_session(
+        self, image: PreparedImage, order_row: Row
+    ) -> EngineCoroutine[ImageSession]:
+        """Return a session that is prepared for the masking and reads the order's target class."""
+        # Even regions that depend on a heatmap are known here, because the order's row stores them.
+        assert image.regions_HW is not None
         session = ImageSession(
-            self.model, ready.view, ready.regions_HW, ready.sample.key, ready.masking_states
+            self.model, image.view, image.regions_HW, image.sample.key, image.masking_states
         )
-        session.classes = (held["target"],)
+        session.classes = (order_row["target"],)
         yield from session.prepare(self.masking)
         return session
 
 
-@dataclass(frozen=True, kw_only=True)
-class CureWork(EvidenceWork):
-    """Cells of the least that has to be hidden of an image for the model to give its label, none
-    where nothing helps."""
+def select_evidence_players(order_row: Row) -> list[int]:
+    """Take the shortest prefix of an insertion order that is enough for the prediction.
 
-    def _columns(self, ready: PreparedImage, held: Row) -> EngineCoroutine[Row]:
-        session, label = (yield from self._begun(ready, held)), held["label"]
-        _, n_classes = yield from session.evaluate_full_image(self.masking, max(label, 0))
-        if not 0 <= label < n_classes:
-            return {"cure": [], "evaluations": 1}
-        game = yield from session.open_game(self.masking)
-        explained, cost = yield from session.play(CURE.explain(game), self.masking)
-        (found,) = explained.values()
-        cure = list[float]()
-        if found.path is not None and len(found.path) and found.path.top1_C[-1]:
-            hidden_HW = torch.isin(session.regions_HW, torch.tensor(found.order))
-            cure = pool_to_cells(hidden_HW).tolist()
-        return {"cure": cure, "evaluations": 2 + found.evaluations, "seconds": cost.seconds}
+    The prefix must make the target the top class. A model may also predict the target for a blank
+    image, so the log-odds must in addition be halfway from the blank image to the whole image.
 
+    Args:
+        order_row: A row with the columns `order`, `flip` and `log_odds`. The second condition only
+            applies if the curve has a point for every player of the order.
 
-def select_evidence_players(held: Row) -> list[int]:
-    """The players that an order has shown when the target is the prediction and, as a model may say
-    so of a blank image too, half of what lies between that and the whole image is reached."""
-    order, log_odds = list(held["order"]), np.asarray(held["log_odds"] or [], float)
-    shown = max(0, held["flip"] or 0)
-    if len(log_odds) == len(order) + 1:
-        half = (log_odds[0] + log_odds[-1]) / 2
-        shown = max(shown, int((log_odds >= half).argmax()))
-    return order[:shown]
+    Returns:
+        The players of the prefix, the most important first.
+    """
+    order = list(order_row["order"])
+    log_odds_G = np.asarray(order_row["log_odds"] or [], float)
+    n_needed = max(0, order_row["flip"] or 0)
+    if len(log_odds_G) == len(order) + 1:
+        halfway = (log_odds_G[0] + log_odds_G[-1]) / 2
+        n_needed = max(n_needed, int((log_odds_G >= halfway).argmax()))
+    return order[:n_needed]
 
 
-def build_player_mask(ready: PreparedImage, players: list[int]) -> Tensor:
-    """Bool (H, W)."""
-    assert ready.regions_HW is not None
-    return torch.isin(ready.regions_HW, torch.tensor(players, dtype=torch.long))
+def build_player_mask(image: PreparedImage, players: list[int]) -> Tensor:
+    """Mark the pixels that belong to any of the given players.
 
+    Args:
+        image: An image that has been cut into players.
+        players: The indices of the players.
 
-def pool_to_cells(region_HW: Tensor) -> np.ndarray:
-    """The share of each of CELLS x CELLS cells that a region covers, as rows hold it."""
-    return (
-        adaptive_avg_pool2d(region_HW[None].float(), (CELLS_PER_SIDE, CELLS_PER_SIDE))
-        .flatten()
-        .half()
-        .numpy()
-    )
-
-
-def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
-    """Such cells at each pixel, (H, W)."""
-    cells_11cc = torch.tensor(np.asarray(cells_P, np.float32)).view(
-        1, 1, CELLS_PER_SIDE, CELLS_PER_SIDE
-    )
-    return interpolate(cells_11cc, tuple(size), mode="nearest-exact")[0, 0].numpy()
-
-
-def upsample_cells_to_mask(cells_P: Any, size: Sequence[int]) -> np.ndarray:
-    """The pixels of cells that a region has more than a corner of, bool (H, W)."""
-    share_HW = upsample_cells(cells_P, size)
-    return share_HW > share_HW.max() / 4
+    Returns:
+        A boolean mask (H, W).
+    """
+    assert image.regions_HW is not None
+    return torch.isin(image.regions_HW, torch.tensor(players, dtype=torch.long))
 
 
 @lru_cache(maxsize=4)
-def _directions(n: int) -> Tensor:
-    """Random directions (n, FEATURES), the same everywhere."""
-    return torch.randn(n, FEATURES, generator=torch.Generator().manual_seed(SEED))
+def _get_random_projection(n_features: int) -> Tensor:
+    """Return a Gaussian matrix (n_features, PROJECTED_FEATURE_SIZE), the same in every process."""
+    generator = torch.Generator().manual_seed(PROJECTION_SEED)
+    return torch.randn(n_features, PROJECTED_FEATURE_SIZE, generator=generator)

@@ -1,7 +1,7 @@
-"""Images of one prediction whose evidence is alike: to the model, and by where it lies.
+"""Cluster the images of each prediction by the features and the position of their evidence.
 
-Each class is looked at by itself, and of a large one a random part, so that no step compares all
-images with all. `groups` are all candidates, from the whole class down to parts of it.
+Each class is clustered separately, and only a random sample of a large class is used, so no step
+compares all images with each other.
 """
 
 import math
@@ -14,64 +14,89 @@ import pyarrow.compute as pc
 from scipy.cluster.hierarchy import linkage, to_tree
 from scipy.spatial.distance import pdist
 
-MOST = 2000
-"""Images of a class that are compared with one another."""
+MAX_COMPARED_IMAGES = 2000
+"""The largest number of images whose pairwise distances are computed."""
 MIN_GROUP_SIZE = 5
-"""Images that make a group."""
-PART = 0.15
-"""And so large a part of its class: of fewer that are most alike, pictures are next to the same."""
-SMALLER = 0.8
-"""A group is no more than this share of one that it is a part of."""
-PLACE = 0.01
-"""What the place counts beside what the model sees there. More would part the images of a mark that
-moves, and a model that relies on a place sees it."""
+MIN_GROUP_FRACTION = 0.15
+"""A group must hold this fraction of its class. Smaller clusters tend to be near-duplicates."""
+MAX_SUBGROUP_FRACTION = 0.8
+"""A cluster within a group is a further group only if it holds at most this fraction of it."""
+POSITION_WEIGHT = 0.01
+"""The weight of the evidence's position relative to its features. A larger weight would separate
+the images of a moving mark. If a model relies on a position, its features show that anyway."""
 
 
 def find_candidate_groups(rows: pa.Table, seed: int = 0) -> Iterator[list[int]]:
-    """Of rows of evidence, by their numbers."""
-    apart, predicted_n = _apart(rows, seed), np.asarray(rows["prediction"])
-    drawn_n = np.random.default_rng(seed).permutation(len(rows))
-    order_n = np.lexsort(
-        (drawn_n, ~is_misclassified(rows), predicted_n)
-    )  # mistakes are few, and of use
-    seen = rows.select(["features", "cells"]).combine_chunks()
-    for mine_m in np.split(order_n, np.flatnonzero(np.diff(predicted_n[order_n])) + 1):
-        if len(mine_m) >= MIN_GROUP_SIZE:
-            some_m = np.sort(mine_m[:MOST])
-            yield from (some_m[part].tolist() for part in _parts(seen.take(some_m), apart))
+    """Find all sets of images that have the same prediction and similar evidence.
+
+    The groups overlap: they range from a whole class down to small clusters within it.
+
+    Args:
+        rows: The rows of the evidence step.
+        seed: The seed with which a large class is sampled.
+
+    Yields:
+        The row indices of each group, in ascending order.
+    """
+    feature_scale = _measure_distance_between_classes(rows, seed)
+    prediction_n = np.asarray(rows["prediction"])
+    random_rank_n = np.random.default_rng(seed).permutation(len(rows))
+    # Misclassified images come first in their class, because they are rare and informative.
+    sorted_n = np.lexsort((random_rank_n, ~is_misclassified(rows), prediction_n))
+    class_starts = np.flatnonzero(np.diff(prediction_n[sorted_n])) + 1
+    descriptors = rows.select(["features", "cells"]).combine_chunks()
+    for class_indices in np.split(sorted_n, class_starts):
+        if len(class_indices) < MIN_GROUP_SIZE:
+            continue
+        sampled_indices = np.sort(class_indices[:MAX_COMPARED_IMAGES])
+        for cluster in _find_clusters(descriptors.take(sampled_indices), feature_scale):
+            yield sampled_indices[cluster].tolist()
 
 
 def is_misclassified(rows: pa.Table) -> np.ndarray:
-    """Whether each has a label and the model says something else."""
+    """Check for each row whether its prediction differs from its label.
+
+    Args:
+        rows: A table with the columns `label` and `prediction`.
+
+    Returns:
+        One boolean per row. It is False for an image without a label.
+    """
     return np.asarray(pc.fill_null(pc.not_equal(rows["label"], rows["prediction"]), False))
 
 
-def _apart(rows: pa.Table, seed: int) -> float:
-    """How far what the model sees of evidence for different classes lies apart: the median."""
-    some = rows.take(np.random.default_rng(seed).permutation(len(rows))[:MOST])
-    predicted_n = np.asarray(some["prediction"])
-    other = pdist(predicted_n[:, None], "hamming") > 0
-    return float(np.median(pdist(_matrix(some, "features"))[other])) if other.any() else 1.0
+def _measure_distance_between_classes(rows: pa.Table, seed: int) -> float:
+    """Return the median feature distance of images with different predictions, or 1 if none."""
+    sample = rows.take(np.random.default_rng(seed).permutation(len(rows))[:MAX_COMPARED_IMAGES])
+    prediction_n = np.asarray(sample["prediction"])
+    pair_differs = pdist(prediction_n[:, None], "hamming") > 0
+    if not pair_differs.any():
+        return 1.0
+    return float(np.median(pdist(_read_unit_vectors(sample, "features"))[pair_differs]))
 
 
-def _parts(rows: pa.Table, apart: float) -> Iterator[list[int]]:
-    """All rows, and the parts into which Ward's method (J. Am. Stat. Assoc. 1963) takes them."""
-    seen_nD = _matrix(rows, "features") / apart
-    place_nD = _matrix(rows, "cells") * math.sqrt(PLACE / 2)
-    least = max(MIN_GROUP_SIZE, PART * len(rows))
-    tree: Any = to_tree(linkage(np.hstack([seen_nD, place_nD]), "ward"))
-    left = [(tree, math.inf)]
-    while left:
-        part, above = left.pop()
-        if part.count < least:
+def _find_clusters(rows: pa.Table, feature_scale: float) -> Iterator[list[int]]:
+    """Yield the indices of all rows, then of each large enough cluster among them.
+
+    The clusters are those of Ward's method (J. Am. Stat. Assoc. 1963).
+    """
+    features_nD = _read_unit_vectors(rows, "features") / feature_scale
+    positions_nD = _read_unit_vectors(rows, "cells") * math.sqrt(POSITION_WEIGHT / 2)
+    min_size = max(MIN_GROUP_SIZE, MIN_GROUP_FRACTION * len(rows))
+    root: Any = to_tree(linkage(np.hstack([features_nD, positions_nD]), "ward"))
+    pending = [(root, math.inf)]
+    while pending:
+        cluster, enclosing_group_size = pending.pop()
+        if cluster.count < min_size:
             continue
-        if part.count <= SMALLER * above:
-            above = part.count
-            yield sorted(part.pre_order())
-        left += [(part.get_left(), above), (part.get_right(), above)]
+        if cluster.count <= MAX_SUBGROUP_FRACTION * enclosing_group_size:
+            enclosing_group_size = cluster.count
+            yield sorted(cluster.pre_order())
+        pending.append((cluster.get_left(), enclosing_group_size))
+        pending.append((cluster.get_right(), enclosing_group_size))
 
 
-def _matrix(rows: pa.Table, column: str) -> np.ndarray:
-    """Lists of equal length, as vectors of length 1."""
+def _read_unit_vectors(rows: pa.Table, column: str) -> np.ndarray:
+    """Return a column of equally long lists as a matrix whose rows have the Euclidean norm 1."""
     values_nD = np.asarray(rows[column].combine_chunks().flatten(), float).reshape(len(rows), -1)
     return values_nD / np.linalg.norm(values_nD, axis=1, keepdims=True).clip(1e-9)

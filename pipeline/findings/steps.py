@@ -1,13 +1,15 @@
-"""From orders to findings: evidence, trials of groups, the images of what has passed, and cures.
+"""Run the four steps in turn: evidence, trials, census and cures.
 
-Each step is a run of its own, whose rows stay. What workers need to know lies in files that are
-named by their content, so rows of other groups are never taken for these.
+Each step is a run of its own, whose rows are kept. The input of a step is written to files that are
+named by a hash of their content. That name enters the step's fingerprint, so rows about other
+groups are never mistaken for rows about the current groups.
 """
 
 import hashlib
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -22,6 +24,7 @@ from pipeline.findings.rows import (
     MANIFEST_PATH,
     ROWS_VERSION,
     STEP_DESCRIPTIONS,
+    Group,
     ImageRecord,
     encode_cells,
 )
@@ -29,150 +32,236 @@ from pipeline.statistics.bootstrap import hash_unit
 from pipeline.storage import RunDir, rewrite
 
 MAX_TEST_IMAGES = 120
-"""Of as many classes as there are, which cues are tried on."""
-CURED = 8
-"""Mistakes of each finding for which a cure is searched."""
+"""The size of the pool of test images, which is drawn from as many classes as possible."""
+MAX_CURES_PER_FINDING = 8
+"""The number of a finding's misclassified images for which a cure is searched."""
+
+ComputeRows = Callable[[Mapping[str, Any], str], str]
+"""A function that takes a step's settings and description, computes all of its rows, and returns
+their fingerprint."""
 
 
 def run_steps(
     run: RunDir,
-    asked: Mapping[str, Any],
-    settings: Mapping[str, Any],
-    complete: Callable[[Mapping[str, Any], str], str],
+    evaluation: Mapping[str, Any],
+    compute_rows: ComputeRows,
+    *,
+    images_per_group: int,
+    max_groups: int,
+    confidence: float,
 ) -> None:
-    """All steps, of the run that was `asked` for, by the job's `settings`. `complete` says what
-    a step is for, has its rows computed and returns their address."""
+    """Compute the missing rows of all steps, and write the manifest that `load_findings` reads.
 
-    def among(places: Iterable[Sequence[Any]], **step: Any) -> str:
-        chosen: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
-        chosen["keys"] = run.location(_listed(run, places))
-        (name,) = step
-        return complete(
-            {**asked, **step, "dataset": asked["dataset"] | chosen}, STEP_DESCRIPTIONS[name]
-        )
+    A step is skipped if the step before it leaves nothing to do. Finally, the rows of trials that
+    the new trials replace are deleted.
 
-    def described(some: Sequence[Mapping[str, Any]]) -> str:
-        images = _listed(run, [*others, *(image for one in some for image in one["tried"])])
-        some = [{**one, "members": None} for one in some]
-        return _kept(run, json.dumps({"groups": some, "others": others, "images": images}), "json")
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        evaluation: The settings of the evaluation whose orders are used, with one method and with
+            `boxes`. The workers build their components from them.
+        compute_rows: The function that has the workers compute the rows of one step.
+        images_per_group: The largest number of a group's images that cues are fitted to.
+        max_groups: The largest number of groups to try. Large groups are tried first.
+        confidence: The confidence level of the findings' intervals.
+    """
+    runner = _StepRunner(run, evaluation, compute_rows)
+    manifest: dict[str, Any] = {"version": ROWS_VERSION}
+    manifest["evidence"] = compute_rows(evaluation, STEP_DESCRIPTIONS["evidence"])
+    manifest["gone"] = _list_removed_images(run, evaluation)
+    evidence = read_step_rows(run, manifest, "evidence")
+    evidence = evidence.sort_by([("shard", "ascending"), ("key", "ascending")])
+    images = _build_image_records(evidence)
+    test_pool = _select_test_images(images)
 
-    noted: dict[str, Any] = {
-        "version": ROWS_VERSION,
-        "evidence": complete(asked, STEP_DESCRIPTIONS["evidence"]),
-    }
-    noted["gone"] = _gone(run, asked)
-    rows = read_step_rows(run, noted, "evidence").sort_by(
-        [("shard", "ascending"), ("key", "ascending")]
-    )
-    images = _noted(rows)
-    others = _select_test_images(images)
-    every, most = _groups(rows, images, others, settings["images"]), settings["groups"]
-    noted |= {"groups": every[:most], "untried": len(every[most:])}
-    noted["classes"] = len(pc.unique(rows["prediction"]))
-    if noted["groups"]:
-        first = (one["tried"][0] for one in noted["groups"])
-        noted["trials"] = among(first, trials=described(noted["groups"]))
-    trials = read_step_rows(run, noted, "trials")
-    if passed := verdicts.select_significant_cues(
-        noted["groups"], trials, noted["classes"], settings["confidence"]
-    ):
-        predicted = {one.group["predicted"] for one in passed}
-        file = described([{**one.group, "cue": one.cue_kind} for one in passed])
-        noted["census"] = among((one for one in images if one.prediction in predicted), census=file)
-        findings = verdicts.attach_images(
-            passed, *(read_step_rows(run, noted, s) for s in ("census", "cures"))
-        )
-        if wrong := [image for one in findings for image in one.misclassified_images[:CURED]]:
-            noted["cures"] = among(((one["shard"], one["key"]) for one in wrong), cures=True)
-    run.write(run.path(MANIFEST_PATH), json.dumps(noted).encode())
-    _drop_earlier(run, asked, noted)
+    all_groups = _build_groups(evidence, images, test_pool, images_per_group)
+    groups = all_groups[:max_groups]
+    n_classes = len(pc.unique(evidence["prediction"]))
+    manifest |= {"groups": groups, "untried": len(all_groups) - len(groups), "classes": n_classes}
+    if groups:
+        first_images = [group["tried"][0] for group in groups]
+        step_file = _write_step_file(run, groups, test_pool)
+        manifest["trials"] = runner.run_step("trials", step_file, first_images)
+
+    trials = read_step_rows(run, manifest, "trials")
+    findings = verdicts.select_significant_cues(groups, trials, n_classes, confidence)
+    if findings:
+        classes = {finding.group["predicted"] for finding in findings}
+        candidates = [image for image in images if image.prediction in classes]
+        cue_groups = [{**finding.group, "cue": finding.cue_kind} for finding in findings]
+        step_file = _write_step_file(run, cue_groups, test_pool)
+        manifest["census"] = runner.run_step("census", step_file, candidates)
+        mistakes = _select_images_to_cure(findings, read_step_rows(run, manifest, "census"))
+        if mistakes:
+            manifest["cures"] = runner.run_step("cures", True, mistakes)
+
+    run.write(run.path(MANIFEST_PATH), json.dumps(manifest).encode())
+    _discard_replaced_rows(run, evaluation, manifest)
 
 
-def read_step_rows(run: RunDir, noted: Mapping[str, Any], step: str) -> pa.Table:
-    """Good rows of a step, by the address that is noted; none where it was not taken."""
-    if step not in noted:
+def read_step_rows(run: RunDir, manifest: Mapping[str, Any], step: str) -> pa.Table:
+    """Read the successful rows of one step, without the images that have left the dataset.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        manifest: The content of the file `MANIFEST_PATH`.
+        step: A key of `STEP_DESCRIPTIONS`.
+
+    Returns:
+        The rows. The table is empty if the step did not run.
+    """
+    if step not in manifest:
         return run.kind.schema.empty_table()
-    rows = run.read(fingerprint=noted[step], status="ok")
-    if gone := noted.get("gone"):
-        return rows.filter(pc.invert(pc.is_in(_places(rows), pa.array(gone))))
-    return rows
+    rows = run.read(fingerprint=manifest[step], status="ok")
+    removed_images = manifest.get("gone")
+    if not removed_images:
+        return rows
+    return rows.filter(pc.invert(pc.is_in(_format_image_ids(rows), pa.array(removed_images))))
 
 
-def _places(rows: pa.Table) -> pa.ChunkedArray:
+@dataclass(frozen=True)
+class _StepRunner:
+    """A helper that runs a step on selected images. See `run_steps` for the attributes."""
+
+    run: RunDir
+    evaluation: Mapping[str, Any]
+    compute_rows: ComputeRows
+
+    def run_step(self, step: str, value: str | bool, images: Iterable[Sequence[Any]]) -> str:
+        """Compute a step's rows and return their fingerprint.
+
+        Args:
+            step: The name of the step, which is also the setting that selects it in `build`.
+            value: The value of that setting: the step's JSON file, or True if it has none.
+            images: The images to process. Each starts with its shard and key.
+        """
+        # The list of keys replaces every other way to select images.
+        selection: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
+        selection["keys"] = self.run.location(_write_key_list(self.run, images))
+        dataset = self.evaluation["dataset"] | selection
+        settings = {**self.evaluation, step: value, "dataset": dataset}
+        return self.compute_rows(settings, STEP_DESCRIPTIONS[step])
+
+
+def _format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
+    """Join the shard and the key of each row with a tab."""
     return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")
 
 
-def _gone(run: RunDir, asked: Mapping[str, Any]) -> list[str]:
-    """Images that have rows and are asked for no longer."""
-    chosen = {f"{ref.shard}\t{ref.key}" for ref in build_dataset(asked).index()}
-    return sorted(set(_places(run.read(["shard", "key"])).to_pylist()) - chosen)
+def _list_removed_images(run: RunDir, evaluation: Mapping[str, Any]) -> list[str]:
+    """Return the IDs of the images that have rows but are no longer in the selected dataset."""
+    current = {f"{ref.shard}\t{ref.key}" for ref in build_dataset(evaluation).index()}
+    stored = set(_format_image_ids(run.read(["shard", "key"])).to_pylist())
+    return sorted(stored - current)
 
 
-def _drop_earlier(run: RunDir, asked: Mapping[str, Any], noted: Mapping[str, Any]) -> None:
-    """Rows about groups that these have replaced."""
-    earlier = {
-        address
-        for made in run.read_all_metadata()
-        if {"trials", "census"} & made["config"].keys()
-        and all(made["config"][name] == asked[name] for name in ("model", "methods"))
-        for address in made["fingerprints"].values()
-    } - {noted.get(step) for step in STEP_DESCRIPTIONS}
-    if earlier:
-        rewrite.discard_rows(run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), [*earlier]))
-
-
-def _noted(rows: pa.Table) -> list[ImageRecord]:
-    columns = (rows[name].to_pylist() for name in ImageRecord._fields[:-1])
-    cells = map(encode_cells, rows["cells"].to_numpy())
-    return [ImageRecord(*one) for one in zip(*columns, cells, strict=True)]
-
-
-def _groups(
-    rows: pa.Table, images: Sequence[ImageRecord], others: Sequence[ImageRecord], tried: int
-) -> list[dict[str, Any]]:
-    """What workers and the report need to know of groups, the largest first; so many images of each
-    are `tried`, the first of which no other group has as its first."""
-    predicted_n = np.asarray(rows["prediction"])
-    of_images, of_mistakes = Counter(predicted_n), Counter(predicted_n[is_misclassified(rows)])
-    noted, taken, names = list[dict[str, Any]](), set[ImageRecord](), Counter[str]()
-    for members in sorted(
-        find_candidate_groups(rows), key=len
-    ):  # the smallest have least to choose from
-        mine = sorted((images[i] for i in members), key=lambda one: hash_unit(one.shard, one.key))
-        first = next(one for one in mine if one not in taken)
-        if sum(one.prediction != first.prediction for one in others) < MIN_GROUP_SIZE:
-            continue
-        taken.add(first)
-        name = f"{first.prediction}/{first.key}"
-        names[name] += 1  # shards may have the same keys
-        group = {
-            "name": name if names[name] == 1 else f"{name} ({names[name]})",
-            "predicted": first.prediction,
-            "of_images": of_images[first.prediction],
-            "of_mistakes": of_mistakes[first.prediction],
-            "members": members,
-            "tried": [first, *(one for one in mine if one != first)][:tried],
-        }
-        noted.append(group)
-    return noted[::-1]
+def _build_image_records(evidence: pa.Table) -> list[ImageRecord]:
+    """Return one record for each row of the evidence step."""
+    columns = [evidence[name].to_pylist() for name in ("shard", "key", "content", "prediction")]
+    cells = map(encode_cells, evidence["cells"].to_numpy())
+    return [ImageRecord(*values) for values in zip(*columns, cells, strict=True)]
 
 
 def _select_test_images(images: Sequence[ImageRecord]) -> list[ImageRecord]:
-    """Photographs of each class in turn, until there are enough."""
-    turns, ranked = Counter[int](), list[tuple[int, ImageRecord]]()
-    for one in sorted(images, key=lambda one: hash_unit(one.shard, one.key, one.prediction)):
-        turns[one.prediction] += 1
-        ranked.append((turns[one.prediction], one))
-    return [one for _, one in sorted(ranked, key=lambda pair: pair[0])[:MAX_TEST_IMAGES]]
+    """Draw the pool of test images reproducibly, taking one image of each prediction in turn."""
+    shuffled = sorted(images, key=lambda image: hash_unit(image.shard, image.key, image.prediction))
+    class_counts = Counter[int]()
+    images_with_turn: list[tuple[int, ImageRecord]] = []
+    for image in shuffled:
+        class_counts[image.prediction] += 1
+        images_with_turn.append((class_counts[image.prediction], image))
+    images_with_turn.sort(key=lambda pair: pair[0])
+    return [image for _, image in images_with_turn[:MAX_TEST_IMAGES]]
 
 
-def _listed(run: RunDir, images: Iterable[Sequence[Any]]) -> str:
-    return _kept(run, format_key_list(sorted({(shard, key) for shard, key, *_ in images})), "txt")
+def _build_groups(
+    evidence: pa.Table,
+    images: Sequence[ImageRecord],
+    test_pool: Sequence[ImageRecord],
+    images_per_group: int,
+) -> list[Group]:
+    """Cluster the evidence, and return the groups that have enough test images, the largest first.
+
+    Every group gets a different first image, because its trial rows are stored under that image.
+    """
+    prediction_n = np.asarray(evidence["prediction"])
+    images_by_class = Counter(prediction_n)
+    mistakes_by_class = Counter(prediction_n[is_misclassified(evidence)])
+    groups: list[Group] = []
+    used_first_images = set[ImageRecord]()
+    name_counts = Counter[str]()
+    # Small groups choose their first image first, because they have the least choice.
+    for members in sorted(find_candidate_groups(evidence), key=len):
+        shuffled = sorted(
+            (images[index] for index in members),
+            key=lambda image: hash_unit(image.shard, image.key),
+        )
+        first = next(image for image in shuffled if image not in used_first_images)
+        if sum(image.prediction != first.prediction for image in test_pool) < MIN_GROUP_SIZE:
+            continue
+        used_first_images.add(first)
+        name = f"{first.prediction}/{first.key}"
+        name_counts[name] += 1  # Different shards may contain the same key.
+        tried = [first, *(image for image in shuffled if image != first)]
+        groups.append(
+            {
+                "name": name if name_counts[name] == 1 else f"{name} ({name_counts[name]})",
+                "predicted": first.prediction,
+                "of_images": images_by_class[first.prediction],
+                "of_mistakes": mistakes_by_class[first.prediction],
+                "members": members,
+                "tried": tried[:images_per_group],
+            }
+        )
+    return groups[::-1]
 
 
-def _kept(run: RunDir, text: str, extension: str) -> str:
-    """The name of a file of the run directory that holds it."""
-    name = f"findings/{hashlib.sha256(text.encode()).hexdigest()[:16]}.{extension}"
-    if not run.fs.exists(run.path(name)):
-        run.write(run.path(name), text.encode())
-    return name
+def _select_images_to_cure(
+    findings: Sequence[verdicts.Finding], census: pa.Table
+) -> list[tuple[str, str]]:
+    """Return the shard and key of a few misclassified images of each finding."""
+    no_cures = census.schema.empty_table()
+    return [
+        (row["shard"], row["key"])
+        for finding in verdicts.attach_images(findings, census, no_cures)
+        for row in finding.misclassified_images[:MAX_CURES_PER_FINDING]
+    ]
+
+
+def _discard_replaced_rows(
+    run: RunDir, evaluation: Mapping[str, Any], manifest: Mapping[str, Any]
+) -> None:
+    """Delete the trial and census rows of earlier groups of the same model and method."""
+    stored_fingerprints = set[str]()
+    for metadata in run.read_all_metadata():
+        config = metadata["config"]
+        is_about_groups = "trials" in config or "census" in config
+        if is_about_groups and all(config[key] == evaluation[key] for key in ("model", "methods")):
+            stored_fingerprints.update(metadata["fingerprints"].values())
+    replaced = list(stored_fingerprints - {manifest.get(step) for step in STEP_DESCRIPTIONS})
+    if replaced:
+        rewrite.discard_rows(run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), replaced))
+
+
+def _write_step_file(run: RunDir, groups: Sequence[Group], test_pool: Sequence[ImageRecord]) -> str:
+    """Write the input of the trial or census step, and return its path in the run directory."""
+    group_images = [image for group in groups for image in group["tried"]]
+    step = {
+        "groups": [{**group, "members": None} for group in groups],
+        "others": test_pool,
+        "images": _write_key_list(run, [*test_pool, *group_images]),
+    }
+    return _write_hashed_file(run, json.dumps(step), "json")
+
+
+def _write_key_list(run: RunDir, images: Iterable[Sequence[Any]]) -> str:
+    """Write the images as a file for `dataset.keys`, and return its path in the run directory."""
+    image_ids = sorted({(shard, key) for shard, key, *_ in images})
+    return _write_hashed_file(run, format_key_list(image_ids), "txt")
+
+
+def _write_hashed_file(run: RunDir, text: str, extension: str) -> str:
+    """Write text to a file that is named by its hash, and return its path in the run directory."""
+    path = f"findings/{hashlib.sha256(text.encode()).hexdigest()[:16]}.{extension}"
+    if not run.fs.exists(run.path(path)):
+        run.write(run.path(path), text.encode())
+    return path

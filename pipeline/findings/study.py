@@ -1,6 +1,6 @@
-"""STUDY of evidence: what other packages use."""
+"""Load the findings of a run and summarise them. Other packages reach this through `STUDY`."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from pipeline.findings import verdicts
 from pipeline.findings.groups import MIN_GROUP_SIZE
-from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION, STEP_DESCRIPTIONS
+from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
 from pipeline.findings.section import (
     MAX_REPORTED_FINDINGS,
     build_section,
@@ -20,12 +20,38 @@ from pipeline.findings.verdicts import Finding
 from pipeline.report.gallery import RunImageReader
 from pipeline.report.tables import Table, format_interval
 from pipeline.storage import RunDir
-from pipeline.studies import Study, StudySummary
+from pipeline.studies import AggregationOptions, Study, StudySummary
+
+FINDINGS_HEADINGS = (
+    "prediction",
+    "cue",
+    "images",
+    "cue added",
+    "control",
+    "moved",
+    "cue removed",
+    "misclassified",
+)
+FINDINGS_LEGEND = """\
+images: How many of the images with this prediction have the cue.
+cue added: The fraction of images of other classes that get this prediction when the cue is added.
+control: The same fraction after a comparable edit that should have no effect.
+moved: The same fraction when the cue is added at another position.
+cue removed: The fraction of images with the cue that keep this prediction when it is removed.
+misclassified: How many of the images that wrongly get this prediction have the cue."""
 
 
 class StoredFindings(NamedTuple):
-    """What was found, in a line and one by one; how much `evidence` lies `outside` the objects of
-    each class; and photographs, if any are needed."""
+    """The results that `pixel-quorum findings` has left in a run directory.
+
+    Attributes:
+        verdict: A summary for the user, or the reason why nothing could be tested.
+        findings: The findings with their images, the most severe first.
+        evidence: The rows of the evidence step.
+        outside_fractions: The result of `summarise_evidence_outside_boxes`.
+        image_reader: The reader of the run's images and class names. It is None if there are
+            neither findings nor outside fractions.
+    """
 
     verdict: str
     findings: list[Finding]
@@ -34,104 +60,149 @@ class StoredFindings(NamedTuple):
     image_reader: RunImageReader | None
 
 
-def load_findings(run: RunDir, settings: Mapping[str, Any]) -> StoredFindings:
-    """What `jobs.findings` has left in a run directory."""
-    noted, confidence = run.read_optional_json(MANIFEST_PATH, dict), settings["confidence"]
-    rows, tested = (
-        {step: read_step_rows(run, noted, step) for step in STEP_DESCRIPTIONS},
-        list[Finding](),
-    )
-    if noted.get("version", 0) < MIN_TRUSTED_VERSION:  # none where it was stopped
-        verdict = f"Trials are missing or outdated: run {EVIDENCE.job} again"
-    elif not noted["groups"]:
-        verdict = f"Nothing was tried: it takes {MIN_GROUP_SIZE} images of one prediction, and as many others"
-    else:
-        tested = verdicts.select_significant_cues(
-            noted["groups"], rows["trials"], noted["classes"], confidence
-        )
-        cut = len(tested) == verdicts.MAX_FINDINGS
-        tested = verdicts.attach_images(tested, rows["census"], rows["cures"])
-        verdict = (
-            "Marks, colours, places or patterns that bring a prediction along: "
-            f"{len(tested) or 'none'} in {len(noted['groups'])} groups of images"
-        )
-        if cut:
-            verdict += f"; only the {verdicts.MAX_FINDINGS} strongest were followed up"
-        if untried := noted["untried"]:
-            verdict += f"; {untried} smaller groups were not tried (groups=)"
-        if not verdicts.has_enough_test_images(rows["trials"]):
-            verdict = "Too few images to tell a finding from chance: it takes some 20 a class"
-    outside, photographs = (
-        verdicts.summarise_evidence_outside_boxes(rows["evidence"], confidence),
-        None,
-    )
-    if tested or outside:
-        made = {
-            print_: one
-            for one in run.read_all_metadata()
-            for print_ in one["fingerprints"].values()
+def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
+    """Read the rows of all steps, and decide which trials are findings.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        options: The options of the aggregation. Only `confidence` and `plugins` are used.
+
+    Returns:
+        The findings, and the data that is needed to show or export them.
+    """
+    manifest = run.read_optional_json(MANIFEST_PATH, dict)
+    verdict, findings = _decide_findings(run, manifest, options.confidence)
+    evidence = read_step_rows(run, manifest, "evidence")
+    outside_fractions = verdicts.summarise_evidence_outside_boxes(evidence, options.confidence)
+    image_reader = None
+    if findings or outside_fractions:
+        metadata_by_fingerprint = {
+            fingerprint: metadata
+            for metadata in run.read_all_metadata()
+            for fingerprint in metadata["fingerprints"].values()
         }
-        photographs = RunImageReader(noted["evidence"], made, settings.get("plugins", ()))
-    return StoredFindings(verdict, tested, rows["evidence"], outside, photographs)
-
-
-def summarise_findings(run: RunDir, settings: Mapping[str, Any]) -> StudySummary:
-    """What is `opened`, for people."""
-    verdict, found, _, outside, photographs = load_findings(run, settings)
-    name = photographs.format_class if photographs else str
-    records = [{"class": name(one.group["predicted"])} | one.summary for one in found]
-    cells = [
-        [
-            *(record["class"], record["what"], f"{record['images']} of {record['of_images']}"),
-            format_interval(record, "put", ".2f"),
-            *(
-                "-" if record[name] is None else f"{record[name]:.2f}"
-                for name in ("put_control", "moved", "covered")
-            ),
-            f"{record['mistakes']} of {record['of_mistakes']}" if record["of_mistakes"] else "-",
-        ]
-        for record in records
-    ]
-    heads = ["prediction", "rests on", "images", "put on others", "control", "moved", "without it"]
-    tables = {"findings": Table([*heads, "mistakes"], cells, verdict, records)}
-    if outside:
-        records_outside = [{"class": name(one["predicted"])} | one for one in outside]
-        tables["outside"] = Table(
-            ["prediction", "images", "outside"],
-            [
-                [one["class"], str(one["images"]), format_interval(one, "outside", ".2f")]
-                for one in records_outside
-            ],
-            "Share of the evidence outside the objects' boxes",
-            records_outside,
+        image_reader = RunImageReader(
+            manifest["evidence"], metadata_by_fingerprint, options.plugins
         )
+    return StoredFindings(verdict, findings, evidence, outside_fractions, image_reader)
+
+
+def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary:
+    """Present the findings of a run as tables, terminal text and a section of the report.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        options: The options of the aggregation. Only `confidence` and `plugins` are used.
+
+    Returns:
+        The summary, whose rows become findings.parquet.
+    """
+    verdict, findings, _, outside_fractions, image_reader = load_findings(run, options)
+    format_class = image_reader.format_class if image_reader else str
+    records = [
+        {"class": format_class(finding.group["predicted"])} | finding.summary
+        for finding in findings
+    ]
+    cells = [_format_finding(record) for record in records]
+    tables = {"findings": Table(FINDINGS_HEADINGS, cells, verdict, records)}
+    paragraphs = [tables["findings"].to_text(), FINDINGS_LEGEND] if findings else [verdict]
+    if outside_fractions:
+        tables["outside"] = _build_outside_table(outside_fractions, format_class)
+        paragraphs.append(tables["outside"].to_text())
+    reported = findings[:MAX_REPORTED_FINDINGS]
     return StudySummary(
         run=run,
         name="findings",
         rows=records,
-        terminal_text="\n\n".join(
-            table.to_text() if table.rows else verdict for table in tables.values()
-        ),
+        terminal_text="\n\n".join(paragraphs),
         tables=tables,
         build_section=partial(
-            build_section,
-            run,
-            verdict,
-            found[:MAX_REPORTED_FINDINGS],
-            tables.get("outside"),
-            photographs,
+            build_section, run, verdict, reported, tables.get("outside"), image_reader
         ),
-        build_samples=partial(build_tracker_samples, found, photographs),
-        linked_images=[
-            place for one in found[:MAX_REPORTED_FINDINGS] for place in list_linked_images(one)
-        ],
+        build_samples=partial(build_tracker_samples, findings, image_reader),
+        linked_images=[image for finding in reported for image in list_linked_images(finding)],
     )
 
 
 def is_larger_better(
     settings: Mapping[str, Any], column: str, facet: str | None, method: str | None
 ) -> None:
-    """No column is better for being more."""
+    """Return None, because no column of this study measures the quality of a method.
+
+    Args:
+        settings: Unused.
+        column: Unused.
+        facet: Unused.
+        method: Unused.
+    """
+
+
+def _decide_findings(
+    run: RunDir, manifest: Mapping[str, Any], confidence: float
+) -> tuple[str, list[Finding]]:
+    """Return the verdict for the user, and the findings with their images."""
+    # An interrupted command leaves no manifest, and therefore no version.
+    if manifest.get("version", 0) < MIN_TRUSTED_VERSION:
+        return f"The trials are missing or outdated. Run {EVIDENCE.job} again.", []
+    groups = manifest["groups"]
+    if not groups:
+        verdict = (
+            f"Nothing was tested. A test needs at least {MIN_GROUP_SIZE} images with the same "
+            f"prediction and {MIN_GROUP_SIZE} with other predictions, so evaluate more images."
+        )
+        return verdict, []
+    trials = read_step_rows(run, manifest, "trials")
+    significant = verdicts.select_significant_cues(groups, trials, manifest["classes"], confidence)
+    findings = verdicts.attach_images(
+        significant, read_step_rows(run, manifest, "census"), read_step_rows(run, manifest, "cures")
+    )
+    if not verdicts.has_enough_test_images(trials):
+        verdict = (
+            "There are too few images to distinguish a finding from chance. Evaluate at least "
+            "about 20 images per class."
+        )
+        return verdict, findings
+    verdict = (
+        "Cues (marks, colours, positions or patterns) that cause a prediction: "
+        f"{len(findings) or 'none'} found in {len(groups)} groups of similar images."
+    )
+    if len(significant) == verdicts.MAX_FINDINGS:
+        verdict += f" Only the {verdicts.MAX_FINDINGS} strongest cues were examined further."
+    if manifest["untried"]:
+        verdict += (
+            f" {manifest['untried']} smaller groups were not tested. Raise the setting `groups` to "
+            "include them."
+        )
+    return verdict, findings
+
+
+def _format_finding(record: Mapping[str, Any]) -> list[str]:
+    """Return the cells of one finding, in the order of `FINDINGS_HEADINGS`."""
+    rates = [
+        "-" if record[column] is None else f"{record[column]:.2f}"
+        for column in ("put_control", "moved", "covered")
+    ]
+    return [
+        record["class"],
+        record["what"],
+        f"{record['images']} of {record['of_images']}",
+        format_interval(record, "put", ".2f"),
+        *rates,
+        f"{record['mistakes']} of {record['of_mistakes']}" if record["of_mistakes"] else "-",
+    ]
+
+
+def _build_outside_table(
+    outside_fractions: Sequence[dict[str, Any]], format_class: Callable[[int], str]
+) -> Table:
+    """Return the table of the evidence that lies outside the objects' boxes, by class."""
+    records = [{"class": format_class(row["predicted"])} | row for row in outside_fractions]
+    cells = [
+        [record["class"], str(record["images"]), format_interval(record, "outside", ".2f")]
+        for record in records
+    ]
+    title = "Fraction of the pixels behind each prediction that lie outside the object's boxes"
+    return Table(["prediction", "images", "outside"], cells, title, records)
 
 
 STUDY = Study(kind=EVIDENCE, aggregate=summarise_findings, is_more_better=is_larger_better)

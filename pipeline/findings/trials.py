@@ -1,294 +1,219 @@
-"""One group: what its cues do to other photographs. One image: whether it has a cue that does."""
+"""The trial step: add each cue of a group to the test images, and measure what the model does."""
 
-import logging
-from collections.abc import Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
-import torch
 from torch import Tensor
 
 from pipeline.data import Sample, SampleRef
-from pipeline.engine import ForwardCounter, ObjectRows, Request, Task
-from pipeline.engine.device import to_device, to_host
-from pipeline.evaluation.work import PreparedImage
-from pipeline.findings.cues import CUE_TYPES, Cue, ImageBatch, compute_background_colour
-from pipeline.findings.evidence import EvidenceWork, build_player_mask, pool_to_cells
-from pipeline.findings.rows import EVIDENCE, ImageRecord, decode_cells
+from pipeline.engine import Task
+from pipeline.findings.cells import pool_to_cells
+from pipeline.findings.class_probe import ClassProbe
+from pipeline.findings.cues import CUE_TYPES, Cue, ImageBatch
+from pipeline.findings.rows import EVIDENCE, Group
+from pipeline.findings.trial_images import TrialImageLoader, TrialImages
 from pipeline.game.session import EngineCoroutine
-from pipeline.masking import WholeImageProgram, count_image_tokens
-from pipeline.models import Model
-from pipeline.players import View
-from pipeline.report.encoding import encode_rgb_image
+from pipeline.masking import count_image_tokens
 from pipeline.storage import RowKind
 from pipeline.studies.work import KnownRows, RequestedRows, Row, Work
 
-logger = logging.getLogger(__name__)
-
-FIRST = 16
-"""Photographs that every cue is put on."""
-PROMISING = 0.25
-"""The `way` that they have to go for the trial to go on."""
-SHOWN = 4
-"""Composed pictures that a row keeps."""
-
-
-class CueDetector(NamedTuple):
-    """A group's cue. Pictures have it from a likeness of `least` on; `distinct`: by how many
-    standard deviations of others' likeness the group's is greater."""
-
-    cue: Cue
-    least: float
-    distinct: float
+N_SCREENING_IMAGES = 16
+"""Every cue is first added to only this many test images."""
+MIN_SCREENING_EFFECT = 0.25
+"""A trial continues only if the cue has this normalised effect on the screening images."""
+MIN_LOG_ODDS_GAIN = 1e-4
+"""The cue beats its control on an image if its log-odds are higher by more than this."""
+MAX_EXAMPLE_IMAGES = 4
+"""The number of test images that a row stores, with and without the cue, for the report."""
 
 
-class TrialImages(NamedTuple):
-    """The pictures of a group; `others` of other predictions, `said_O`; and further ones, of which
-    controls are made."""
+class PreparedGroup(NamedTuple):
+    """The part of a group's trials that is computed without the model.
 
-    group: ImageBatch
-    others: ImageBatch
-    said_O: Tensor
-    unrelated: ImageBatch
+    Attributes:
+        sample: The group's first image, under whose shard and key the rows are stored.
+        images: The images of the trials.
+        cues: The fitted cue of each kind, or None if the group has no cue of that kind.
+    """
 
-    def cue(self, kind: str) -> Cue | None:
-        """None where they have nothing of this kind in common."""
-        enough = len(self.group) >= CUE_TYPES[kind].min_images
-        return CUE_TYPES[kind].fit(self.group, self.others) if enough else None
-
-    def learnt(self, cue: Cue) -> CueDetector:
-        own, others_O = cue.measure_presence(self.group).median(), cue.measure_presence(self.others)
-        usual = others_O.median()  # some of the others may have it too
-        deviation = 1.4826 * (others_O - usual).abs().median() + 1e-6
-        return CueDetector(cue, float(own + usual) / 2, float((own - usual) / deviation))
-
-
-@dataclass(frozen=True)
-class TrialImageLoader:
-    """The images of trials as `work` reads them; `refs`: by shard and key."""
-
-    work: Work
-    refs: Mapping[tuple[str, str], SampleRef]
-    others: Sequence[ImageRecord]
-
-    def sides(self, group: Mapping[str, Any]) -> TrialImages:
-        """Raises ValueError where too few images can be read."""
-        pictures, said_B = self._others
-        strange_S = (said_B != group["predicted"]).nonzero()[:, 0]
-        if len(strange_S) < 4:
-            raise ValueError("too few images of other predictions can be read")
-        aside = max(2, len(strange_S) // 5)
-        unrelated_U, others_O = strange_S[:aside], strange_S[aside:]
-        own, _ = self._read(group["tried"])
-        return TrialImages(own, pictures[others_O], said_B[others_O], pictures[unrelated_U])
-
-    @cached_property
-    def _others(self) -> tuple[ImageBatch, Tensor]:
-        return self._read(self.others)
-
-    def _read(self, images: Iterable[ImageRecord]) -> tuple[ImageBatch, Tensor]:
-        read = list[tuple[Tensor, Tensor, Tensor]]()
-        for shard, key, _, prediction, cells in images:
-            try:
-                _, image_CHW = self.work.load_image(self.refs[shard, key])
-            except (KeyError, ValueError):
-                logger.warning("%s/%s cannot be read any more: trials do without it", shard, key)
-                continue
-            read.append((image_CHW, torch.tensor(decode_cells(cells)), torch.tensor(prediction)))
-        if not read:
-            raise ValueError("none of the images to be tried can be read")
-        pixels_BCHW, cells_Bcc, said_B = map(torch.stack, zip(*read, strict=True))
-        return ImageBatch(pixels_BCHW, cells_Bcc), said_B
-
-
-@dataclass(frozen=True)
-class ForwardProgram(WholeImageProgram):
-    """What the model makes of each picture (C, H, W): its logits, or its `features`."""
-
-    features: bool = False
-
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        pictures = torch.stack([picture_CHW for piece in pieces for picture_CHW in piece])
-        with torch.inference_mode():
-            shown_BCHW = to_device(pictures, model.device).to(model.dtype)
-            said_BD = (model.encode if self.features else model.logits)(shown_BCHW)
-        spent(len(pictures))
-        return to_host(said_BD.flatten(1).float())
-
-
-@dataclass
-class ClassProbe:
-    """Asks a model about one class in composed pictures, and counts what that costs."""
-
-    model: Model
-    predicted: int
-    cost: Row = field(default_factory=lambda: {"evaluations": 0, "seconds": 0.0})
-
-    def answers(self, pixels_BCHW: Tensor, *, features: bool = False) -> EngineCoroutine[Tensor]:
-        pictures = ObjectRows(list(self._possible(pixels_BCHW)))
-        said, seconds, *_ = yield Request(ForwardProgram(features), pictures)
-        self.cost["evaluations"] += len(pixels_BCHW)
-        self.cost["seconds"] += seconds
-        return torch.stack(list(said))
-
-    def ask(self, pixels_BCHW: Tensor) -> EngineCoroutine[tuple[list[bool], Tensor]]:
-        """Whether the class is the answer, and its log-odds."""
-        logits_BK = yield from self.answers(pixels_BCHW)
-        sure_B = self.model.probabilities(logits_BK.double())[:, self.predicted]
-        return (logits_BK.argmax(1) == self.predicted).tolist(), torch.logit(sure_B, 1e-6)
-
-    def sees(self, pixels_BCHW: Tensor) -> EngineCoroutine[float]:
-        """How far features lie from those of the bare ground: the median."""
-        both_BCHW = torch.cat(
-            [pixels_BCHW, compute_background_colour(pixels_BCHW).expand_as(pixels_BCHW)]
-        )
-        seen_BD, bare_BD = (yield from self.answers(both_BCHW, features=True)).chunk(2)
-        return float((seen_BD - bare_BD).norm(dim=1).median())
-
-    def photographs(self, pixels_BCHW: Tensor) -> list[str]:
-        views = (View(one, self.model.preprocessing) for one in self._possible(pixels_BCHW))
-        return [encode_rgb_image(view.pixels_HWC / 255) for view in views]
-
-    def _possible(self, pixels_BCHW: Tensor) -> Tensor:
-        return pixels_BCHW.clamp(self.model.normalise(0), self.model.normalise(1))
-
-
-def run_trial(
-    asker: ClassProbe, sides: TrialImages, cue: Cue, own: float, plain: float
-) -> EngineCoroutine[Row]:
-    """Columns of a cue, as `rows` describes them; `own` and `plain`: mean log-odds of the group's
-    pictures and of the first others."""
-    _, first_B = yield from asker.ask(cue.add_to(sides.others[:FIRST]))
-    row: Row = {"way": _way(first_B, plain, own)}
-    if row["way"] < PROMISING:
-        return row
-    learnt, group = sides.learnt(cue), sides.group
-    lacking_O = cue.measure_presence(sides.others) < learnt.least
-    if not lacking_O.any():
-        return row
-    others, control = (
-        sides.others[lacking_O],
-        cue.build_control(group, sides.unrelated, sides.others),
-    )
-    put_BCHW, moved = cue.add_to(others), cue.build_displaced_cue()
-    plain = float((yield from asker.ask(others.pixels_BCHW))[1].mean())
-    row["put"], put_B = yield from asker.ask(put_BCHW)
-    row["way"] = _way(put_B, plain, own)
-    if not any(row["put"]):
-        return row
-    row["put_control"], control_B = yield from asker.ask(control.add_to(others))
-    row["covered"], _ = yield from asker.ask(cue.remove_from(group))
-    row["covered_control"], _ = yield from asker.ask(cue.remove_control_from(group, control))
-    if moved is not None:
-        row["moved"], _ = yield from asker.ask(moved.add_to(others))
-    if (beside_ICHW := cue.erase_with_margin(group)) is not None:
-        usual = yield from asker.sees(others.pixels_BCHW[:FIRST])
-        row["beside"] = ((yield from asker.sees(beside_ICHW)) + 1e-9) / (usual + 1e-9)
-    turned, region_HW = np.flatnonzero(row["put"])[:SHOWN], cue.locate(group[:1])[0]
-    return row | {
-        "way_control": _way(control_B, plain, own),
-        "distinct": learnt.distinct,
-        "alone": asker.photographs(cue.render_alone(group))[0],
-        "raised": int((put_B > control_B + 1e-4).sum()),
-        "shown": asker.photographs(put_BCHW[turned]),
-        "shown_before": asker.photographs(others.pixels_BCHW[turned]),
-        "said_before": sides.said_O[lacking_O][turned].tolist(),
-        "cells": pool_to_cells(region_HW),
-        "share": float(region_HW.float().mean()),
-    }
-
-
-def _way(log_odds_B: Tensor, plain: float, own: float) -> float:
-    return (float(log_odds_B.mean()) - plain) / max(own - plain, 1e-3)
-
-
-Read = tuple[Sample, TrialImages, dict[str, Cue | None]]
+    sample: Sample
+    images: TrialImages
+    cues: dict[str, Cue | None]
 
 
 @dataclass(frozen=True, kw_only=True)
 class TrialWork(Work):
-    """A row for each group and kind of cue, at the first of the group's images.
+    """The work that computes one row for each group and kind of cue.
 
-    `groups`: by that image's shard and key; `names`: columns that are the same in all rows.
+    Workers are given images, not groups, so each group is represented by its first image.
+
+    Attributes:
+        groups: The groups, by the shard and key of their first image.
+        image_loader: The reader of the groups' images and of the test images.
+        constant_columns: The columns that have the same value in all rows.
     """
 
     kind: ClassVar[RowKind] = EVIDENCE
-    groups: Mapping[tuple[str, str], Mapping[str, Any]]
+    groups: Mapping[tuple[str, str], Group]
     image_loader: TrialImageLoader
     constant_columns: Mapping[str, Any]
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        return [(name, kind) for name in self.fingerprints for kind in CUE_TYPES]
+        """One row for each method and kind of cue."""
+        return [(name, cue_kind) for name in self.fingerprints for cue_kind in CUE_TYPES]
 
     def check_settings(self) -> None:
-        """The model has been asked about these images before."""
+        """Do nothing, because the evidence step has already run the model on these images."""
 
-    def estimate_forwards(self, wanted: RequestedRows, known: Container[Any]) -> int:
-        """Those without which nobody knows whether there is more to ask."""
-        return FIRST * (2 + len(wanted))
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Count the screening only, because its result decides whether a trial continues."""
+        return N_SCREENING_IMAGES * (2 + len(requested))
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """As if all pictures were asked for at once: each group under way holds them in memory."""
-        return len(self.image_loader.others), count_image_tokens(self.model)
+        """Report the whole test pool as one request, since each active group holds it in memory."""
+        return len(self.image_loader.test_pool), count_image_tokens(self.model)
 
-    def build_row(self, shard: str, key: str, name: str, facet: str) -> Row:
+    def build_row(self, shard: str, key: str, method_name: str, facet: str) -> Row:
+        """Start the row of one group. The facet is the kind of cue."""
         group = self.groups[shard, key]
-        said = {"prediction": group["predicted"], "finding": group["name"], "method": name}
-        place = {"dataset": self.data.name, "shard": shard, "key": key, "objective": facet}
-        return place | said | {**self.constant_columns, "fingerprint": self.fingerprints[name]}
+        return {
+            "dataset": self.data.name,
+            "shard": shard,
+            "key": key,
+            "objective": facet,
+            "prediction": group["predicted"],
+            "finding": group["name"],
+            "method": method_name,
+            **self.constant_columns,
+            "fingerprint": self.fingerprints[method_name],
+        }
 
-    def prepare_image(self, ref: SampleRef, wanted: RequestedRows, known: KnownRows) -> Read:
-        sides = self.image_loader.sides(self.groups[ref.shard, ref.key])
-        return self.read_sample(ref), sides, {kind: sides.cue(kind) for _, kind in wanted}
+    def prepare_image(
+        self, ref: SampleRef, requested: RequestedRows, known: KnownRows
+    ) -> PreparedGroup:
+        """Read the images of the group that `ref` represents, and fit the requested cues."""
+        images = self.image_loader.load(self.groups[ref.shard, ref.key])
+        sample = self.read_sample(ref)
+        cues = {cue_kind: images.fit_cue(cue_kind) for _, cue_kind in requested}
+        return PreparedGroup(sample, images, cues)
 
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
+        """Read a sample exactly as the evidence step does, so that its `content` is the same."""
         return self.image_loader.work.read_sample(ref)
 
-    def compute_rows(self, ready: Read, wanted: RequestedRows, known: KnownRows) -> Task:
-        sample, sides, cues = ready
-        where, rows = (sample.shard, sample.key), list[Row]()
-        asker = ClassProbe(self.model, self.groups[where]["predicted"])
+    def compute_rows(
+        self, image: PreparedGroup, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Run the trial of each requested cue. An error fails all rows of the group."""
+        sample, images, cues = image
+        target = self.groups[sample.shard, sample.key]["predicted"]
+        probe = ClassProbe(self.model, target)
+        rows: list[Row] = []
         try:
-            own = float((yield from asker.ask(sides.group.pixels_BCHW))[1].mean())
-            plain = float((yield from asker.ask(sides.others.pixels_BCHW[:FIRST]))[1].mean())
-            for name, kind in wanted:
-                row = self.build_row(*where, name, kind) | {"content": sample.content, "way": 0.0}
-                if (cue := cues[kind]) is not None:
-                    row |= yield from run_trial(asker, sides, cue, own, plain)
-                rows.append(row | asker.cost | {"status": "ok"})
-                asker = ClassProbe(self.model, asker.predicted)
+            group_log_odds = yield from probe.measure_mean_log_odds(images.group.pixels_BCHW)
+            screening_log_odds = yield from probe.measure_mean_log_odds(
+                images.test_images.pixels_BCHW[:N_SCREENING_IMAGES]
+            )
+            for method_name, cue_kind in requested:
+                row = self.build_row(sample.shard, sample.key, method_name, cue_kind)
+                row |= {"content": sample.content, "way": 0.0}
+                cue = cues[cue_kind]
+                if cue is not None:
+                    row |= yield from run_trial(
+                        probe, images, cue, group_log_odds, screening_log_odds
+                    )
+                rows.append(row | probe.cost | {"status": "ok"})
+                probe = ClassProbe(self.model, target)  # Each row counts its own cost.
         except Exception as error:
-            return self.build_failed_rows(*where, wanted, error, content=sample.content)
+            return self.build_failed_rows(
+                sample.shard, sample.key, requested, error, content=sample.content
+            )
         return rows
 
 
-@dataclass(frozen=True, kw_only=True)
-class CensusWork(EvidenceWork):
-    """Of `groups`, each with the kind of its `cue`, the first that is of an image's prediction and
-    whose cue it has; where that lies, and what the model says `without` it."""
+def run_trial(
+    probe: ClassProbe,
+    images: TrialImages,
+    cue: Cue,
+    group_log_odds: float,
+    screening_log_odds: float,
+) -> EngineCoroutine[Row]:
+    """Measure whether adding a cue to the test images makes the model predict the group's class.
 
-    groups: Sequence[Mapping[str, Any]]
-    image_loader: TrialImageLoader
-    _learnt: dict[str, CueDetector | None] = field(default_factory=dict)
+    The trial ends early if the cue has little effect on the screening images, if all test images
+    have the cue already, or if it changes no prediction.
 
-    def _columns(self, ready: PreparedImage, held: Row) -> EngineCoroutine[Row]:
-        evidence_HW = build_player_mask(ready, (yield from self._front(ready, held)))
-        cells_cc = torch.tensor(decode_cells(pool_to_cells(evidence_HW)))
-        picture = ImageBatch(ready.view.image_CHW[None], cells_cc[None])
-        for group in self.groups:
-            if group["predicted"] != held["prediction"]:
-                continue
-            if group["name"] not in self._learnt:
-                sides = self.image_loader.sides(group)
-                cue = sides.cue(group["cue"])
-                self._learnt[group["name"]] = sides.learnt(cue) if cue else None
-            learnt = self._learnt[group["name"]]
-            if learnt is not None and learnt.cue.measure_presence(picture) >= learnt.least:
-                asker = ClassProbe(self.model, group["predicted"])
-                logits_1K = yield from asker.answers(learnt.cue.remove_from(picture))
-                said = {"finding": group["name"], "without": int(logits_1K.argmax())}
-                return said | self._of_region(ready, learnt.cue.locate(picture)[0]) | asker.cost
-        return {"evaluations": 0}
+    Args:
+        probe: The probe of the group's class.
+        images: The images of the group's trials.
+        cue: The cue to try.
+        group_log_odds: The mean log-odds of the class in the group's images.
+        screening_log_odds: The mean log-odds of the class in the unchanged screening images.
+
+    Returns:
+        The trial's columns, which `rows.SCHEMA` describes. A trial that ends early has only `way`
+        and possibly `put`.
+    """
+    _, screened_B = yield from probe.classify(cue.add_to(images.test_images[:N_SCREENING_IMAGES]))
+    row: Row = {"way": _normalise_effect(screened_B, screening_log_odds, group_log_odds)}
+    if row["way"] < MIN_SCREENING_EFFECT:
+        return row
+
+    detector = images.fit_detector(cue)
+    lacks_cue_O = cue.measure_presence(images.test_images) < detector.threshold
+    if not lacks_cue_O.any():
+        return row
+    test_images = images.test_images[lacks_cue_O]
+    with_cue_BCHW = cue.add_to(test_images)
+    test_log_odds = yield from probe.measure_mean_log_odds(test_images.pixels_BCHW)
+    row["put"], with_cue_B = yield from probe.classify(with_cue_BCHW)
+    row["way"] = _normalise_effect(with_cue_B, test_log_odds, group_log_odds)
+    if not any(row["put"]):
+        return row
+
+    control = cue.build_control(images.group, images.unrelated, images.test_images)
+    row["put_control"], with_control_B = yield from probe.classify(control.add_to(test_images))
+    row["way_control"] = _normalise_effect(with_control_B, test_log_odds, group_log_odds)
+    row["raised"] = int((with_cue_B > with_control_B + MIN_LOG_ODDS_GAIN).sum())
+    row["distinct"] = detector.distinctness
+    row |= yield from _run_follow_up_tests(probe, cue, control, images.group, test_images)
+
+    examples = np.flatnonzero(row["put"])[:MAX_EXAMPLE_IMAGES]
+    region_HW = cue.locate(images.group[:1])[0]
+    return row | {
+        "alone": probe.encode_for_report(cue.render_alone(images.group))[0],
+        "shown": probe.encode_for_report(with_cue_BCHW[examples]),
+        "shown_before": probe.encode_for_report(test_images.pixels_BCHW[examples]),
+        "said_before": images.test_predictions_O[lacks_cue_O][examples].tolist(),
+        "cells": pool_to_cells(region_HW),
+        "share": float(region_HW.float().mean()),
+    }
+
+
+def _run_follow_up_tests(
+    probe: ClassProbe, cue: Cue, control: Cue, group: ImageBatch, test_images: ImageBatch
+) -> EngineCoroutine[Row]:
+    """Test removing the cue, moving it, and whether the model sees anything else in the group."""
+    columns: Row = {}
+    columns["covered"], _ = yield from probe.classify(cue.remove_from(group))
+    control_removed_ICHW = cue.remove_control_from(group, control)
+    columns["covered_control"], _ = yield from probe.classify(control_removed_ICHW)
+    displaced_cue = cue.build_displaced_cue()
+    if displaced_cue is not None:
+        columns["moved"], _ = yield from probe.classify(displaced_cue.add_to(test_images))
+    erased_ICHW = cue.erase_with_margin(group)
+    if erased_ICHW is not None:
+        screening_BCHW = test_images.pixels_BCHW[:N_SCREENING_IMAGES]
+        usual_content = yield from probe.measure_content(screening_BCHW)
+        remaining_content = yield from probe.measure_content(erased_ICHW)
+        columns["beside"] = (remaining_content + 1e-9) / (usual_content + 1e-9)
+    return columns
+
+
+def _normalise_effect(log_odds_B: Tensor, test_log_odds: float, group_log_odds: float) -> float:
+    """Place the mean log-odds on a scale from the unchanged test images (0) to the group (1)."""
+    return (float(log_odds_B.mean()) - test_log_odds) / max(group_log_odds - test_log_odds, 1e-3)

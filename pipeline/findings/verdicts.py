@@ -1,4 +1,4 @@
-"""Which trials are findings, and what there is to say of each."""
+"""Decide which trials are findings, and compute the numbers that are reported for each."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -13,34 +13,53 @@ from scipy.stats import binom
 
 from pipeline.findings.cues import CUE_TYPES
 from pipeline.findings.groups import MIN_GROUP_SIZE
-from pipeline.findings.rows import CELLS_PER_SIDE, OUTCOME_COLUMNS
+from pipeline.findings.rows import CELLS_PER_SIDE, OUTCOME_COLUMNS, Group
 from pipeline.statistics.bootstrap import hash_unit
 from pipeline.statistics.certainty import estimate_mean, estimate_proportion
 from pipeline.statistics.paired import apply_holm_correction
 
 Row = Mapping[str, Any]
-SURE = 0.05
-"""Chance that among all trials one is a finding although its control does as much."""
-AHEAD = 0.5
-"""The part of the `way` by which a finding outdoes its control."""
-TIMES, AHEAD_OF_MANY = 8, 0.3
-"""Among many classes less of it will do, where so many times more photographs turn than by chance,
-and surely twice as many as by the control."""
-BESIDE = (0.35, 0.5)
-"""Where the model sees less than the first `beside` a cue, the cue is the object; up to the second
-it may be, and counts for less."""
+
+FAMILYWISE_ALPHA = 0.05
+"""The probability that any trial becomes a finding although its control has the same effect."""
+MIN_EFFECT_OVER_CONTROL = 0.5
+"""The normalised effect of a finding must exceed that of its control by this much."""
+MIN_EFFECT_WITH_MANY_FLIPS = 0.3
+"""This lower limit applies if the cue flips many predictions: `MANY_FLIPS_OVER_CHANCE` times the
+rate of chance, and significantly more than twice the rate of the control. That is only possible
+when there are many classes."""
+MANY_FLIPS_OVER_CHANCE = 8
+MIN_REMAINING_CONTENT = 0.35
+"""If the model sees less than this in the images without the cue, the cue is the object itself."""
+FULL_REMAINING_CONTENT = 0.5
+"""Below this remaining content the cue may be the object, so its effect is scaled down."""
 MAX_FINDINGS = 50
-"""Findings, at most: workers keep the cue of each in memory."""
+"""The number is limited because workers keep the cue of every finding in memory."""
+MAX_COMPACT_REGION_STD = 0.18
+"""A region with a larger spread along both axes, relative to the side, has no single location."""
+_LOCATION_NAMES = (
+    ("in the upper left", "at the top", "in the upper right"),
+    ("on the left", "in the middle", "on the right"),
+    ("in the lower left", "at the bottom", "in the lower right"),
+)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """A group and the `row` of one cue's trial. `ahead`: of its control, in parts of the way; `p`:
-    of the claim that the control does as much, corrected for all trials; `images`: rows of those
-    that have the cue, in no order; `cures`: of mistakes among them, with what had to be hidden for
-    the right answer, if anything helped."""
+    """A cue of a group that makes the model predict the group's class.
 
-    group: Row
+    Attributes:
+        group: The group that the cue was fitted to.
+        row: The row of the cue's trial.
+        effect_over_control: The normalised effect of the cue minus that of its control.
+        p_value: The p-value of the hypothesis that the control has the same effect, corrected for
+            the number of trials.
+        confidence: The confidence level of the intervals in `summary`.
+        images: The census rows of the images that have the cue, in a reproducible random order.
+        cures: The rows of the misclassified images among them for which a cure was searched.
+    """
+
+    group: Group
     row: Row
     effect_over_control: float
     p_value: float
@@ -50,167 +69,279 @@ class Finding:
 
     @property
     def cue_kind(self) -> str:
-        """Its kind."""
+        """The kind of the cue, which is a key of `CUE_TYPES`."""
         return self.row["objective"]
 
     @property
     def severity(self) -> float:
-        """What findings are ranked by. A cue of few images has some of these in it."""
-        return (
-            self.effect_over_control
-            * CUE_TYPES[self.cue_kind].ranking_weight
-            * (1 - 1 / len(self.group["tried"]))
-        )
+        """The score by which findings are ranked.
+
+        It is lower for a small group, whose cue contains traces of the individual images.
+        """
+        group_size_factor = 1 - 1 / len(self.group["tried"])
+        kind_weight = CUE_TYPES[self.cue_kind].ranking_weight
+        return self.effect_over_control * kind_weight * group_size_factor
 
     @property
     def misclassified_images(self) -> list[Row]:
-        """Those of its images whose label is another."""
-        return [one for one in self.images if one["label"] not in (None, one["prediction"])]
+        """The rows of `images` that have a label which differs from the prediction."""
+        return [row for row in self.images if row["label"] not in (None, row["prediction"])]
 
     @property
     def description(self) -> str:
-        """The cue in a few words."""
-        where = _where(
-            np.reshape(self.row["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)).astype(float)
-        )
-        return CUE_TYPES[self.cue_kind].description.format(where=where)
+        """The cue in a few words, such as "a mark in the upper left"."""
+        cells_cc = np.reshape(self.row["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)).astype(float)
+        return CUE_TYPES[self.cue_kind].description.format(where=_describe_location(cells_cc))
 
     @cached_property
     def summary(self) -> dict[str, Any]:
-        """A row of findings.parquet."""
-        outside = [one["outside"] for one in self.images if one["outside"] is not None]
-        said = {name: self.group[name] for name in ("name", "predicted")}
-        said |= {"cue": self.cue_kind, "what": self.description, "share": self.row["share"]}
-        said |= {"images": len(self.images), "of_images": self.group["of_images"]}
-        said |= {
-            "mistakes": len(self.misclassified_images),
+        """The finding's row in findings.parquet."""
+        mistakes = self.misclassified_images
+        outside_fractions = [row["outside"] for row in self.images if row["outside"] is not None]
+        return {
+            "name": self.group["name"],
+            "predicted": self.group["predicted"],
+            "cue": self.cue_kind,
+            "what": self.description,
+            "share": self.row["share"],
+            # The images with the cue, and all images with this prediction.
+            "images": len(self.images),
+            "of_images": self.group["of_images"],
+            # The same two counts for misclassified images only.
+            "mistakes": len(mistakes),
             "of_mistakes": self.group["of_mistakes"],
-        }
-        for name in OUTCOME_COLUMNS:
-            names = (name, f"{name}_low", f"{name}_high")
-            ends = _share(self.row[name], self.confidence) if self.row[name] else (None,) * 3
-            said |= dict(zip(names, ends, strict=True))
-        return said | {
-            "outside": float(np.mean(outside)) if outside else None,
-            "right_without": sum(
-                one["without"] == one["label"] for one in self.misclassified_images
-            ),
-            "cured": sum(bool(one["cure"]) for one in self.cures),
+            **self._summarise_outcomes(),
+            "outside": float(np.mean(outside_fractions)) if outside_fractions else None,
+            # The mistakes that are classified correctly once the cue is removed.
+            "right_without": sum(row["without"] == row["label"] for row in mistakes),
+            # The mistakes for which a cure was found, and for which a cure was searched.
+            "cured": sum(bool(row["cure"]) for row in self.cures),
             "hidden_in": len(self.cures),
-            **{"ahead": self.effect_over_control, "p": self.p_value, "n": len(self.row["put"])},
+            "ahead": self.effect_over_control,
+            "p": self.p_value,
+            "n": len(self.row["put"]),  # The number of test images.
         }
+
+    def _summarise_outcomes(self) -> dict[str, float | None]:
+        """Return the rate and interval of each outcome column, or None if its test did not run."""
+        columns: dict[str, float | None] = {}
+        for name in OUTCOME_COLUMNS:
+            rate = low = high = None
+            if self.row[name]:
+                rate, low, high = _estimate_rate(self.row[name], self.confidence)
+            columns |= {name: rate, f"{name}_low": low, f"{name}_high": high}
+        return columns
 
 
 def select_significant_cues(
-    groups: Sequence[Row], trials: pa.Table, classes: int, confidence: float
+    groups: Sequence[Group], trials: pa.Table, n_classes: int, confidence: float
 ) -> list[Finding]:
-    """Cues that bring their prediction along, the strongest first; of groups that overlap, one.
+    """Select the trials whose cue has a significantly and clearly larger effect than its control.
 
-    That a cue raises the log-odds more than its control is a sign test over photographs, corrected
-    for all trials (Holm, Scand. J. Statist. 1979). `classes`: how many are predicted.
+    A sign test over the test images checks that the cue raises the log-odds more than the control.
+    It is corrected for the number of trials (Holm, Scand. J. Statist. 1979).
+
+    Args:
+        groups: The groups that were tried.
+        trials: The rows of the trial step.
+        n_classes: The number of distinct predictions in the run.
+        confidence: The confidence level of the findings' intervals.
+
+    Returns:
+        At most `MAX_FINDINGS` findings, the most severe first, without `images` and `cures`. Of
+        groups that share images, only the most severe finding is kept.
     """
-    named, rows = {group["name"]: group for group in groups}, trials.to_pylist()
-    best = defaultdict[str, dict[int, Row]](dict)
-    for row in sorted(rows, key=lambda row: (row["way"], row["finding"])):
-        best[row["objective"]][row["prediction"]] = row
-    whole = [row for row in rows if row["put_control"]]
-    p_m = [float(binom.sf(row["raised"] - 1, len(row["put"]), 0.5)) for row in whole]
-    tested = list[Finding]()
-    for row, p in zip(whole, apply_holm_correction(p_m, n_comparisons=len(rows)), strict=True):
-        if p <= SURE and (ahead := _ahead(row, best[row["objective"]], classes)):
-            group = named[row["finding"]]
-            tested.append(
-                Finding(
-                    group=group,
-                    row=row,
-                    effect_over_control=ahead,
-                    p_value=p,
-                    confidence=confidence,
-                )
+    groups_by_name = {group["name"]: group for group in groups}
+    rows = trials.to_pylist()
+    strongest_trials = _find_strongest_trials(rows)
+    completed = [row for row in rows if row["put_control"]]
+    p_values = [float(binom.sf(row["raised"] - 1, len(row["put"]), 0.5)) for row in completed]
+    p_values = apply_holm_correction(p_values, n_comparisons=len(rows))
+    findings: list[Finding] = []
+    for row, p_value in zip(completed, p_values, strict=True):
+        if p_value > FAMILYWISE_ALPHA:
+            continue
+        effect = _compute_effect_over_control(row, strongest_trials[row["objective"]], n_classes)
+        if effect:
+            finding = Finding(
+                group=groups_by_name[row["finding"]],
+                row=row,
+                effect_over_control=effect,
+                p_value=p_value,
+                confidence=confidence,
             )
-    tested.sort(key=lambda one: (-one.severity, one.group["name"], one.cue_kind))
-    apart, taken = list[Finding](), set[int]()
-    for one in tested:
-        if taken.isdisjoint(one.group["members"]):
-            apart.append(one)
-            taken.update(one.group["members"])
-    return apart[:MAX_FINDINGS]
+            findings.append(finding)
+    findings.sort(key=lambda finding: (-finding.severity, finding.group["name"], finding.cue_kind))
+    return _drop_overlapping_findings(findings)[:MAX_FINDINGS]
 
 
 def has_enough_test_images(trials: pa.Table) -> bool:
-    """Whether any cue that was tried to the end had photographs enough to pass."""
-    most = pc.max(pc.list_value_length(trials["put_control"])).as_py()
-    return most is None or len(trials) * 0.5**most <= SURE
+    """Check whether a trial could have been significant with the number of test images it had.
+
+    Args:
+        trials: The rows of the trial step.
+
+    Returns:
+        False if even a cue that beat its control on every test image would fail the corrected sign
+        test. True if no trial reached the comparison with its control.
+    """
+    max_test_images = pc.max(pc.list_value_length(trials["put_control"])).as_py()
+    return max_test_images is None or len(trials) * 0.5**max_test_images <= FAMILYWISE_ALPHA
 
 
-def _ahead(row: Row, best: Mapping[int, Row], classes: int) -> float:
-    """Of its control, 0 where that is too little or the cue is the object; `best`: the strongest
-    trial of this kind for each prediction."""
-    kind, beside = CUE_TYPES[row["objective"]], 1 if row["beside"] is None else row["beside"]
-    if row["distinct"] < kind.min_distinctness or beside < BESIDE[0]:
-        return 0.0
-    way, turned = max(0, row["way_control"]), float(np.mean(row["put_control"]))
-    rivals = [one for predicted, one in best.items() if predicted != row["prediction"]]
-    if len(rivals) < MIN_GROUP_SIZE:
-        rivals += [{"way": 0, "put": None}] * (classes - 1 - len(rivals))  # of no group
-    if kind.occurs_in_objects:
-        way = max(way, float(np.median([one["way"] for one in rivals])))
-        turned = max(turned, float(np.median([np.mean(one["put"] or 0) for one in rivals])))
-    ahead, (put, least, _) = min(row["way"], 1) - way, _share(row["put"], 1 - SURE)
-    ahead *= min(1, beside / BESIDE[1])
-    chance = 1 / classes  # a picture that is spoilt has to be called something
-    often = put >= TIMES * chance and least > 2 * turned and sum(row["put"]) >= MIN_GROUP_SIZE
-    enough = least > max(turned, chance) and ahead >= (AHEAD_OF_MANY if often else AHEAD)
-    return ahead if enough else 0.0
+def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table) -> list[Finding]:
+    """Add to each finding the images that have its cue, and drop duplicate findings.
 
+    The census assigns each image to the strongest finding whose cue it has. A finding that gets
+    fewer than half of its own group's images is a duplicate of a stronger finding.
 
-def attach_images(tested: Sequence[Finding], census: pa.Table, cured: pa.Table) -> list[Finding]:
-    """What has `passed`, with its images. A cue whose own images mostly have a stronger one is that
-    one over again."""
-    images = defaultdict[str, dict[tuple[str, str], Row]](dict)
-    columns = "dataset shard key label prediction finding without outside".split()
-    census = census.filter(pc.is_valid(census["finding"]))
-    cells_nP = np.asarray(pc.list_flatten(census["cells"])).reshape(-1, CELLS_PER_SIDE**2)
-    for row, cells_P in zip(census.select(columns).to_pylist(), cells_nP, strict=True):
-        images[row["finding"]][row["shard"], row["key"]] = row | {"cells": cells_P}
-    cures, kept = {(row["shard"], row["key"]): row for row in cured.to_pylist()}, list[Finding]()
-    for one in tested:
-        mine, tried = images[one.group["name"]], one.group["tried"]
-        if 2 * sum((shard, key) in mine for shard, key, *_ in tried) >= len(tried):
-            places = sorted(mine, key=lambda place: hash_unit(*place))
-            of_mine = [cures[place] for place in places if place in cures]
-            kept.append(replace(one, images=[mine[place] for place in places], cures=of_mine))
-    return kept
+    Args:
+        findings: The result of `select_significant_cues`.
+        census: The rows of the census step.
+        cures: The rows of the cure step.
+
+    Returns:
+        The remaining findings in the same order, with `images` and `cures`.
+    """
+    images_by_finding = _index_census(census)
+    cure_by_image = {(row["shard"], row["key"]): row for row in cures.to_pylist()}
+    confirmed: list[Finding] = []
+    for finding in findings:
+        images = images_by_finding[finding.group["name"]]
+        group_images = finding.group["tried"]
+        n_confirmed = sum((shard, key) in images for shard, key, *_ in group_images)
+        if 2 * n_confirmed < len(group_images):
+            continue
+        image_ids = sorted(images, key=lambda image_id: hash_unit(*image_id))
+        image_rows = [images[image_id] for image_id in image_ids]
+        cure_rows = [cure_by_image[image_id] for image_id in image_ids if image_id in cure_by_image]
+        confirmed.append(replace(finding, images=image_rows, cures=cure_rows))
+    return confirmed
 
 
 def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[dict[str, Any]]:
-    """Of rows of evidence: which share of it lies outside the objects' boxes, by prediction, most
-    first. Without classes of which few images have boxes."""
+    """Average, for each predicted class, the fraction of the evidence outside the object's boxes.
+
+    Args:
+        rows: The rows of the evidence step.
+        confidence: The confidence level of the intervals.
+
+    Returns:
+        One record per class, the largest fraction first, with the keys `predicted`, `images`,
+        `outside`, `outside_low` and `outside_high`. A class with fewer than `MIN_GROUP_SIZE` images
+        that have boxes is left out.
+    """
     rows = rows.filter(pc.is_valid(rows["outside"])).select(["prediction", "outside"])
-    shares = list[dict[str, Any]]()
-    for predicted in pc.unique(rows["prediction"]).to_pylist():
-        mine = rows.filter(pc.equal(rows["prediction"], predicted))["outside"]
-        if len(mine) >= MIN_GROUP_SIZE:
-            mean = estimate_mean(np.asarray(mine), confidence=confidence, within=(0.0, 1.0))
-            sides = {"outside": mean.mean, "outside_low": mean.low, "outside_high": mean.high}
-            shares.append({"predicted": predicted, "images": len(mine)} | sides)
-    return sorted(shares, key=lambda one: -one["outside"])
+    records: list[dict[str, Any]] = []
+    for prediction in pc.unique(rows["prediction"]).to_pylist():
+        fractions = rows.filter(pc.equal(rows["prediction"], prediction))["outside"]
+        if len(fractions) < MIN_GROUP_SIZE:
+            continue
+        estimate = estimate_mean(np.asarray(fractions), confidence=confidence, within=(0.0, 1.0))
+        records.append(
+            {
+                "predicted": prediction,
+                "images": len(fractions),
+                "outside": estimate.mean,
+                "outside_low": estimate.low,
+                "outside_high": estimate.high,
+            }
+        )
+    return sorted(records, key=lambda record: -record["outside"])
 
 
-def _share(answers: Sequence[bool], confidence: float) -> tuple[float, float, float]:
-    return estimate_proportion(sum(answers), len(answers), confidence)
+def _find_strongest_trials(rows: Sequence[Row]) -> dict[str, dict[int, Row]]:
+    """Return the trial with the largest normalised effect, by kind of cue and by prediction."""
+    strongest = defaultdict[str, dict[int, Row]](dict)
+    for row in sorted(rows, key=lambda row: (row["way"], row["finding"])):
+        strongest[row["objective"]][row["prediction"]] = row
+    return strongest
 
 
-def _where(cells_cc: np.ndarray) -> str:
-    """A region's place in words."""
-    weight_cc, at_c = cells_cc / cells_cc.sum(), (np.arange(CELLS_PER_SIDE) + 0.5) / CELLS_PER_SIDE
-    sides_2c = np.stack([weight_cc.sum(1), weight_cc.sum(0)])
-    middle_2 = sides_2c @ at_c
-    if (sides_2c @ at_c**2 - middle_2**2).min() > 0.18**2:
-        return "along the border" if weight_cc[3:-3, 3:-3].sum() < 0.1 else "across the picture"
-    places = (
-        ("in the upper left", "at the top", "in the upper right"),
-        ("on the left", "in the middle", "on the right"),
-        ("in the lower left", "at the bottom", "in the lower right"),
+def _compute_effect_over_control(row: Row, strongest: Mapping[int, Row], n_classes: int) -> float:
+    """Return how much a cue's normalised effect exceeds its baseline, or 0 if it is no finding.
+
+    Args:
+        row: The cue's trial.
+        strongest: The strongest trial of the same kind of cue, for each prediction.
+        n_classes: The number of distinct predictions in the run.
+    """
+    remaining_content = 1 if row["beside"] is None else row["beside"]
+    is_indistinct = row["distinct"] < CUE_TYPES[row["objective"]].min_distinctness
+    if is_indistinct or remaining_content < MIN_REMAINING_CONTENT:
+        return 0.0
+    baseline_effect, baseline_flip_rate = _compute_baseline(row, strongest, n_classes)
+    effect = min(row["way"], 1) - baseline_effect
+    effect *= min(1, remaining_content / FULL_REMAINING_CONTENT)
+    flip_rate, flip_rate_low, _ = _estimate_rate(row["put"], 1 - FAMILYWISE_ALPHA)
+    chance_rate = 1 / n_classes  # Even an image that is merely damaged gets some class.
+    has_many_flips = (
+        flip_rate >= MANY_FLIPS_OVER_CHANCE * chance_rate
+        and flip_rate_low > 2 * baseline_flip_rate
+        and sum(row["put"]) >= MIN_GROUP_SIZE
     )
-    return places[int(3 * middle_2[0])][int(3 * middle_2[1])]
+    min_effect = MIN_EFFECT_WITH_MANY_FLIPS if has_many_flips else MIN_EFFECT_OVER_CONTROL
+    if flip_rate_low > max(baseline_flip_rate, chance_rate) and effect >= min_effect:
+        return effect
+    return 0.0
+
+
+def _compute_baseline(
+    row: Row, strongest: Mapping[int, Row], n_classes: int
+) -> tuple[float, float]:
+    """Return the normalised effect and the rate of flipped predictions that a cue has to beat.
+
+    They are those of its control. A kind of cue that ordinary objects have too must also beat the
+    median of the other classes' strongest cues of that kind.
+    """
+    effect = max(0, row["way_control"])
+    flip_rate = float(np.mean(row["put_control"]))
+    if not CUE_TYPES[row["objective"]].occurs_in_objects:
+        return effect, flip_rate
+    rivals = [trial for prediction, trial in strongest.items() if prediction != row["prediction"]]
+    if len(rivals) < MIN_GROUP_SIZE:
+        # These are too few for a median, so the classes without any group count as no effect.
+        rivals += [{"way": 0, "put": None}] * (n_classes - 1 - len(rivals))
+    rival_effect = float(np.median([trial["way"] for trial in rivals]))
+    rival_flip_rate = float(np.median([np.mean(trial["put"] or 0) for trial in rivals]))
+    return max(effect, rival_effect), max(flip_rate, rival_flip_rate)
+
+
+def _drop_overlapping_findings(findings: Sequence[Finding]) -> list[Finding]:
+    """Keep each finding whose group shares no image with the group of an earlier kept finding."""
+    disjoint: list[Finding] = []
+    used_images = set[int]()
+    for finding in findings:
+        if used_images.isdisjoint(finding.group["members"]):
+            disjoint.append(finding)
+            used_images.update(finding.group["members"])
+    return disjoint
+
+
+def _index_census(census: pa.Table) -> defaultdict[str, dict[tuple[str, str], Row]]:
+    """Return the rows of the images that have a cue, by finding and then by shard and key."""
+    census = census.filter(pc.is_valid(census["finding"]))
+    columns = ["dataset", "shard", "key", "label", "prediction", "finding", "without", "outside"]
+    cells_nP = np.asarray(pc.list_flatten(census["cells"])).reshape(-1, CELLS_PER_SIDE**2)
+    images = defaultdict[str, dict[tuple[str, str], Row]](dict)
+    for row, cells_P in zip(census.select(columns).to_pylist(), cells_nP, strict=True):
+        images[row["finding"]][row["shard"], row["key"]] = row | {"cells": cells_P}
+    return images
+
+
+def _estimate_rate(outcomes: Sequence[bool], confidence: float) -> tuple[float, float, float]:
+    """Return the fraction of true outcomes, and the lower and upper end of its interval."""
+    return estimate_proportion(sum(outcomes), len(outcomes), confidence)
+
+
+def _describe_location(cells_cc: np.ndarray) -> str:
+    """Return words for where a region lies in the image, such as "in the upper left"."""
+    weight_cc = cells_cc / cells_cc.sum()
+    coordinate_c = (np.arange(CELLS_PER_SIDE) + 0.5) / CELLS_PER_SIDE
+    marginals_2c = np.stack([weight_cc.sum(1), weight_cc.sum(0)])
+    centre_2 = marginals_2c @ coordinate_c
+    variance_2 = marginals_2c @ coordinate_c**2 - centre_2**2
+    if variance_2.min() > MAX_COMPACT_REGION_STD**2:
+        interior_weight = weight_cc[3:-3, 3:-3].sum()
+        return "along the border" if interior_weight < 0.1 else "across the picture"
+    return _LOCATION_NAMES[int(3 * centre_2[0])][int(3 * centre_2[1])]

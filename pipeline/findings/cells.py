@@ -1,0 +1,53 @@
+"""Convert between pixel maps and the coarse grid of cells in which rows store regions."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+from torch.nn.functional import adaptive_avg_pool2d, interpolate
+
+from pipeline.findings.rows import CELLS_PER_SIDE
+
+
+def pool_to_cells(region_HW: Tensor) -> np.ndarray:
+    """Average a mask or a heatmap over a grid of `CELLS_PER_SIDE` x `CELLS_PER_SIDE` cells.
+
+    Args:
+        region_HW: A value for each pixel. For a mask, the result is the covered fraction of a cell.
+
+    Returns:
+        The mean of each cell, as a flat float16 array in row-major order.
+    """
+    cells_1cc = adaptive_avg_pool2d(region_HW[None].float(), (CELLS_PER_SIDE, CELLS_PER_SIDE))
+    return cells_1cc.flatten().half().numpy()
+
+
+def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
+    """Give each pixel the value of its cell.
+
+    Args:
+        cells_P: The result of `pool_to_cells`, as an array or a list.
+        size: The height and width of the image in pixels.
+
+    Returns:
+        A float32 map (H, W).
+    """
+    cells = torch.tensor(np.asarray(cells_P, np.float32))
+    cells_11cc = cells.view(1, 1, CELLS_PER_SIDE, CELLS_PER_SIDE)
+    return interpolate(cells_11cc, tuple(size), mode="nearest-exact")[0, 0].numpy()
+
+
+def upsample_cells_to_mask(cells_P: Any, size: Sequence[int]) -> np.ndarray:
+    """Turn a stored region back into a pixel mask, without the cells that it barely touches.
+
+    Args:
+        cells_P: The fraction of each cell that the region covers.
+        size: The height and width of the image in pixels.
+
+    Returns:
+        A boolean mask (H, W) of the cells whose fraction is above a quarter of the largest.
+    """
+    fraction_HW = upsample_cells(cells_P, size)
+    return fraction_HW > fraction_HW.max() / 4

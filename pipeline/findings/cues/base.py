@@ -1,0 +1,146 @@
+"""The interface of a cue."""
+
+from abc import ABC, abstractmethod
+from typing import ClassVar, Self
+
+from torch import Tensor
+
+from pipeline.findings.cues.image_batch import ImageBatch
+
+
+class Cue(ABC):
+    """A visual property that can be added to images, removed from them and detected in them.
+
+    Attributes:
+        description: The name of the cue for users, in which `{where}` stands for its location. It
+            is stored in the column `what` of findings.parquet.
+        control_description: The words with which the report explains the control.
+        ranking_weight: A factor in the ranking of findings. It is below 1 for flexible kinds that
+            can imitate a simpler kind, so that the simpler kind is reported if both are as strong.
+        occurs_in_objects: Whether ordinary objects also have something of this kind. The cue must
+            then have a larger effect than the same kind of cue has for most other classes.
+        min_distinctness: The number of standard deviations by which the cue must be more present
+            in the group than in the test images.
+        min_images: The number of images that a group needs for this kind of cue to be fitted.
+    """
+
+    description: ClassVar[str]
+    control_description: ClassVar[str] = "the same kind of cue, but taken from unrelated images"
+    ranking_weight: ClassVar[float] = 1.0
+    occurs_in_objects: ClassVar[bool] = False
+    min_distinctness: ClassVar[float] = 0.5
+    min_images: ClassVar[int] = 2
+
+    @classmethod
+    @abstractmethod
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
+        """Estimate the cue of this kind that a group has and other images do not have.
+
+        Args:
+            group: The images of the group.
+            others: Images with other predictions.
+
+        Returns:
+            The cue, or None if the group has nothing of this kind in common.
+        """
+
+    @abstractmethod
+    def add_to(self, images: ImageBatch) -> Tensor:
+        """Add the cue to images.
+
+        Args:
+            images: Images that do not have the cue.
+
+        Returns:
+            The changed images, (B, C, H, W).
+        """
+
+    @abstractmethod
+    def remove_from(self, images: ImageBatch) -> Tensor:
+        """Remove the cue from images.
+
+        Args:
+            images: Images that have the cue.
+
+        Returns:
+            The changed images, (B, C, H, W).
+        """
+
+    @abstractmethod
+    def measure_presence(self, images: ImageBatch) -> Tensor:
+        """Score how strongly each image shows the cue.
+
+        Args:
+            images: The images to score.
+
+        Returns:
+            The scores (B,). Higher means more present. The unit depends on the kind of cue.
+        """
+
+    @abstractmethod
+    def locate(self, images: ImageBatch) -> Tensor:
+        """Find the pixels that the cue covers in each image.
+
+        Args:
+            images: Images that have the cue.
+
+        Returns:
+            Boolean masks, (B, H, W).
+        """
+
+    def render_alone(self, group: ImageBatch) -> Tensor:
+        """Draw an image that shows the cue and little else, for the report.
+
+        Args:
+            group: The images that the cue was fitted to.
+
+        Returns:
+            One normalised image, (1, C, H, W). By default it is the median image of the group.
+        """
+        return group.pixels_BCHW.median(0, keepdim=True).values
+
+    def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> "Cue":
+        """Build a cue that changes images in a comparable way, but should have no effect.
+
+        Args:
+            group: The images that this cue was fitted to.
+            unrelated: Images of mixed other predictions that are not used as test images.
+            others: The test images.
+
+        Returns:
+            The control. By default it is the same kind of cue, fitted to `unrelated`.
+        """
+        control = self.fit(unrelated, others)
+        assert control is not None
+        return control
+
+    def build_displaced_cue(self) -> "Cue | None":
+        """Move the cue to another part of the image, to test whether its position matters.
+
+        Returns:
+            The moved cue, or None if this kind of cue cannot be moved.
+        """
+        return None
+
+    def remove_control_from(self, images: ImageBatch, control: "Cue") -> Tensor:
+        """Change images in a way that is comparable to `remove_from`, but leave the cue in them.
+
+        Args:
+            images: Images that have the cue.
+            control: The result of `build_control`.
+
+        Returns:
+            The changed images, (B, C, H, W).
+        """
+        return control.remove_from(images)
+
+    def erase_with_margin(self, images: ImageBatch) -> Tensor | None:
+        """Erase the cue and its surroundings, to test whether the cue is the object itself.
+
+        Args:
+            images: Images that have the cue.
+
+        Returns:
+            The changed images (B, C, H, W), or None if this cue cannot be an object.
+        """
+        return None

@@ -1,0 +1,117 @@
+"""A batch of images with cached estimates of where their objects are and how they look."""
+
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.nn.functional import interpolate
+
+from pipeline.findings.cues.image_ops import (
+    PIXEL_NOISE_STD,
+    box_blur,
+    compute_background_colour,
+    compute_edges,
+)
+
+GRAIN_RADIUS_FRACTION = 0.02
+"""Images are blurred over this fraction of their side first, because noise has stronger edges than
+objects have."""
+MIN_OBJECT_SALIENCY = 0.2
+_INHERITED_PROPERTIES = (
+    "saliency_B1HW",
+    "object_B1HW",
+    "background_BC11",
+    "tones_B2C",
+    "foreground_B1HW",
+    "object_colour_BC",
+)
+"""The cached properties that a subset takes over from the whole batch."""
+
+
+@dataclass(frozen=True)
+class ImageBatch:
+    """Images together with the location of their evidence.
+
+    Attributes:
+        pixels_BCHW: The normalised images.
+        evidence_Bcc: The fraction of each cell that the image's evidence covers.
+    """
+
+    pixels_BCHW: Tensor
+    evidence_Bcc: Tensor
+
+    def __len__(self) -> int:
+        return len(self.pixels_BCHW)
+
+    def __getitem__(self, index: Any) -> "ImageBatch":
+        """Select images by a slice, by indices or by a boolean mask.
+
+        The subset inherits the cached properties. Every group is tried on a subset of the same test
+        images, so their properties are computed only once.
+        """
+        subset = ImageBatch(self.pixels_BCHW[index], self.evidence_Bcc[index])
+        vars(subset).update({name: getattr(self, name)[index] for name in _INHERITED_PROPERTIES})
+        return subset
+
+    @cached_property
+    def background_BC11(self) -> Tensor:
+        """The median colour of each image."""
+        return compute_background_colour(self.pixels_BCHW)
+
+    @cached_property
+    def near_evidence_B1HW(self) -> Tensor:
+        """A weight that is 1 in the evidence and fades around it, because players cut objects.
+
+        It is 1 everywhere if the evidence is empty, that is, if a blank image gives the prediction.
+        """
+        has_no_evidence_B11 = self.evidence_Bcc.sum((1, 2), keepdim=True) == 0
+        cells_B1cc = (self.evidence_Bcc + has_no_evidence_B11)[:, None]
+        evidence_B1HW = interpolate(cells_B1cc, self.pixels_BCHW.shape[2:], mode="nearest-exact")
+        return _feather(evidence_B1HW, radius_fraction=0.1)
+
+    @cached_property
+    def saliency_B1HW(self) -> Tensor:
+        """The local edge energy above the image's median, from 0 to 1.
+
+        Edges near the evidence count twice. Edges elsewhere still count, because the evidence is
+        only a part of the object.
+        """
+        edges_BCHW = compute_edges(box_blur(self.pixels_BCHW, GRAIN_RADIUS_FRACTION))
+        energy_B1HW = box_blur(edges_BCHW.square().mean(1, keepdim=True), radius_fraction=0.06)
+        excess_B1HW = (energy_B1HW - compute_background_colour(energy_B1HW)).clamp(min=0)
+        return _divide_by_maximum(excess_B1HW * (1 + self.near_evidence_B1HW))
+
+    @cached_property
+    def object_B1HW(self) -> Tensor:
+        """A weight that is 1 where the object may be and fades around it."""
+        return _feather((self.saliency_B1HW > MIN_OBJECT_SALIENCY).float(), radius_fraction=0.06)
+
+    @cached_property
+    def tones_B2C(self) -> Tensor:
+        """The level (the median) and the contrast (the range) of each channel."""
+        range_BC = self.pixels_BCHW.amax((2, 3)) - self.pixels_BCHW.amin((2, 3))
+        return torch.stack([self.background_BC11.flatten(1), range_BC + PIXEL_NOISE_STD], 1)
+
+    @cached_property
+    def foreground_B1HW(self) -> Tensor:
+        """How much each pixel of the object differs from the background colour, from 0 to 1."""
+        difference_B1HW = (self.pixels_BCHW - self.background_BC11).abs().mean(1, keepdim=True)
+        return _divide_by_maximum(difference_B1HW * self.object_B1HW)
+
+    @cached_property
+    def object_colour_BC(self) -> Tensor:
+        """The mean colour of the object's pixels that differ most from the background."""
+        weight_B1HW = self.foreground_B1HW**4 + 1e-9
+        return (weight_B1HW * self.pixels_BCHW).sum((2, 3)) / weight_B1HW.sum((2, 3))
+
+
+def _feather(mask_B1HW: Tensor, radius_fraction: float) -> Tensor:
+    """Give a mask a soft edge that lies outside of it."""
+    return (2 * box_blur(mask_B1HW, radius_fraction)).clamp(max=1)
+
+
+def _divide_by_maximum(values_B1HW: Tensor) -> Tensor:
+    """Scale each non-negative map so that its maximum is 1. A map of zeros stays zero."""
+    return values_B1HW / values_B1HW.amax((2, 3), keepdim=True).clamp(min=1e-9)

@@ -1,0 +1,39 @@
+"""The cure step: find the players to hide so that a misclassified image becomes correct."""
+
+from dataclasses import dataclass
+
+from pipeline.evaluation.work import PreparedImage
+from pipeline.findings.cells import pool_to_cells
+from pipeline.findings.evidence import EvidenceWork, build_player_mask
+from pipeline.game.session import EngineCoroutine
+from pipeline.methods.subset import Subset
+from pipeline.scores.target import Target
+from pipeline.searches.greedy import Greedy
+from pipeline.studies.work import Row
+
+CURE_SEARCH = Subset(
+    score=Target(visible="others"), search=Greedy(), stop="flip", gain=True, area=0.25
+)
+"""The search hides the player that most raises the label, and repeats this until the model predicts
+the label or a quarter of the image is hidden."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class CureWork(EvidenceWork):
+    """The work that searches each image for a small region whose hiding gives the true label."""
+
+    def _compute_columns(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[Row]:
+        """Return the column `cure`: the cells to hide, or an empty list if the search fails."""
+        session = yield from self._open_target_session(image, order_row)
+        label = order_row["label"]
+        _, n_classes = yield from session.evaluate_full_image(self.masking, max(label, 0))
+        if not 0 <= label < n_classes:
+            return {"cure": [], "evaluations": 1}
+        game = yield from session.open_game(self.masking)
+        attributions, cost = yield from session.play(CURE_SEARCH.explain(game), self.masking)
+        (attribution,) = attributions.values()
+        path = attribution.path
+        cure: list[float] = []
+        if path is not None and len(path) and path.top1_C[-1]:
+            cure = pool_to_cells(build_player_mask(image, list(attribution.order))).tolist()
+        return {"cure": cure, "evaluations": 2 + attribution.evaluations, "seconds": cost.seconds}

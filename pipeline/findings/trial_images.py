@@ -1,0 +1,157 @@
+"""Load the images that a group's trials need, and fit cues and cue detectors to them."""
+
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+import torch
+from torch import Tensor
+
+from pipeline.data import SampleRef
+from pipeline.findings.cues import CUE_TYPES, Cue, ImageBatch
+from pipeline.findings.rows import Group, ImageRecord, decode_cells
+from pipeline.studies.work import Work
+
+logger = logging.getLogger(__name__)
+
+MIN_IMAGES_OF_OTHER_CLASSES = 4
+MIN_UNRELATED_IMAGES = 2
+MAD_TO_STD = 1.4826
+"""The standard deviation of a normal distribution divided by its median absolute deviation."""
+
+
+class CueDetector(NamedTuple):
+    """A cue with a threshold that decides whether an image has it.
+
+    Attributes:
+        cue: The cue of a group.
+        threshold: An image has the cue if `cue.measure_presence` is at least this value.
+        distinctness: The number of standard deviations by which the cue is more present in the
+            group than in the test images.
+    """
+
+    cue: Cue
+    threshold: float
+    distinctness: float
+
+
+class TrialImages(NamedTuple):
+    """The three sets of images that the trials of one group use.
+
+    Attributes:
+        group: The images of the group, to which cues are fitted.
+        test_images: Images with other predictions, to which the cues are added.
+        test_predictions_O: The model's prediction for each unchanged test image.
+        unrelated: Further images with other predictions, to which the controls are fitted.
+    """
+
+    group: ImageBatch
+    test_images: ImageBatch
+    test_predictions_O: Tensor
+    unrelated: ImageBatch
+
+    def fit_cue(self, kind: str) -> Cue | None:
+        """Fit one kind of cue to the group.
+
+        Args:
+            kind: A key of `CUE_TYPES`.
+
+        Returns:
+            The cue, or None if the group is too small or has nothing of this kind in common.
+        """
+        cue_type = CUE_TYPES[kind]
+        if len(self.group) < cue_type.min_images:
+            return None
+        return cue_type.fit(self.group, self.test_images)
+
+    def fit_detector(self, cue: Cue) -> CueDetector:
+        """Choose the threshold that separates images with a cue from images without it.
+
+        Args:
+            cue: A cue of this group.
+
+        Returns:
+            A detector whose threshold is halfway between the group and the test images.
+        """
+        # Medians are used because some test images may have the cue too.
+        group_presence = cue.measure_presence(self.group).median()
+        test_presence_O = cue.measure_presence(self.test_images)
+        usual_presence = test_presence_O.median()
+        usual_std = MAD_TO_STD * (test_presence_O - usual_presence).abs().median() + 1e-6
+        return CueDetector(
+            cue=cue,
+            threshold=float(group_presence + usual_presence) / 2,
+            distinctness=float((group_presence - usual_presence) / usual_std),
+        )
+
+
+@dataclass(frozen=True)
+class TrialImageLoader:
+    """A reader of trial images. The pool of test images is read once and shared by all groups.
+
+    Attributes:
+        work: The work whose dataset and preprocessing are used to read an image.
+        refs: The location of each image, by shard and key.
+        test_pool: Images of all predictions. Each group uses those with other predictions.
+    """
+
+    work: Work
+    refs: Mapping[tuple[str, str], SampleRef]
+    test_pool: Sequence[ImageRecord]
+
+    def load(self, group: Group) -> TrialImages:
+        """Read the images of a group, and select its test images and unrelated images.
+
+        Args:
+            group: The group to try.
+
+        Returns:
+            The images. A fifth of the pool's images with other predictions are the unrelated set.
+
+        Raises:
+            ValueError: If too few images can be read.
+        """
+        pool, predictions_B = self._pool_with_predictions
+        other_indices = (predictions_B != group["predicted"]).nonzero()[:, 0]
+        if len(other_indices) < MIN_IMAGES_OF_OTHER_CLASSES:
+            raise ValueError(
+                f"A trial needs {MIN_IMAGES_OF_OTHER_CLASSES} images with other predictions, but "
+                f"only {len(other_indices)} can be read. Check that the image files still exist."
+            )
+        n_unrelated = max(MIN_UNRELATED_IMAGES, len(other_indices) // 5)
+        test_indices = other_indices[n_unrelated:]
+        group_images, _ = self._read_images(group["tried"])
+        return TrialImages(
+            group=group_images,
+            test_images=pool[test_indices],
+            test_predictions_O=predictions_B[test_indices],
+            unrelated=pool[other_indices[:n_unrelated]],
+        )
+
+    @cached_property
+    def _pool_with_predictions(self) -> tuple[ImageBatch, Tensor]:
+        """The readable images of the test pool, and the prediction for each."""
+        return self._read_images(self.test_pool)
+
+    def _read_images(self, records: Iterable[ImageRecord]) -> tuple[ImageBatch, Tensor]:
+        """Return the images and their predictions, and skip unreadable images with a warning."""
+        images: list[Tensor] = []
+        evidence: list[Tensor] = []
+        predictions: list[int] = []
+        for shard, key, _, prediction, cells in records:
+            try:
+                _, image_CHW = self.work.load_image(self.refs[shard, key])
+            except (KeyError, ValueError):
+                logger.warning("%s/%s can no longer be read, so the trials skip it.", shard, key)
+                continue
+            images.append(image_CHW)
+            evidence.append(torch.tensor(decode_cells(cells)))
+            predictions.append(prediction)
+        if not images:
+            raise ValueError(
+                "None of the images for this trial can be read. Check that the dataset's files "
+                "still exist."
+            )
+        return ImageBatch(torch.stack(images), torch.stack(evidence)), torch.tensor(predictions)
