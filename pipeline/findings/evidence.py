@@ -22,7 +22,7 @@ from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.methods import Attribution
 from pipeline.metrics.boxes import Boxes
 from pipeline.metrics.regions import Regions
-from pipeline.players.boxes import rasterise_boxes, read_sample_boxes
+from pipeline.players.bounding_boxes import rasterise_boxes, read_sample_boxes
 from pipeline.storage import RowKind
 from pipeline.studies.work import KnownRows, RequestedRows, Row
 

@@ -1,7 +1,7 @@
 """Maskings: the rules that decide what the model sees in place of the hidden players.
 
 `protocol` defines the interface. Most maskings only replace pixels and derive from
-`pixels.PixelMasking`. `token_drop` removes the tokens of a Vision Transformer instead.
+`PixelMasking`. `token_drop` removes the tokens of a Vision Transformer instead.
 """
 
 from pipeline.masking.batch_budget import (
@@ -10,7 +10,7 @@ from pipeline.masking.batch_budget import (
     count_gradient_tokens,
     count_image_tokens,
 )
-from pipeline.masking.pixels import ImageWithFill, PixelMasking
+from pipeline.masking.pixel_masking import ImageWithFill, PixelMasking
 from pipeline.masking.protocol import ImageCoalitions, Masking
 
 __all__ = [

@@ -22,7 +22,7 @@ from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
 from pipeline.masking.batch_budget import count_gradient_tokens
-from pipeline.masking.pixels import ImageWithFill, PixelMasking
+from pipeline.masking.pixel_masking import ImageWithFill, PixelMasking
 from pipeline.models import Model
 
 

@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.masking.pixels import PixelMasking
+from pipeline.masking.pixel_masking import PixelMasking
 from pipeline.models import Model
 
 

@@ -7,7 +7,7 @@ from torch import Tensor
 from torchvision.transforms.functional import gaussian_blur
 
 from pipeline.components.limits import above, check_limits, odd, setting
-from pipeline.masking.pixels import PixelMasking
+from pipeline.masking.pixel_masking import PixelMasking
 from pipeline.models import Model
 
 

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from pipeline.components.limits import check_limits, one_of, setting
 from pipeline.errors import UsageError
-from pipeline.masking.pixels import PixelMasking
+from pipeline.masking.pixel_masking import PixelMasking
 from pipeline.models import Model
 
 PIP_PACKAGE = "imagecorruptions-imaug"

@@ -15,7 +15,7 @@ from torch import Tensor
 from pipeline.components.limits import at_least, check_limits, setting
 from pipeline.engine.device import to_device
 from pipeline.masking.multigrid import fill_harmonically
-from pipeline.masking.pixels import PixelMasking
+from pipeline.masking.pixel_masking import PixelMasking
 from pipeline.masking.protocol import ImageCoalitions
 from pipeline.models import Model
 

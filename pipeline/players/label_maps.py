@@ -19,14 +19,14 @@ from pipeline.data.images import check_image_size, orient_label_map, read_image_
 from pipeline.data.members import read_with_retries
 from pipeline.data.shard_listing import to_local_path, translate_storage_errors
 from pipeline.errors import UsageError
-from pipeline.players.boxes import rasterise_boxes as rasterise_boxes
-from pipeline.players.boxes import read_sample_boxes as read_sample_boxes
+from pipeline.players.bounding_boxes import rasterise_boxes as rasterise_boxes
+from pipeline.players.bounding_boxes import read_sample_boxes as read_sample_boxes
+from pipeline.players.disjoint_masks import convert_masks_to_regions
 from pipeline.players.label_transform import (
     convert_colours_to_labels,
     transform_label_map,
     transform_regions,
 )
-from pipeline.players.masks import convert_masks_to_regions
 from pipeline.players.regions import build_placeholder_regions, renumber_regions
 from pipeline.players.view import View
 from pipeline.system.error_messages import end_sentence

@@ -15,7 +15,7 @@ from torch import Tensor
 
 from pipeline.components import format_with_changed_settings
 from pipeline.errors import UsageError
-from pipeline.players.masks import convert_masks_to_regions
+from pipeline.players.disjoint_masks import convert_masks_to_regions
 from pipeline.players.regions import build_placeholder_regions
 from pipeline.players.view import View
 from pipeline.system.error_messages import format_one_line

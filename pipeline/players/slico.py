@@ -11,7 +11,7 @@ from pipeline.components import format_with_changed_settings
 from pipeline.components.limits import above, at_least, check_limits, setting
 from pipeline.errors import UsageError
 from pipeline.players.connected import make_regions_connected
-from pipeline.players.opencv import import_opencv
+from pipeline.players.opencv_import import import_opencv
 from pipeline.players.regions import renumber_regions
 from pipeline.players.view import View
 
