@@ -14,7 +14,7 @@ from pipeline.data.labels import (
     compose_accents,
     decode_text,
     detect_decimal_mark,
-    parse_integer,
+    parse_integer as parse_integer,
     parse_number,
     strip_quotes,
 )
@@ -22,16 +22,6 @@ from pipeline.data.packers import Box
 from pipeline.errors import UsageError
 from pipeline.system.error_messages import translate_errors
 
-    "AnnotationRow",
-    "KeyedAnnotations",
-    "box_from_xywh",
-    "build_choice_parser",
-    "build_line_error",
-    "parse_integer",
-    "parse_number",
-    "read_keyed_annotations",
-    "read_numbered_lines",
-]
 SEPARATORS = (",", ";", "\t", "|")
 _BARE = ' \t\n,;|"'
 """All that a spreadsheet writes of an empty row."""
