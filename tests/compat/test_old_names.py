@@ -91,3 +91,10 @@ def test_other_names_are_still_unknown():
         import_module("pipeline.nothing")
     with pytest.raises(AttributeError, match="nothing"):
         _ = import_module("pipeline.models.weights").nothing
+
+
+def test_no_old_module_name_shadows_a_current_module():
+    for old_name in OLD_MODULES:
+        path = ROOT.joinpath("pipeline", *old_name.split("."))
+        assert not path.with_suffix(".py").exists(), old_name
+        assert not (path / "__init__.py").exists(), old_name
