@@ -1,15 +1,16 @@
-"""What is known of rows besides their columns.
+"""Read attributes of images, by which a run is filtered, clustered or broken down.
 
-Images have attributes, to choose them, to cluster them or to tell them apart: a column of their
-rows, the beginning of their keys, or a field of their samples' json. Quantities have bounds, and
-judges declare whether more of them is better.
+The settings `subset`, `cluster` and `by` name an attribute in one of three forms:
+
+- a column of the rows, such as `label`;
+- `key:<separator>`, the part of the image's key before the first separator;
+- `json.<field>`, a field of the sample's JSON file, which is read from the dataset.
 """
 
 import json
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -20,122 +21,141 @@ from pipeline.components import build_component
 from pipeline.data import SampleRef
 from pipeline.data.members import read_sample_members
 from pipeline.errors import UsageError
-from pipeline.metrics.direction import Directions, get_declared_directions
-from pipeline.statistics import SUBSETS
-from pipeline.statistics.certainty import UNBOUNDED, Range
+from pipeline.statistics.directions import read_metric_directions as read_metric_directions
+from pipeline.statistics.value_ranges import get_difference_range as get_difference_range
+from pipeline.statistics.value_ranges import get_value_range as get_value_range
 from pipeline.storage import RunDir
 
-READERS = 16
-FORMS = "a column such as label, key:<what ends the part that counts>, or json.<field>"
-SHARES = ("pointing", "energy", "monotonicity", "mas", "sparseness")
-"""Measures without an area that lie between 0 and 1."""
+READER_THREADS = 16
+MAX_LISTED_VALUES = 5
 
 
 def select_subset(
     run: RunDir, rows: pa.Table, subset: str, plugins: Sequence[str] = ()
 ) -> np.ndarray:
-    """Which rows of a run are of a subset, (N,): `all`, `correct` (the prediction is the label),
-    `wrong` (there is a label, and it is another), or <attribute>:<value>.
+    """Mark the rows that belong to a subset of the images.
 
-    Raises UsageError for one without rows.
+    Args:
+        run: The run directory that the rows come from.
+        rows: A table of N rows.
+        subset: `all`, `correct` (the prediction equals the label), `wrong` (there is a label and
+            the prediction differs from it), or `<attribute>:<value>`.
+        plugins: The packages whose dataset classes may be imported to read a JSON attribute.
+
+    Returns:
+        A boolean mask of shape (N,).
+
+    Raises:
+        UsageError: If the subset is invalid or has no rows.
     """
     if subset == "all":
         return np.ones(len(rows), dtype=bool)
-    if subset in SUBSETS:
-        right = pc.equal(rows["prediction"], rows["label"])  # null without a label
-        wanted = right if subset == "correct" else pc.invert(right)
-        chosen_N = np.asarray(pc.fill_null(wanted, False))
-        if not chosen_N.any():
-            how = "equals" if subset == "correct" else "differs from"
-            raise UsageError(f"subset={subset}: no image has a label that its prediction {how}")
-        return chosen_N
-    name, _, value = subset.rpartition(":")
-    if not name:
-        raise UsageError(f"subset={subset}: use {', '.join(SUBSETS)} or <attribute>:<value>")
-    texts = list(map(str, read_attribute(run, rows, name, "subset", plugins)))
-    chosen_N = np.array([text == value for text in texts], dtype=bool)
-    if not chosen_N.any():
-        some = ", ".join(sorted(set(texts))[:5])
-        raise UsageError(f"subset={subset}: no row is; {name} is {some}, ...")
-    return chosen_N
+    if subset in ("correct", "wrong"):
+        return _select_by_correctness(rows, subset)
+    attribute, _, wanted_value = subset.rpartition(":")
+    if not attribute:
+        raise UsageError(
+            f"subset={subset}: There is no such subset. Use one of all, correct, wrong, "
+            "<attribute>:<value>."
+        )
+    values = [str(value) for value in read_attribute(run, rows, attribute, "subset", plugins)]
+    selected_N = np.array([value == wanted_value for value in values], dtype=bool)
+    if not selected_N.any():
+        examples = ", ".join(sorted(set(values))[:MAX_LISTED_VALUES])
+        raise UsageError(
+            f"subset={subset}: No rows match this subset. Use a value of {attribute} that occurs, "
+            f"such as {examples}."
+        )
+    return selected_N
 
 
 def read_attribute(
     run: RunDir, rows: pa.Table, name: str, setting: str, plugins: Sequence[str] = ()
 ) -> list[Any]:
-    """The attribute of each row, None where it has none.
+    """Read the value of an image attribute for each row.
 
-    Raises UsageError that names the setting where there is no such attribute.
+    Args:
+        run: The run directory that the rows come from.
+        rows: The rows.
+        name: A column name, `key:<separator>` or `json.<field>`.
+        setting: The setting that names the attribute. Error messages start with it.
+        plugins: The packages whose dataset classes may be imported to read a JSON attribute.
+
+    Returns:
+        One value per row. It is None if the row's image does not have the attribute.
+
+    Raises:
+        UsageError: If there is no such column, or if no sample has the JSON field.
     """
-    form, _, end = name.partition(":")
-    if form == "key" and end:
-        return [key.split(end)[0] for key in rows["key"].to_pylist()]
-    form, _, field = name.partition(".")
-    if form == "json" and field:
-        return _fields(run, rows, field, setting, plugins)
+    prefix, _, separator = name.partition(":")
+    if prefix == "key" and separator:
+        return [key.split(separator)[0] for key in rows["key"].to_pylist()]
+    prefix, _, field = name.partition(".")
+    if prefix == "json" and field:
+        return _read_json_attribute(run, rows, field, setting, plugins)
     if name not in rows.column_names:
-        raise UsageError(f"{setting}={name}: no row has it; give {FORMS}")
+        raise UsageError(
+            f"{setting}={name}: No row has this attribute. Use a column such as label, "
+            "key:<separator> for the part of the key before a separator, or json.<field>."
+        )
     return rows[name].to_pylist()
 
 
-def _fields(
+def _select_by_correctness(rows: pa.Table, subset: str) -> np.ndarray:
+    """Mark the labelled rows whose prediction is `correct` or `wrong`."""
+    is_correct = pc.equal(rows["prediction"], rows["label"])  # This is null without a label.
+    is_selected = is_correct if subset == "correct" else pc.invert(is_correct)
+    selected_N = np.asarray(pc.fill_null(is_selected, False))
+    if not selected_N.any():
+        relation = "equals" if subset == "correct" else "differs from"
+        raise UsageError(
+            f"subset={subset}: No image has a label that {relation} its prediction. Use subset=all."
+        )
+    return selected_N
+
+
+def _read_json_attribute(
     run: RunDir, rows: pa.Table, field: str, setting: str, plugins: Sequence[str]
 ) -> list[Any]:
-    """Read from the shards that the rows' files name."""
-    made = {f: entry for entry in run.read_all_metadata() for f in entry["fingerprints"].values()}
-    prints = pc.unique(rows["fingerprint"]).to_pylist()
-    nodes = [made[f]["config"]["dataset"] for f in prints if f in made]
-    of_sample: dict[tuple[str, str], Any] = {}
-    for node in {json.dumps(node, sort_keys=True): node for node in nodes}.values():
-        of_sample |= _of_samples(build_component(node, "dataset", plugins), field)
-    places = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
-    of_row = [of_sample.get(place) for place in places]
-    if all(value is None for value in of_row):
-        raise UsageError(f"{setting}=json.{field}: no sample has that field")
-    return of_row
+    """Read a JSON field for each row from the datasets that the run's metadata names."""
+    values_by_sample: dict[tuple[str, str], Any] = {}
+    for dataset_settings in _list_dataset_settings(run, rows):
+        refs = build_component(dataset_settings, "dataset", plugins).index()
+        with ThreadPoolExecutor(READER_THREADS) as pool:
+            values_by_sample.update(pool.map(partial(_read_json_field, field=field), refs))
+    samples = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
+    values = [values_by_sample.get(sample) for sample in samples]
+    if all(value is None for value in values):
+        raise UsageError(
+            f"{setting}=json.{field}: No sample has that field. Use a field of the samples' JSON "
+            "files."
+        )
+    return values
 
 
-def _of_samples(data: Any, field: str) -> Mapping[tuple[str, str], Any]:
-    def read(ref: SampleRef) -> tuple[tuple[str, str], Any]:
-        place = (ref.shard, ref.key)
-        if ref.error or "json" not in ref.members:
-            return place, None
-        try:
-            sample = json.loads(read_sample_members(ref, ["json"])["json"])
-        except ValueError:  # its row has failed, or never looked there
-            return place, None
-        value = sample.get(field) if isinstance(sample, dict) else None
-        return place, json.dumps(value) if isinstance(value, list | dict) else value
-
-    with ThreadPoolExecutor(READERS) as pool:
-        return dict(pool.map(read, data.index()))
-
-
-def get_value_range(measure: str, quantity: str = "value") -> Range:
-    """Between what a row's quantity lies, where its judge measures `measure`: areas under
-    probabilities and shares of images between 0 and 1."""
-    area = re.match("(auc|mean)_(probability|top1)", measure if quantity == "value" else quantity)
-    bounded = area is not None or (quantity == "value" and measure in SHARES)
-    return (0.0, 1.0) if bounded else UNBOUNDED
+def _list_dataset_settings(run: RunDir, rows: pa.Table) -> list[Any]:
+    """Return the distinct dataset settings with which the rows were computed."""
+    metadata_by_fingerprint = {
+        fingerprint: metadata
+        for metadata in run.read_all_metadata()
+        for fingerprint in metadata["fingerprints"].values()
+    }
+    distinct = {}
+    for fingerprint in pc.unique(rows["fingerprint"]).to_pylist():
+        if fingerprint in metadata_by_fingerprint:
+            dataset_settings = metadata_by_fingerprint[fingerprint]["config"]["dataset"]
+            distinct[json.dumps(dataset_settings, sort_keys=True)] = dataset_settings
+    return list(distinct.values())
 
 
-def get_difference_range(within: Range) -> Range:
-    """Between what the difference of two values lies that lie `within`."""
-    widest = within[1] - within[0]
-    return -widest, widest
-
-
-def read_metric_directions(
-    provenance: Sequence[Mapping[str, Any]], plugins: Sequence[str] = ()
-) -> dict[str, Directions]:
-    """What the judge of each fingerprint declares, by what a run's files say: the class itself,
-    where it is ours or of `plugins`, else what it said when the rows were made."""
-    by_print: dict[str, Directions] = {}
-    for entry in provenance:
-        more_is_better = entry.get("more_is_better")
-        with suppress(UsageError, AttributeError):  # not there any more, or not allowed here
-            judge = build_component(entry.get("config", {}).get("judge"), "judge", plugins)
-            more_is_better = get_declared_directions(judge)
-        if more_is_better is not None:
-            by_print |= dict.fromkeys(entry.get("fingerprints", {}).values(), more_is_better)
-    return by_print
+def _read_json_field(ref: SampleRef, field: str) -> tuple[tuple[str, str], Any]:
+    """Return a sample's (shard, key) and the value of its field, with lists and dicts as JSON."""
+    sample_id = (ref.shard, ref.key)
+    if ref.error or "json" not in ref.members:
+        return sample_id, None
+    try:
+        content = json.loads(read_sample_members(ref, ["json"])["json"])
+    except ValueError:  # Either the sample's row has failed, or the run did not need this file.
+        return sample_id, None
+    value = content.get(field) if isinstance(content, dict) else None
+    return sample_id, json.dumps(value) if isinstance(value, list | dict) else value

@@ -1,12 +1,14 @@
-"""The Bayesian bootstrap: a mean with its interval, of images in memory or that stream by.
+"""Means with confidence intervals by the Bayesian bootstrap, for data in memory or in a stream.
 
-Means under Dirichlet(1, ..., 1) weights over units (images or clusters) are draws from what is
-known of the true mean (Rubin, Ann. Statist. 1981); independent exponentials, normalised, are such
-weights.
+A unit is an image, or a cluster of images that are not independent. A mean under
+Dirichlet(1, ..., 1) weights over the units is a draw from the posterior of the true mean (Rubin,
+Ann. Statist. 1981). Independent exponential variables, divided by their sum, are such weights.
 
-Units with names have weights that depend on nothing but the seed and the name, so that `Sums` over
-batches, in any order, in any subset, for any method, are of the same draws: a difference of two
-methods is that of their means in each. Those without are told apart by their place.
+The weights of a named unit depend only on the seed and the name. `BootstrapSums` therefore see the
+same draws for any order of batches, any subset and any method, and the difference between two
+methods can be taken draw by draw. Units without names get their weights by position.
+
+Shape suffixes: n counts images, R resamples, and K or G columns.
 """
 
 import hashlib
@@ -16,10 +18,18 @@ from dataclasses import dataclass
 import numpy as np
 from scipy import special
 
+RESAMPLES_PER_BLOCK = 64
+
 
 @dataclass(frozen=True, kw_only=True)
 class Band:
-    """A mean over images on a common grid, with its pointwise interval; arrays of shape (G,)."""
+    """A mean curve with its pointwise confidence interval.
+
+    Attributes:
+        mean_G: The mean over images at each point.
+        low_G: The lower bound at each point.
+        high_G: The upper bound at each point.
+    """
 
     mean_G: np.ndarray
     low_G: np.ndarray
@@ -27,122 +37,225 @@ class Band:
 
     @classmethod
     def build_empty(cls, points: int) -> "Band":
-        """Of no images."""
-        return cls(**dict.fromkeys(("mean_G", "low_G", "high_G"), np.full(points, np.nan)))
+        """Build the band of a group without images.
+
+        Args:
+            points: The number of points.
+
+        Returns:
+            A band that is NaN everywhere.
+        """
+        nan_G = np.full(points, np.nan)
+        return cls(mean_G=nan_G, low_G=nan_G, high_G=nan_G)
 
 
 @dataclass(kw_only=True)
 class BootstrapSums:
-    """Weighted sums of K columns over images, so far: `over_RK` and `under_R` by resample, `sum_K`
-    and `n` as they are."""
+    """Running sums of K columns, from which bootstrap means are computed in constant memory.
 
-    over_RK: np.ndarray
-    under_R: np.ndarray
+    Attributes:
+        weighted_sum_RK: The weighted sum of each column in each resample.
+        weight_sum_R: The sum of the weights in each resample.
+        sum_K: The unweighted sum of each column.
+        n: The number of images that were added.
+    """
+
+    weighted_sum_RK: np.ndarray
+    weight_sum_R: np.ndarray
     sum_K: np.ndarray
     n: int = 0
 
     @classmethod
     def build_empty(cls, resamples: int, columns: int) -> "BootstrapSums":
-        """Of no images."""
-        over_RK, under_R = np.zeros((resamples, columns)), np.zeros(resamples)
-        return cls(over_RK=over_RK, under_R=under_R, sum_K=np.zeros(columns))
+        """Build the sums of no images.
+
+        Args:
+            resamples: The number of resamples R.
+            columns: The number of columns K.
+
+        Returns:
+            Sums that are all zero.
+        """
+        return cls(
+            weighted_sum_RK=np.zeros((resamples, columns)),
+            weight_sum_R=np.zeros(resamples),
+            sum_K=np.zeros(columns),
+        )
 
     def add(self, values_nK: np.ndarray, weights_Rn: np.ndarray) -> None:
-        """More images."""
-        self.over_RK += weights_Rn @ values_nK
-        self.under_R += weights_Rn.sum(1)
+        """Add a batch of images to the sums, in place.
+
+        Args:
+            values_nK: The values of each image.
+            weights_Rn: The weight of each image in each resample, from `draw_unit_weights`.
+        """
+        self.weighted_sum_RK += weights_Rn @ values_nK
+        self.weight_sum_R += weights_Rn.sum(1)
         self.sum_K += values_nK.sum(0, dtype=np.float64)
         self.n += len(values_nK)
 
     def __add__(self, other: "BootstrapSums") -> "BootstrapSums":
         return BootstrapSums(
-            over_RK=self.over_RK + other.over_RK,
-            under_R=self.under_R + other.under_R,
+            weighted_sum_RK=self.weighted_sum_RK + other.weighted_sum_RK,
+            weight_sum_R=self.weight_sum_R + other.weight_sum_R,
             sum_K=self.sum_K + other.sum_K,
             n=self.n + other.n,
         )
 
     def compute_mean(self) -> np.ndarray:
-        """(K,), NaN of no images."""
+        """Return the unweighted mean of each column, with shape (K,), or NaN without images."""
         return self.sum_K / self.n if self.n else np.full_like(self.sum_K, np.nan)
 
     def compute_resampled_means(self) -> np.ndarray:
-        """Means in each resample, (R, K)."""
-        return self.over_RK / self.under_R[:, None]
+        """Return the mean of each column in each resample, with shape (R, K)."""
+        return self.weighted_sum_RK / self.weight_sum_R[:, None]
 
     def compute_band(self, n_units: int, confidence: float) -> Band:
-        """Means with their intervals, of so many units."""
+        """Compute the mean of each column with its confidence interval.
+
+        Args:
+            n_units: The number of independent images or clusters in the sums.
+            confidence: The confidence level, such as 0.95.
+
+        Returns:
+            A band with K points. It is NaN if no images were added.
+        """
         if not self.n:
             return Band.build_empty(len(self.sum_K))
         mean_K = self.compute_mean()
-        low_K, high_K = compute_interval_from_draws(
-            self.compute_resampled_means(), mean_K, n_units, confidence
-        )
+        draws_RK = self.compute_resampled_means()
+        low_K, high_K = compute_interval_from_draws(draws_RK, mean_K, n_units, confidence)
         return Band(mean_G=mean_K, low_G=low_K, high_G=high_K)
 
 
 def hash_unit(*names: object) -> int:
-    """A unit's number, by its name, 64 bits."""
+    """Hash the name of an image or a cluster to an ID that is the same in every process.
+
+    Args:
+        *names: The parts of the name, such as dataset, shard and key.
+
+    Returns:
+        An unsigned 64-bit integer.
+    """
     name = "\0".join(map(str, names)).encode()
     return int.from_bytes(hashlib.blake2b(name, digest_size=8).digest(), "big")
 
 
 def hash_units(names: Iterable[tuple[object, ...]]) -> np.ndarray:
-    """Numbers of many, uint64."""
+    """Apply `hash_unit` to many names.
+
+    Args:
+        names: The parts of each name.
+
+    Returns:
+        The IDs as a uint64 array.
+    """
     return np.fromiter((hash_unit(*name) for name in names), np.uint64)
 
 
 def draw_unit_weights(unit_n: np.ndarray, resamples: int, seed: int) -> np.ndarray:
-    """Weights of units in each resample, float64 (R, n), not normalised; equal units weigh the
-    same."""
-    unit_u, place_n = np.unique(unit_n, return_inverse=True)
-    drawn_uR = np.empty((len(unit_u), resamples))
+    """Draw bootstrap weights that depend only on the seed and each unit's ID.
+
+    Args:
+        unit_n: The unit ID of each row. Rows with the same ID get the same weights.
+        resamples: The number of resamples R.
+        seed: The seed of the bootstrap.
+
+    Returns:
+        Exponentially distributed float64 weights of shape (R, n). They are not normalised.
+    """
+    unit_u, unit_index_n = np.unique(unit_n, return_inverse=True)
+    weights_uR = np.empty((len(unit_u), resamples))
     philox = np.random.Philox(key=np.array([seed, 0], np.uint64))
-    rng, state = np.random.Generator(philox), philox.state
-    for i, number in enumerate(unit_u.tolist()):
-        state["state"]["key"][1] = number
-        philox.state = state  # as a new one with this key, in half the time
-        rng.standard_exponential(out=drawn_uR[i])
-    return drawn_uR[place_n].T
+    rng = np.random.Generator(philox)
+    state = philox.state
+    for index, unit_id in enumerate(unit_u.tolist()):
+        # Resetting the state is equal to creating a generator with this key, and twice as fast.
+        state["state"]["key"][1] = unit_id
+        philox.state = state
+        rng.standard_exponential(out=weights_uR[index])
+    return weights_uR[unit_index_n].T
 
 
 def draw_weight_blocks(n: int, resamples: int, seed: int) -> Iterator[np.ndarray]:
-    """Weights of n images by their place, each row's sum 1: float64 (R, n), in blocks of 64
-    resamples, which fit into memory whatever n is."""
-    for done in range(0, resamples, 64):
-        rng = np.random.default_rng(seed + done)
-        drawn_Rn = rng.standard_exponential((min(64, resamples - done), n))
-        yield drawn_Rn / drawn_Rn.sum(1, keepdims=True)
+    """Draw bootstrap weights for images without names, in blocks that fit into memory.
+
+    Args:
+        n: The number of images.
+        resamples: The total number of resamples.
+        seed: The seed of the bootstrap.
+
+    Yields:
+        A float64 array with n columns and up to `RESAMPLES_PER_BLOCK` rows. Each row sums to 1.
+    """
+    for start in range(0, resamples, RESAMPLES_PER_BLOCK):
+        rng = np.random.default_rng(seed + start)
+        weights_Rn = rng.standard_exponential((min(RESAMPLES_PER_BLOCK, resamples - start), n))
+        yield weights_Rn / weights_Rn.sum(1, keepdims=True)
 
 
 def compute_bootstrap_intervals(
     values_nG: np.ndarray, *, resamples: int, seed: int, confidence: float
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Interval of the mean over images of each column, (G,) each."""
-    weights = draw_weight_blocks(len(values_nG), resamples, seed)
-    means_RG = np.concatenate([weights_Rn @ values_nG for weights_Rn in weights])
-    return compute_interval_from_draws(means_RG, values_nG.mean(0), len(values_nG), confidence)
+    """Compute a confidence interval for the mean of each column of an array in memory.
+
+    Args:
+        values_nG: The G values of each of n independent images.
+        resamples: The number of resamples.
+        seed: The seed of the bootstrap.
+        confidence: The confidence level, such as 0.95.
+
+    Returns:
+        The lower and the upper bounds, each with shape (G,).
+    """
+    n_images = len(values_nG)
+    blocks = draw_weight_blocks(n_images, resamples, seed)
+    draws_RG = np.concatenate([weights_Rn @ values_nG for weights_Rn in blocks])
+    return compute_interval_from_draws(draws_RG, values_nG.mean(0), n_images, confidence)
 
 
 def compute_interval_from_draws(
-    drawn_RK: np.ndarray, mean_K: np.ndarray, n_units: int, confidence: float
+    draws_RK: np.ndarray, mean_K: np.ndarray, n_units: int, confidence: float
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Interval of each mean by its draws, as wide as Student's t of so many units has it: plain
-    quantiles are too narrow where these are few. Of one unit the interval is a point."""
+    """Turn bootstrap draws into confidence intervals that are also valid for small samples.
+
+    The plain quantiles are too narrow for few units, so they are widened to the width of Student's
+    t interval.
+
+    Args:
+        draws_RK: The mean of each column in each resample.
+        mean_K: The unweighted mean of each column.
+        n_units: The number of independent images or clusters.
+        confidence: The confidence level, such as 0.95.
+
+    Returns:
+        The lower and the upper bounds, each with shape (K,). They always include the mean, and for
+        a single unit they are equal to it.
+    """
     tail = (1 - confidence) / 2
-    low_K, high_K = np.quantile(drawn_RK, [tail, 1 - tail], axis=0)
-    wider = compute_widening_factor(n_units, confidence)
+    low_K, high_K = np.quantile(draws_RK, [tail, 1 - tail], axis=0)
+    factor = compute_widening_factor(n_units, confidence)
     return (
-        np.minimum(mean_K, mean_K + wider * (low_K - mean_K)),
-        np.maximum(mean_K, mean_K + wider * (high_K - mean_K)),
+        np.minimum(mean_K, mean_K + factor * (low_K - mean_K)),
+        np.maximum(mean_K, mean_K + factor * (high_K - mean_K)),
     )
 
 
 def compute_widening_factor(n_units: int, confidence: float) -> float:
-    """Student's over the normal quantile, and what the variance s^2 (n - 1) / n / (n + 1) of the
-    draws lacks to s^2 / n."""
+    """Compute the factor that widens a bootstrap interval to Student's t interval.
+
+    The factor has two parts. One is the ratio of Student's quantile to the normal quantile. The
+    other corrects the variance of the draws, s^2 (n - 1) / (n (n + 1)), to s^2 / n.
+
+    Args:
+        n_units: The number of independent images or clusters.
+        confidence: The confidence level, such as 0.95.
+
+    Returns:
+        A factor that approaches 1 for large samples. It is 1 for fewer than two units.
+    """
     if n_units < 2:
         return 1.0
-    side = (1 + confidence) / 2
-    by_t = special.stdtrit(n_units - 1, side) / special.ndtri(side)
-    return float(by_t * np.sqrt((n_units + 1) / (n_units - 1)))
+    upper_level = (1 + confidence) / 2
+    quantile_ratio = special.stdtrit(n_units - 1, upper_level) / special.ndtri(upper_level)
+    return float(quantile_ratio * np.sqrt((n_units + 1) / (n_units - 1)))

@@ -1,63 +1,85 @@
-"""Is one method better than another? The one rule by which that is said, wherever it is said.
+"""The rule that decides whether one method is significantly better than another.
 
-Images are a sample: what they say of further ones is the interval of the mean difference, image by
-image, and two methods are told apart where it is clear of 0, or of a margin (`side`). Of two that
-are equally good that is said in at most a share 1 - confidence of data sets, however few the images
-are: of fewer than `least` nothing is said, since by chance alone all of these lie on one side too
-often.
+Every table, report and command uses this rule. The evaluated images are a sample, and the evidence
+about further images is the confidence interval of the mean per-image difference. Two methods differ
+significantly if that interval excludes 0, or a margin (`locate_interval`). For two equally good
+methods this happens in at most a fraction 1 - confidence of all datasets, for any sample size.
+Below `get_min_sample_size` no conclusion is drawn, because all differences have the same sign too
+often by chance.
 
-The interval also holds where images come in clusters (those of one identity, class or source vary
-together). With deviations summed by cluster, s_c, of n_c of all n images in G clusters, the
-jackknife has
+Clusters. The interval is also valid if images come in clusters that vary together, such as the
+images of one identity, class or source. Let s_c be the summed deviations of cluster c, which has
+n_c of the n images, and let G be the number of clusters. The jackknife variance is
 
     Var(mean) = (G - 1) / G * sum over c of (s_c / (1 - n_c / n))^2 / n^2
 
-(cluster-robust: Liang and Zeger, Biometrika 1986; for evaluations: Miller, arXiv 2411.00640), and
-Student's t has G' - 1 degrees of freedom, G' = n^2 / sum n_c^2: unequal clusters count for fewer.
-With every image a cluster of its own this is the usual interval of a mean. Skewed values deceive
-it, so that what it says has to stand after Hall's correction, too (J. R. Statist. Soc. B 1992):
+(cluster-robust variance: Liang and Zeger, Biometrika 1986; for evaluations: Miller, arXiv
+2411.00640). Student's t has G' - 1 degrees of freedom with G' = n^2 / sum n_c^2, so unequal
+clusters count as fewer clusters. With one image per cluster this is the usual interval of a mean.
+
+Skewness. Skewed values mislead the t test, so a result must also be significant after Hall's
+correction (J. R. Statist. Soc. B 1992), where g is the skewness:
 
     t + g t^2 / (3 sqrt(G)) + g^2 t^3 / (27 G) + g / (6 sqrt(G))
 
-with the skewness g; the interval is as wide as the wider of both on each side. For a large t the
-correction goes too far: its p value is never taken to be more than MOST times that of t.
+On each side, the interval is the wider of the plain and the corrected interval. The correction goes
+too far for a large t, so its p value is limited to `MAX_P_VALUE_INFLATION` times the plain p value.
 
-Of several methods one is the best if it is told apart from each of the others. Where none is, each
-pair has to stand after a correction for their number (Holm, Scand. J. Statist. 1979).
+Several methods. A method is the best if it differs significantly from each other method. Otherwise
+each pair must be significant after Holm's correction for the number of pairs (Scand. J. Statist.
+1979).
 
-Controls, which know nothing of the model, come first and by themselves: that a method is ahead of
-one is corrected for the number of such pairs alone. What else there is to say waits until one of
-these is clear, and is held to the share of them that are (a gate: Dmitrienko et al., Statist. Med.
-2003), so that one of twenty holds for all of it together.
+Controls. A control is a method that does not use the model, such as a random order. The pairs of a
+method and a control are tested first, and are corrected only for the number of such pairs. The
+other pairs are tested only if at least one control pair is significant, and their level is
+multiplied by the fraction of significant control pairs (gatekeeping: Dmitrienko et al., Statist.
+Med. 2003). The error rate of all conclusions together thus stays at 1 - confidence.
 """
 
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Literal
 
 import numpy as np
 from scipy import special
 
 Range = tuple[float, float]
+"""A lower and an upper bound."""
 UNBOUNDED: Range = (-math.inf, math.inf)
-"""Between what values can lie of which nothing is known."""
-UNSEEN = 1.5
-"""Times the skewness of few images is that of all: a long tail is rarely among them."""
-MOST = 150.0
-"""With it, eight images that all differ by two or three standard deviations are enough, and equal
-methods with log-normal differences are told apart in at most 8 % of data sets."""
+
+SKEWNESS_INFLATION = 1.5
+"""The sample skewness is multiplied by this, because a small sample rarely contains a long tail."""
+MAX_P_VALUE_INFLATION = 150.0
+"""The largest factor by which Hall's correction may increase a p value.
+
+With this limit, eight images that all differ by two or three standard deviations are significant,
+and equal methods with log-normal differences are called different in at most 8% of datasets.
+"""
+EPSILON = 1e-9
+"""The tolerance for rounding errors."""
+
 Side = Literal["above", "below", "within", "open"]
 DifferenceOutcome = Literal["above", "below", "open", "few"]
 
 
 @dataclass(frozen=True, kw_only=True)
 class Estimate:
-    """A mean over `n` images in so many `clusters`: its interval, its standard `error`, and the
-    `design_effect`, by which clusters multiply its variance; `counted`: as how many equal clusters
-    these count; `skewness` of what they sum up to; `within`: between what the values can lie, and
-    so does any interval of their mean, which Student's t knows nothing of. NaN where it cannot be
-    known."""
+    """A mean over images with its uncertainty. Values that cannot be estimated are NaN.
+
+    Attributes:
+        mean: The sample mean.
+        low: The lower bound of the confidence interval.
+        high: The upper bound of the confidence interval.
+        error: The cluster-robust standard error of the mean.
+        n: The number of images.
+        clusters: The number of clusters. It equals `n` if the images are independent.
+        design_effect: The factor by which the clustering multiplies the variance of the mean.
+        effective_clusters: The number of equally large clusters that give the same precision.
+        skewness: The estimated skewness of the cluster sums.
+        within: The bounds of the values. Intervals are clipped to them, because Student's t does
+            not respect bounds.
+    """
 
     mean: float
     low: float
@@ -71,110 +93,82 @@ class Estimate:
     within: Range = UNBOUNDED
 
     def compute_p_value(self, claim: float = 0.0) -> float:
-        """Of the claim that the true mean is `claim`, two-sided: below 1 - c where the interval of
-        confidence c leaves it out. 1 where nothing can be known."""
-        if self.mean == claim or not self.error >= 0:
+        """Test whether the true mean has a given value.
+
+        Args:
+            claim: The true mean under the null hypothesis.
+
+        Returns:
+            The two-sided p value. It is below 1 - c exactly if the interval with confidence c
+            excludes `claim`. It is 1 if the standard error is unknown.
+        """
+        if self.mean == claim or math.isnan(self.error):
             return 1.0
         if self.error == 0:
             return 0.0
         t = (self.mean - claim) / self.error
-        df, a = (
-            max(self.effective_clusters, 1 + 1e-9) - 1,
-            self.skewness / (3 * math.sqrt(self.clusters)),
-        )
-        bent = t + a * t**2 + a**2 * t**3 / 3 + a / 2
-        least = min(abs(t), max(0.0, math.copysign(bent, t * bent)))
-        plain, corrected = (2 * special.stdtr(df, -at) for at in (abs(t), least))
-        return float(min(corrected, MOST * plain))
+        corrected_t = self._apply_hall_correction(t)
+        # The correction may only weaken the evidence. If it flips the sign, no evidence is left.
+        corrected_size = max(0.0, math.copysign(corrected_t, t * corrected_t))
+        plain_p = 2 * special.stdtr(self._degrees_of_freedom, -abs(t))
+        corrected_p = 2 * special.stdtr(self._degrees_of_freedom, -min(abs(t), corrected_size))
+        return float(min(corrected_p, MAX_P_VALUE_INFLATION * plain_p))
 
     def compute_interval(self, confidence: float) -> Range:
-        """The interval of any confidence."""
-        if not self.error >= 0:
+        """Compute the confidence interval of the mean at any level.
+
+        Args:
+            confidence: The confidence level, such as 0.95.
+
+        Returns:
+            The lower and the upper bound. Both are NaN if the standard error is unknown.
+        """
+        if math.isnan(self.error):
             return math.nan, math.nan
-        df, a = (
-            max(self.effective_clusters, 1 + 1e-9) - 1,
-            self.skewness / (3 * math.sqrt(self.clusters)),
-        )
-        reach = float(special.stdtrit(df, (1 + confidence) / 2))
-        most = float(special.stdtrit(df, 1 - (1 - confidence) / 2 / MOST))
-        above, below = reach, -reach
-        if abs(a) >= 1e-9:  # what the correction turns into these
-            above, below = (
-                (float(np.cbrt(1 + 3 * a * (t - a / 2))) - 1) / a for t in (reach, -reach)
-            )
-        above, below = min(max(reach, above), most), max(min(-reach, below), -most)
-        low, high = self.mean - above * self.error, self.mean - below * self.error
+        df = self._degrees_of_freedom
+        plain_t = float(special.stdtrit(df, (1 + confidence) / 2))
+        max_t = float(special.stdtrit(df, 1 - (1 - confidence) / 2 / MAX_P_VALUE_INFLATION))
+        upper_t = min(max(plain_t, self._invert_hall_correction(plain_t)), max_t)
+        lower_t = max(min(-plain_t, self._invert_hall_correction(-plain_t)), -max_t)
+        low = self.mean - upper_t * self.error
+        high = self.mean - lower_t * self.error
         return max(low, self.within[0]), min(high, self.within[1])
 
+    @property
+    def _degrees_of_freedom(self) -> float:
+        """The degrees of freedom of Student's t, which must stay above 0."""
+        return max(self.effective_clusters, 1 + EPSILON) - 1
 
-def estimate_mean(
-    values_n: np.ndarray,
-    cluster_n: np.ndarray | None = None,
-    *,
-    confidence: float = 0.95,
-    within: Range = UNBOUNDED,
-) -> Estimate:
-    """Mean of finite values with its interval; `cluster_n`: the cluster of each, by any code;
-    `within`: between what values can lie. Of fewer than two clusters the bounds are NaN."""
-    n = len(values_n)
-    code_n = np.arange(n) if cluster_n is None else np.unique(cluster_n, return_inverse=True)[1]
-    size_c = np.bincount(code_n) if n else np.zeros(0)
-    clusters = len(size_c)
-    mean = float(values_n.mean()) if n else math.nan
-    known: dict[str, Any] = {"mean": mean, "n": n, "clusters": clusters, "within": within}
-    unknown = dict.fromkeys(("low", "high", "error", "design_effect"), math.nan)
-    if clusters < 2:
-        return Estimate(**known, **unknown)
-    if np.ptp(values_n) == 0:  # what sums are wrong by is no spread
-        mean = known["mean"] = float(values_n[0])
-    off_n = values_n - mean
-    sums_c = np.bincount(code_n, off_n) / (1 - size_c / n)
-    error = float(np.sqrt((clusters - 1) / clusters * (sums_c**2).sum()) / n)
-    alone = float(np.sqrt(n / (n - 1) * (off_n**2).sum()) / n)
-    known |= {"error": error, "design_effect": (error / alone) ** 2 if alone else 1.0}
-    known |= {"counted": n**2 / float((size_c**2).sum()), "skewness": _skewness(sums_c)}
-    without_bounds = Estimate(**known, low=math.nan, high=math.nan)
-    low, high = without_bounds.compute_interval(confidence)
-    return replace(without_bounds, low=low, high=high)
+    @property
+    def _hall_coefficient(self) -> float:
+        """The coefficient g / (3 sqrt(G)) of Hall's correction."""
+        return self.skewness / (3 * math.sqrt(self.clusters))
 
+    def _apply_hall_correction(self, t: float) -> float:
+        """Return a t statistic with the effect of the skewness removed."""
+        a = self._hall_coefficient
+        return t + a * t**2 + a**2 * t**3 / 3 + a / 2
 
-def estimate_proportion(count: int, n: int, confidence: float = 0.95) -> tuple[float, float, float]:
-    """`count` of `n` images, with Wilson's interval, which is one of none or all of them, too."""
-    z = float(special.ndtri((1 + confidence) / 2))
-    middle, reach = count + z**2 / 2, z * math.sqrt(count * (n - count) / n + z**2 / 4)
-    low = (middle - reach) / (n + z**2) if count else 0.0
-    return count / n, low, (middle + reach) / (n + z**2) if count < n else 1.0
-
-
-def _skewness(sums_c: np.ndarray) -> float:
-    """Of all clusters, by what these few say; 0 of fewer than three."""
-    count = len(sums_c)
-    if count < 3 or np.ptp(sums_c) == 0:
-        return 0.0
-    off_c = sums_c - sums_c.mean()
-    off_c /= np.abs(off_c).max()
-    third = float((off_c**3).mean() / (off_c**2).mean() ** 1.5)
-    return UNSEEN * third * math.sqrt(count * (count - 1)) / (count - 2)
-
-
-def locate_interval(
-    low: float, high: float, margin: float = 0.0, floor: float | None = None
-) -> Side:
-    """Where an interval lies: `above` a margin, `below` the floor, which is -margin unless it is
-    given, `within` both, or `open`, as what is not known (NaN)."""
-    floor = -margin if floor is None else floor
-    if low > margin:
-        return "above"
-    if high < floor:
-        return "below"
-    return "within" if low >= floor and high <= margin else "open"
+    def _invert_hall_correction(self, corrected_t: float) -> float:
+        """Return the t statistic that Hall's correction maps to `corrected_t`."""
+        a = self._hall_coefficient
+        if abs(a) >= EPSILON:
+            return (float(np.cbrt(1 + 3 * a * (corrected_t - a / 2))) - 1) / a
+        return corrected_t
 
 
 @dataclass(frozen=True, kw_only=True)
 class Conclusion:
-    """What is said of a difference: that it is `above` 0, `below`, neither yet (`open`), or that
-    images are too `few`; `low` and `high` agree with it, NaN of too few; `p`, corrected, is below
-    1 - confidence where it is told apart; `times`: what the p value was corrected by."""
+    """The result of testing one of several differences against 0.
+
+    Attributes:
+        outcome: `above` or `below` if the difference is significant, `open` if it is not, and
+            `few` if the sample is too small for a test.
+        low: The lower bound of an interval that agrees with the outcome. It is NaN for `few`.
+        high: The upper bound of that interval.
+        p: The p value after the correction for multiple comparisons.
+        correction_factor: The factor by which that correction multiplied the p value.
+    """
 
     outcome: DifferenceOutcome
     low: float
@@ -184,54 +178,185 @@ class Conclusion:
 
     @property
     def is_significant(self) -> bool:
-        """Whether there is a difference, in further images too."""
+        """Whether the difference is expected to hold on further images."""
         return self.outcome in ("above", "below")
 
     def reverse(self) -> "Conclusion":
-        """Of the difference the other way round."""
-        words: dict[DifferenceOutcome, DifferenceOutcome] = {"above": "below", "below": "above"}
-        word = words.get(self.outcome, self.outcome)
-        return replace(self, outcome=word, low=-self.high, high=-self.low)
+        """Return the conclusion about B - A, if this conclusion is about A - B."""
+        opposites: dict[DifferenceOutcome, DifferenceOutcome] = {"above": "below", "below": "above"}
+        outcome = opposites.get(self.outcome, self.outcome)
+        return replace(self, outcome=outcome, low=-self.high, high=-self.low)
+
+
+def estimate_mean(
+    values_n: np.ndarray,
+    cluster_n: np.ndarray | None = None,
+    *,
+    confidence: float = 0.95,
+    within: Range = UNBOUNDED,
+) -> Estimate:
+    """Estimate a mean with an interval that accounts for clusters and skewness.
+
+    Args:
+        values_n: One finite value per image.
+        cluster_n: Any code for the cluster of each image. None treats the images as independent.
+        confidence: The confidence level of the interval.
+        within: The bounds of the values.
+
+    Returns:
+        The estimate. With fewer than two clusters, its error and its interval are NaN.
+    """
+    n = len(values_n)
+    code_n = np.arange(n) if cluster_n is None else np.unique(cluster_n, return_inverse=True)[1]
+    size_c = np.bincount(code_n) if n else np.zeros(0)
+    n_clusters = len(size_c)
+    estimate = Estimate(
+        mean=float(values_n.mean()) if n else math.nan,
+        low=math.nan,
+        high=math.nan,
+        error=math.nan,
+        n=n,
+        clusters=n_clusters,
+        design_effect=math.nan,
+        within=within,
+    )
+    if n_clusters < 2:
+        return estimate
+
+    # For constant values, the rounding error of the mean must not look like variance.
+    mean = float(values_n[0]) if np.ptp(values_n) == 0 else estimate.mean
+    deviation_n = values_n - mean
+    jackknife_sum_c = np.bincount(code_n, deviation_n) / (1 - size_c / n)
+    error = float(np.sqrt((n_clusters - 1) / n_clusters * (jackknife_sum_c**2).sum()) / n)
+    independent_error = float(np.sqrt(n / (n - 1) * (deviation_n**2).sum()) / n)
+    estimate = replace(
+        estimate,
+        mean=mean,
+        error=error,
+        design_effect=(error / independent_error) ** 2 if independent_error else 1.0,
+        effective_clusters=n**2 / float((size_c**2).sum()),
+        skewness=_estimate_skewness(jackknife_sum_c),
+    )
+    low, high = estimate.compute_interval(confidence)
+    return replace(estimate, low=low, high=high)
+
+
+def estimate_proportion(count: int, n: int, confidence: float = 0.95) -> tuple[float, float, float]:
+    """Estimate a proportion with Wilson's interval, which is also valid for 0 and for 1.
+
+    Args:
+        count: The number of images that have some property.
+        n: The number of all images. It must be positive.
+        confidence: The confidence level of the interval.
+
+    Returns:
+        The proportion, the lower bound and the upper bound.
+    """
+    z = float(special.ndtri((1 + confidence) / 2))
+    centre = count + z**2 / 2
+    half_width = z * math.sqrt(count * (n - count) / n + z**2 / 4)
+    low = (centre - half_width) / (n + z**2) if count else 0.0
+    high = (centre + half_width) / (n + z**2) if count < n else 1.0
+    return count / n, low, high
+
+
+def locate_interval(
+    low: float, high: float, margin: float = 0.0, floor: float | None = None
+) -> Side:
+    """Classify where an interval lies relative to the range from `floor` to `margin`.
+
+    Args:
+        low: The lower bound of the interval.
+        high: The upper bound of the interval.
+        margin: The upper end of the range.
+        floor: The lower end of the range. The default is `-margin`.
+
+    Returns:
+        `above`, `below` or `within` if the whole interval lies there. Otherwise `open`, which is
+        also the result for NaN.
+    """
+    floor = -margin if floor is None else floor
+    if low > margin:
+        return "above"
+    if high < floor:
+        return "below"
+    return "within" if low >= floor and high <= margin else "open"
 
 
 def get_min_sample_size(confidence: float) -> int:
-    """Images (or clusters) from which something is said: that all lie on one side has a chance of
-    2^(1 - n) where there is no difference."""
-    return math.ceil(1 - math.log2(1 - confidence) - 1e-9)
+    """Return the number of images or clusters below which no conclusion is drawn.
+
+    Without a true difference, all n differences have the same sign with probability 2^(1 - n).
+
+    Args:
+        confidence: The confidence level.
+
+    Returns:
+        The smallest n for which that probability is at most 1 - confidence. It is 6 for 0.95.
+    """
+    return math.ceil(1 - math.log2(1 - confidence) - EPSILON)
 
 
 def has_too_few_samples(difference: Estimate, confidence: float) -> bool:
-    """Whether a difference stands on too few images, or on too few clusters of them."""
-    return not difference.effective_clusters >= get_min_sample_size(confidence) - 1e-9
+    """Check whether an estimate rests on too few images or clusters for a conclusion.
+
+    Args:
+        difference: The estimated mean difference.
+        confidence: The confidence level.
+
+    Returns:
+        True if the effective number of clusters is unknown or below `get_min_sample_size`.
+    """
+    has_enough = difference.effective_clusters >= get_min_sample_size(confidence) - EPSILON
+    return not has_enough
 
 
 def compute_difference_interval(
     difference_n: np.ndarray, *, confidence: float, within: Range = UNBOUNDED
 ) -> Range:
-    """Interval of a mean difference; where all are equal the value itself, and NaN of so few that
-    these may be so by chance."""
+    """Compute the confidence interval of a mean difference over independent images.
+
+    Args:
+        difference_n: The finite difference on each image.
+        confidence: The confidence level.
+        within: The bounds of a difference.
+
+    Returns:
+        The lower and the upper bound. If all differences are equal, both bounds are that value.
+        They are NaN if that value is not 0 and the images are so few that it may be chance.
+    """
     if len(difference_n) and np.ptp(difference_n) == 0:
-        known = not difference_n[0] or len(difference_n) >= get_min_sample_size(confidence)
-        value = float(difference_n[0]) if known else math.nan
+        value = float(difference_n[0])
+        if value != 0 and len(difference_n) < get_min_sample_size(confidence):
+            return math.nan, math.nan
         return value, value
-    mean = estimate_mean(difference_n, confidence=confidence, within=within)
-    return mean.low, mean.high
+    estimate = estimate_mean(difference_n, confidence=confidence, within=within)
+    return estimate.low, estimate.high
 
 
 def compute_probability_above(
     difference: Estimate, claim: float = 0.0, correction: float = 1.0
 ) -> float:
-    """How sure it is, 0 to 1, that a difference is above `claim`; c or more only where an interval
-    of confidence c is, and a half where nothing speaks for either side."""
+    """Compute how certain it is that the true mean difference is above a threshold.
+
+    Args:
+        difference: The estimated mean difference.
+        claim: The threshold.
+        correction: The factor by which the p value is multiplied for multiple comparisons.
+
+    Returns:
+        A value from 0 to 1. It is at least c only if the interval with confidence c lies above the
+        threshold. It is 0.5 if there is no evidence for either side.
+    """
     if difference.mean == claim or math.isnan(difference.mean):
         return 0.5
-    counted = (
-        math.floor(difference.effective_clusters + 1e-9)
-        if difference.effective_clusters >= 1
-        else 1
-    )
-    sure = max(0.5, 1 - max(difference.compute_p_value(claim) * correction, 2.0 ** (1 - counted)))
-    return sure if difference.mean > claim else 1 - sure
+    n_units = 1
+    if difference.effective_clusters >= 1:
+        n_units = math.floor(difference.effective_clusters + EPSILON)
+    same_sign_probability = 2.0 ** (1 - n_units)
+    p_value = max(difference.compute_p_value(claim) * correction, same_sign_probability)
+    certainty = max(0.5, 1 - p_value)
+    return certainty if difference.mean > claim else 1 - certainty
 
 
 def draw_conclusions(
@@ -241,46 +366,95 @@ def draw_conclusions(
     best: Sequence[int] = (),
     controls: Sequence[int] = (),
 ) -> list[Conclusion]:
-    """What is said of each of several differences; `best`: which of them are those of the best
-    method from each of the others; `controls`: which are those of a method from a control."""
+    """Test several differences against 0, with the correction for multiple comparisons.
+
+    Args:
+        differences: The estimated mean difference of each pair of methods.
+        confidence: The confidence level of all conclusions together.
+        best: The indices of the differences between the leading method and every other method.
+        controls: The indices of the differences between a method and a control.
+
+    Returns:
+        One conclusion for each difference.
+    """
     p_m = np.array(
         [
-            1.0 if has_too_few_samples(mean, confidence) else mean.compute_p_value()
-            for mean in differences
+            1.0 if has_too_few_samples(difference, confidence) else difference.compute_p_value()
+            for difference in differences
         ]
     )
-    first_m = np.isin(np.arange(len(p_m)), list(controls))
-    stepped_m = np.where(first_m, p_m * first_m.sum(), p_m)
-    stepped_m[~first_m] = apply_holm_steps(p_m[~first_m])
-    if first_m.any():
-        clear = (stepped_m[first_m] <= 1 - confidence).sum()
-        gate = 0 if clear else stepped_m[first_m].min()
-        held_m = np.maximum(stepped_m * first_m.sum() / max(1, clear), gate)
-        stepped_m = np.where(first_m | (p_m == 0), stepped_m, held_m)
+    is_control_m = np.isin(np.arange(len(p_m)), list(controls))
+    adjusted_m = _adjust_with_gatekeeping(p_m, is_control_m, confidence)
     if len(best):
-        chosen = list(best)
-        stepped_m[chosen] = np.minimum(stepped_m[chosen], p_m[chosen].max())
-    found = []
-    for difference, p, stepped in zip(differences, p_m.tolist(), stepped_m.tolist(), strict=True):
-        corrected, times = min(1.0, stepped), stepped / p if p else 1.0
-        word: DifferenceOutcome = "few"
-        low = high = math.nan
-        if not has_too_few_samples(difference, confidence):
-            apart = corrected <= 1 - confidence
-            word = "open" if not apart else "above" if difference.mean > 0 else "below"
-            # clear of 0 by itself, and not as one of several: the interval is that of several
-            level = 1 - (1 - confidence) / (times if p <= 1 - confidence and not apart else 1)
-            low, high = difference.compute_interval(level)
-        found.append(
-            Conclusion(outcome=word, low=low, high=high, p=corrected, correction_factor=times)
+        # "The leader beats every other method" is a single claim. Its p value is the largest one.
+        indices = list(best)
+        adjusted_m[indices] = np.minimum(adjusted_m[indices], p_m[indices].max())
+    return [
+        _build_conclusion(difference, p, adjusted, confidence)
+        for difference, p, adjusted in zip(
+            differences, p_m.tolist(), adjusted_m.tolist(), strict=True
         )
-    return found
+    ]
 
 
 def apply_holm_steps(p_m: np.ndarray) -> np.ndarray:
-    """P values after Holm's step-down, not cut off at 1."""
-    order_m = p_m.argsort()
+    """Adjust p values with Holm's step-down procedure.
+
+    Args:
+        p_m: The p values of m tests.
+
+    Returns:
+        The adjusted p values in the same order. They are not clipped at 1.
+    """
+    ascending_m = p_m.argsort()
     factors_m = len(p_m) - np.arange(len(p_m))
-    stepped_m = np.empty(len(p_m))
-    stepped_m[order_m] = np.maximum.accumulate(p_m[order_m] * factors_m)
-    return stepped_m
+    adjusted_m = np.empty(len(p_m))
+    adjusted_m[ascending_m] = np.maximum.accumulate(p_m[ascending_m] * factors_m)
+    return adjusted_m
+
+
+def _adjust_with_gatekeeping(
+    p_m: np.ndarray, is_control_m: np.ndarray, confidence: float
+) -> np.ndarray:
+    """Adjust control pairs by Bonferroni, and the other pairs by Holm behind the controls' gate."""
+    n_controls = is_control_m.sum()
+    adjusted_m = np.where(is_control_m, p_m * n_controls, p_m)
+    adjusted_m[~is_control_m] = apply_holm_steps(p_m[~is_control_m])
+    if not n_controls:
+        return adjusted_m
+    n_significant = (adjusted_m[is_control_m] <= 1 - confidence).sum()
+    gate_p = 0 if n_significant else adjusted_m[is_control_m].min()
+    gated_m = np.maximum(adjusted_m * n_controls / max(1, n_significant), gate_p)
+    return np.where(is_control_m | (p_m == 0), adjusted_m, gated_m)
+
+
+def _build_conclusion(
+    difference: Estimate, p: float, adjusted_p: float, confidence: float
+) -> Conclusion:
+    """Turn the raw and the adjusted p value of a difference into an outcome and an interval."""
+    factor = adjusted_p / p if p else 1.0
+    adjusted_p = min(1.0, adjusted_p)
+    if has_too_few_samples(difference, confidence):
+        return Conclusion(
+            outcome="few", low=math.nan, high=math.nan, p=adjusted_p, correction_factor=factor
+        )
+    alpha = 1 - confidence
+    outcome: DifferenceOutcome = "open"
+    if adjusted_p <= alpha:
+        outcome = "above" if difference.mean > 0 else "below"
+    elif p <= alpha:
+        # The plain interval excludes 0 although the outcome is open, so widen it to agree.
+        alpha /= factor
+    low, high = difference.compute_interval(1 - alpha)
+    return Conclusion(outcome=outcome, low=low, high=high, p=adjusted_p, correction_factor=factor)
+
+
+def _estimate_skewness(sum_c: np.ndarray) -> float:
+    """Estimate the population skewness from the cluster sums. It is 0 for fewer than three."""
+    count = len(sum_c)
+    if count < 3 or np.ptp(sum_c) == 0:
+        return 0.0
+    deviation_c = sum_c - sum_c.mean()
+    deviation_c /= np.abs(deviation_c).max()  # The third power of a tiny value would underflow.
+    sample_skewness = float((deviation_c**3).mean() / (deviation_c**2).mean() ** 1.5)
+    return SKEWNESS_INFLATION * sample_skewness * math.sqrt(count * (count - 1)) / (count - 2)

@@ -1,39 +1,26 @@
-"""Whether one method is better than another by more than a margin, worse, or as good as equal:
-asked of rows that may still come.
+"""Decide with as few images as possible whether a method is better, worse or equivalent.
 
-Images count in a random order that nothing but a seed and their names decides, and the confidence
-sequence of the mean difference may be looked at after each of them: the first time that it lies
-wholly above the margin, below minus the margin, or between the two, it is decided, and that is
-wrong in at most a share alpha of runs. Once all images are there they are looked at as one, and
-what the interval of their mean says (`certainty`) is the verdict, as in a report. Both speak of
-further images; of these ones the mean is known.
+Images are taken in a random order that depends only on a seed and their names. After each image,
+the confidence sequence of the mean difference is checked (see `confidence_sequence`). The question
+is decided the first time that the interval lies completely above the margin, below minus the
+margin, or between the two. Such a decision is wrong in at most a fraction alpha of all runs.
 
-The sequence bets against the claim that the mean is m: with x in [0, 1], of N without replacement,
-and m_t = (N m - x_1 - ... - x_t-1) / (N - t + 1), what the claim makes of the t-th mean (m itself
-where there is no end), the wealth
-
-    K_t(m) = mean over f of product over i <= t of (1 + f (x_i / m_i - 1))
-
-is a martingale if m is true, so that it ever reaches 2 / alpha has a chance of at most alpha / 2
-(Ville). The same with 1 - x bets that the mean is less. What was never refuted is an interval, and
-true at all times together with a chance of 1 - alpha, however often one looks (Waudby-Smith and
-Ramdas, arXiv 2006.04347 and 2010.09686). The mixture over fractions f learns how boldly to bet.
+When all images have been evaluated, they are tested once as a fixed sample (see `certainty`), and
+that verdict takes precedence, so that it agrees with the report. Both tests are about further
+images from the same source. The mean over the evaluated images is known exactly.
 """
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from pipeline.components import suggest_names
-from pipeline.components.limits import AUC_COLUMNS
 from pipeline.errors import UsageError
 from pipeline.metrics.direction import Directions, get_direction_sign
-from pipeline.statistics import IMAGE_COLUMNS
 from pipeline.statistics.bootstrap import hash_unit
 from pipeline.statistics.certainty import (
     estimate_mean,
@@ -41,76 +28,36 @@ from pipeline.statistics.certainty import (
     has_too_few_samples,
     locate_interval,
 )
+from pipeline.statistics.confidence_sequence import (
+    compute_confidence_sequence,
+    find_refutation_time,
+)
+from pipeline.statistics.groups import IMAGE_COLUMNS
 
-FRACTIONS = np.geomspace(0.02, 0.98, 6)
-"""Of the stake that could at most be lost: few, since each takes its share of the wealth."""
-HALVINGS = 30
-CERTAIN = 1e-9
-"""Of a mean, more than what sums of floats are wrong by."""
-BLOCK_SIZE = 65536
-"""Values whose wealth is in memory at once."""
 VERDICTS = {"above": "better", "below": "worse", "within": "equivalent"}
-"""By the side of the margin on which the interval lies."""
-_ALWAYS = "at all times together"
-COLUMNS = ("method", "objective", "curve_masking", "judge", "fingerprint", "status", "measure")
-DECIDABLE = AUC_COLUMNS
-Image = tuple[str, ...]
+"""The verdict for each position of the interval relative to the margin."""
+ROW_COLUMNS = ("method", "objective", "curve_masking", "judge", "fingerprint", "status", "measure")
 
-
-def find_refutation_time(
-    values_n: np.ndarray, total: float, mean: float, alpha: float
-) -> int | None:
-    """After how many values the claim is refuted that the mean of all `total` (inf: without end) is
-    `mean` or less; None where it never is. Values lie in [0, 1], in random order."""
-    wealth_F, past, enough = np.zeros(len(FRACTIONS)), 0.0, np.log(2 / alpha)
-    for start in range(0, len(values_n), BLOCK_SIZE):
-        x_n = values_n[start : start + BLOCK_SIZE]
-        before_n = past + np.concatenate([[0.0], np.cumsum(x_n[:-1])])
-        if np.isinf(total):
-            claimed_n, sure_n = np.full(len(x_n), mean), np.zeros(len(x_n), dtype=bool)
-        else:
-            claimed_n = (total * mean - before_n) / (total - start - np.arange(len(x_n)))
-            # what came is more than the claim leaves to come: certain, however it goes on
-            sure_n = before_n + x_n > total * (mean + CERTAIN)
-        odds_n = x_n / np.maximum(claimed_n, 1e-12) - 1
-        wealth_nF = wealth_F + np.cumsum(np.log1p(FRACTIONS * odds_n[:, None]), 0)
-        top_n = wealth_nF.max(1)
-        mixed_n = top_n + np.log(np.exp(wealth_nF - top_n[:, None]).mean(1))
-        if (won_n := sure_n | (mixed_n >= enough)).any():
-            return start + int(won_n.argmax()) + 1
-        wealth_F, past = wealth_nF[-1], before_n[-1] + x_n[-1]
-    return None
-
-
-def compute_confidence_sequence(
-    values_n: np.ndarray, total: float, alpha: float = 0.05
-) -> tuple[float, float]:
-    """Bounds of the mean of all `total` values in [-1, 1], of which these came first."""
-    x_n = (1 + np.asarray(values_n, dtype=float)) / 2
-    low = _boundary(x_n, total, alpha)
-    high = 1 - _boundary(1 - x_n, total, alpha)
-    return 2 * low - 1, 2 * high - 1
-
-
-def _boundary(x_n: np.ndarray, total: float, alpha: float) -> float:
-    """The largest mean that is refuted as too low: those below are, those above are not."""
-    low, high = 0.0, 1.0
-    if not len(x_n):
-        return low
-    for _ in range(HALVINGS):
-        middle = (low + high) / 2
-        if find_refutation_time(x_n, total, middle, alpha) is None:
-            high = middle
-        else:
-            low = middle
-    return low
+ImageName = tuple[str, ...]
+"""The dataset, shard and key of an image."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Decision:
-    """`verdict`: one of VERDICTS, None as long as it is open; `n` of `total` images led to it,
-    whose mean difference is `difference`, that of further ones lying between `low` and `high` (NaN
-    of too few); `once`: these are of one look at all images, and not of one after each."""
+    """The state of the comparison of two methods. The fields are stored in decision.json.
+
+    Attributes:
+        verdict: `better`, `worse` or `equivalent`, or None while the question is undecided.
+        n: The number of images that the verdict is based on.
+        total: The number of images in the run.
+        difference: The method's mean advantage on the `n` images.
+        low: The lower bound of the advantage on further images. It is NaN for too few images.
+        high: The upper bound of that advantage.
+        margin: The largest difference at which the methods count as equivalent.
+        alpha: The error rate of the decision.
+        once: True if the interval comes from one test of all images, and False if it comes from the
+            confidence sequence.
+    """
 
     verdict: str | None
     n: int
@@ -123,91 +70,44 @@ class Decision:
     once: bool = False
 
     def format_text(self) -> str:
-        """In a line."""
-        seen = f"{self.n} of {self.total} images"
-        where = f"difference {self.difference:+.4f}"
+        """Return the verdict, the number of images and the interval as one line."""
+        images = f"{self.n} of {self.total} images"
+        difference = f"difference {self.difference:+.4f}"
         if math.isnan(self.low):
-            fewest = f"{get_min_sample_size(1 - self.alpha)} is the least"
-            return f"not decided after {seen}: {where} on these, too few for others, {fewest}"
-        where += f" [{self.low:+.4f}, {self.high:+.4f}]"
-        sure = f"{100 * (1 - self.alpha):g} % {'in one look' if self.once else _ALWAYS}"
+            minimum = get_min_sample_size(1 - self.alpha)
+            return (
+                f"not decided after {images}: {difference} on these images, but a conclusion "
+                f"needs at least {minimum} images"
+            )
+        test = "single test" if self.once else "sequential test"
+        evidence = (
+            f"{difference} [{self.low:+.4f}, {self.high:+.4f}], "
+            f"{100 * (1 - self.alpha):g}% confidence ({test})"
+        )
         if self.verdict is None:
-            return f"not decided after {seen}: {where}, {sure}"
-        by = f" by more than {self.margin:g}" if self.margin else ""
-        equal = f"equal within {self.margin:g}"
-        verdict = equal if self.verdict == "equivalent" else self.verdict + by
-        return f"decided on {seen}: {verdict}; {where}, {sure}"
-
-
-def shuffle_images(images: Iterable[tuple[str, ...]], seed: int) -> list[tuple[str, ...]]:
-    """Images in the random order of a seed, each where its name puts it."""
-    return sorted(images, key=lambda image: (hash_unit(seed, *image), image))
-
-
-def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: float) -> Decision:
-    """What the first n of all `total` images, in random order, say; `gain_n`: what the method is
-    better by on each, -1 to 1, NaN where one of the two failed. Raises UsageError for larger ones.
-    """
-    known_n = gain_n[np.isfinite(gain_n)]
-    if len(known_n) and np.abs(known_n).max() > 1:
-        raise UsageError("differences beyond 1: only quantities from 0 to 1 can be decided upon")
-    whole = None
-    if len(gain_n) >= total and len(known_n):
-        whole = _in_one_look(known_n, total, margin, alpha)
-        if whole.verdict is None:
-            return whole
-    always = _at_all_times(np.nan_to_num(gain_n), total, margin, alpha)
-    return always if whole is None or always.verdict == whole.verdict else whole
-
-
-def _at_all_times(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    """A failed pair counts as no difference, so that none is left out of the order."""
-    x_n = (1 + gain_n) / 2
-    above, below = (1 + margin) / 2, (1 - margin) / 2
-    never = len(gain_n) + 1
-
-    def first(side_n: np.ndarray, mean: float) -> int:
-        return find_refutation_time(side_n, math.inf, mean, alpha) or never
-
-    after = {"better": first(x_n, above), "worse": first(1 - x_n, above), "equivalent": never}
-    if margin:
-        after["equivalent"] = max(first(side_n, below) for side_n in (x_n, 1 - x_n))
-    verdict = min(after, key=lambda name: after[name])
-    n = min(after[verdict], len(gain_n))
-    low, high = compute_confidence_sequence(gain_n[:n], math.inf, alpha)
-    return Decision(
-        verdict=verdict if after[verdict] < never else None,
-        n=n,
-        total=total,
-        difference=float(gain_n[:n].mean()) if n else float("nan"),
-        low=low,
-        high=high,
-        margin=margin,
-        alpha=alpha,
-    )
-
-
-def _in_one_look(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    gain = estimate_mean(gain_n, confidence=1 - alpha, within=(-1, 1))
-    low, high = (math.nan,) * 2 if has_too_few_samples(gain, 1 - alpha) else (gain.low, gain.high)
-    verdict = VERDICTS.get(locate_interval(low, high, margin))
-    return Decision(
-        verdict=verdict if margin or verdict != "equivalent" else None,
-        n=total,
-        total=total,
-        difference=gain.mean,
-        low=low,
-        high=high,
-        margin=margin,
-        alpha=alpha,
-        once=True,
-    )
+            return f"not decided after {images}: {evidence}"
+        verdict = self.verdict
+        if verdict == "equivalent":
+            verdict = f"equal within {self.margin:g}"
+        elif self.margin:
+            verdict += f" by more than {self.margin:g}"
+        return f"decided on {images}: {verdict}; {evidence}"
 
 
 @dataclass(frozen=True, kw_only=True)
 class DecisionQuestion:
-    """`method` against `against`, by an area of the curves of one objective; `curve_masking` and
-    `judge` where rows of several are there. `margin` and `alpha` as of `Decision`."""
+    """The question whether one method has a better AUC than another method.
+
+    Attributes:
+        method: The name of the method in question.
+        against: The name of the method that it is compared with.
+        objective: `insertion` or `deletion`.
+        quantity: The AUC column that is compared.
+        curve_masking: Selects the rows with this evaluation masking, if the run has several.
+        judge: Selects the rows of this metric, if the run has several.
+        margin: The largest difference at which the methods count as equivalent.
+        alpha: The accepted probability of a wrong decision.
+    """
 
     method: str
     against: str
@@ -220,87 +120,284 @@ class DecisionQuestion:
 
     @property
     def columns(self) -> list[str]:
-        """What rows have to say."""
-        return [*IMAGE_COLUMNS, *COLUMNS, self.quantity]
+        """The columns that must be read to answer the question."""
+        return [*IMAGE_COLUMNS, *ROW_COLUMNS, self.quantity]
+
+    def is_about(self, row: Mapping[str, Any]) -> bool:
+        """Check whether a row belongs to this comparison.
+
+        Args:
+            row: A row with the question's columns.
+
+        Returns:
+            True if the row has one of the two methods, and the objective, masking and metric match.
+        """
+        return (
+            row["method"] in (self.method, self.against)
+            and self.objective in (None, row["objective"])
+            and self.curve_masking in (None, row["curve_masking"])
+            and self.judge in (None, row["judge"])
+        )
 
     def to_dict(self) -> dict[str, Any]:
-        """As it is written down."""
+        """Return the fields that are not None, as they are stored in decision.json."""
         return {name: value for name, value in vars(self).items() if value is not None}
 
 
 @dataclass(kw_only=True)
 class PairedResults:
-    """What rows say, as they come: by image, what the method is better by; `declared`: as of
-    `attributes.judges`."""
+    """Collects the per-image results of two methods, while rows are still arriving.
+
+    Attributes:
+        question: The comparison that the results are collected for.
+        directions: The metric's `more_is_better` for each fingerprint.
+        method_values: The quantity of `question.method` for each image. It is NaN for a failed row.
+        against_values: The same for `question.against`.
+        fingerprints: The fingerprint of each of the two methods, from its first row.
+        seen_methods: The names of all methods in the rows so far.
+        sign: +1 if a higher quantity is better, and -1 if a lower quantity is better.
+    """
 
     question: DecisionQuestion
-    values: tuple[dict[Image, float], dict[Image, float]] = field(default_factory=lambda: ({}, {}))
-    prints: tuple[set[str], set[str]] = field(default_factory=lambda: (set(), set()))
-    known: set[str] = field(default_factory=set)
     directions: Mapping[str, Directions] = field(default_factory=dict)
+    method_values: dict[ImageName, float] = field(default_factory=dict)
+    against_values: dict[ImageName, float] = field(default_factory=dict)
+    fingerprints: dict[str, str] = field(default_factory=dict)
+    seen_methods: set[str] = field(default_factory=set)
     sign: int = 1
 
     def add_rows(self, rows: pa.Table) -> None:
-        """Take note of rows with the question's columns. Raises UsageError where a method is there
-        with several settings."""
-        asked = self.question
+        """Record the rows that belong to the comparison, and ignore all other rows.
+
+        Args:
+            rows: A table with the question's columns.
+
+        Raises:
+            UsageError: If a method has rows with several fingerprints, or lacks the quantity.
+        """
         for row in rows.to_pylist():
-            self.known.add(row["method"])
-            if row["method"] not in (asked.method, asked.against):
-                continue
-            wanted = {"objective": asked.objective}
-            wanted |= {"curve_masking": asked.curve_masking, "judge": asked.judge}
-            if any(value not in (None, row[name]) for name, value in wanted.items()):
-                continue
-            place = 0 if row["method"] == asked.method else 1
-            self.prints[place].add(row["fingerprint"])
-            if len(self.prints[place]) > 1:
-                raise UsageError(
-                    f"{row['method']} is there with several settings; say which by curve_masking= "
-                    "or judge=, or use a run that holds one"
-                )
-            good, value = row["status"] == "ok", row[asked.quantity]
-            if good and value is None:
-                raise UsageError(f"{row['method']} has no {asked.quantity}; its judge gives none")
-            self.values[place][tuple(row[name] for name in IMAGE_COLUMNS)] = (
-                value if good else np.nan
-            )
-            measure, declared = row["measure"] or "", self.directions.get(row["fingerprint"])
-            self.sign = get_direction_sign(measure, asked.objective, declared, asked.quantity)
+            self.seen_methods.add(row["method"])
+            if self.question.is_about(row):
+                self._add_row(row)
 
-    def list_common_images(self) -> list[Image]:
-        """Of which both methods have rows. Raises UsageError where a method has none."""
-        for name, values in zip(("method", "against"), self.values, strict=True):
-            if not values:
-                method = getattr(self.question, name)
-                why = "none fit"
-                if method not in self.known:
-                    why = suggest_names(method, sorted(self.known))
-                raise UsageError(f"{name}={method}: no rows of it; {why}")
-        return [image for image in self.values[0] if image in self.values[1]]
+    def list_common_images(self) -> list[ImageName]:
+        """List the images for which both methods have a row.
 
-    def compute_gains(self, order: Sequence[Image]) -> np.ndarray:
-        """What the method is better by on the first images of an order, up to one that lacks rows;
-        NaN where one of the two failed."""
-        ours, theirs = self.values
-        both = takewhile(lambda image: image in ours and image in theirs, order)
-        return self.sign * np.array([ours[image] - theirs[image] for image in both], dtype=float)
+        Returns:
+            The images in the order in which the rows of `question.method` were added.
 
-    def count_failed(self, images: Iterable[Image]) -> int:
-        """Of how many images one of the two failed."""
-        ours, theirs = self.values
-        return sum(math.isnan(ours.get(i, 0.0) - theirs.get(i, 0.0)) for i in images)
+        Raises:
+            UsageError: If one of the two methods has no row at all.
+        """
+        if not self.method_values:
+            raise self._build_no_rows_error("method", self.question.method)
+        if not self.against_values:
+            raise self._build_no_rows_error("against", self.question.against)
+        return [image for image in self.method_values if image in self.against_values]
 
-    def decide(self, order: Sequence[Image]) -> Decision:
-        """What they say, of all images in random order."""
-        asked = self.question
+    def compute_gains(self, order: Sequence[ImageName]) -> np.ndarray:
+        """Compute the method's advantage on each image, up to the first image that lacks a row.
+
+        Later images are left out even if they have rows, because images that finish early are not a
+        random sample.
+
+        Args:
+            order: The images in random order.
+
+        Returns:
+            One value per image, positive where the method is better, and NaN where a row failed.
+        """
+        differences = []
+        for image in order:
+            if image not in self.method_values or image not in self.against_values:
+                break
+            differences.append(self.method_values[image] - self.against_values[image])
+        return self.sign * np.array(differences, dtype=float)
+
+    def count_failed(self, images: Iterable[ImageName]) -> int:
+        """Count the images on which at least one of the two methods failed.
+
+        Args:
+            images: The images to check. A missing row is not a failure.
+
+        Returns:
+            The number of images.
+        """
+        return sum(
+            math.isnan(self.method_values.get(image, 0.0) - self.against_values.get(image, 0.0))
+            for image in images
+        )
+
+    def decide(self, order: Sequence[ImageName]) -> Decision:
+        """Answer the question with the rows that have been added so far.
+
+        Args:
+            order: All images of the run in random order, including unfinished images.
+
+        Returns:
+            The decision. Its verdict is None if more images are needed.
+        """
         gain_n = self.compute_gains(order)
-        return decide_from_gains(gain_n, len(order), margin=asked.margin, alpha=asked.alpha)
+        question = self.question
+        return decide_from_gains(gain_n, len(order), margin=question.margin, alpha=question.alpha)
+
+    def _add_row(self, row: Mapping[str, Any]) -> None:
+        """Record the value of one row of either method."""
+        question = self.question
+        method = row["method"]
+        if self.fingerprints.setdefault(method, row["fingerprint"]) != row["fingerprint"]:
+            raise UsageError(
+                f"The run has rows of {method} with several settings. Select one of them with "
+                "curve_masking= or judge=, or use a run that has only one."
+            )
+        value = row[question.quantity] if row["status"] == "ok" else np.nan
+        if value is None:
+            raise UsageError(
+                f"The rows of {method} have no {question.quantity}, because their metric does not "
+                "compute it. Use rows of a metric with curves, such as judge=regions."
+            )
+        values = self.method_values if method == question.method else self.against_values
+        values[tuple(row[column] for column in IMAGE_COLUMNS)] = value
+        directions = self.directions.get(row["fingerprint"])
+        self.sign = get_direction_sign(
+            row["measure"] or "", question.objective, directions, question.quantity
+        )
+
+    def _build_no_rows_error(self, setting: str, method: str) -> UsageError:
+        """Return the error for a method that has no matching rows."""
+        if method in self.seen_methods:
+            return UsageError(
+                f"{setting}={method}: No rows of this method match. Check the settings objective, "
+                "curve_masking and judge."
+            )
+        suggestion = suggest_names(method, sorted(self.seen_methods))
+        return UsageError(f"{setting}={method}: The run has no rows of this method. {suggestion}")
+
+
+def shuffle_images(images: Iterable[ImageName], seed: int) -> list[ImageName]:
+    """Sort images into a random order that depends only on the seed and their names.
+
+    Args:
+        images: The (dataset, shard, key) of each image.
+        seed: The seed of the order.
+
+    Returns:
+        The shuffled images. Adding further images does not change their relative order.
+    """
+    return sorted(images, key=lambda image: (hash_unit(seed, *image), image))
+
+
+def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: float) -> Decision:
+    """Decide whether a method is better, worse or equivalent from its per-image advantages.
+
+    Args:
+        gain_n: The method's advantage, from -1 to 1, on the first n images of a random order. It is
+            NaN where one of the two methods failed.
+        total: The number of images in the run.
+        margin: The largest difference at which the methods count as equivalent.
+        alpha: The accepted probability of a wrong decision.
+
+    Returns:
+        The decision of the sequential test. If all images are finished and the single test of all
+        images is undecided or has another verdict, the result of that test is returned instead.
+
+    Raises:
+        UsageError: If an advantage lies outside the range from -1 to 1.
+    """
+    finite_gain_n = gain_n[np.isfinite(gain_n)]
+    if len(finite_gain_n) and np.abs(finite_gain_n).max() > 1:
+        raise UsageError(
+            "Some differences are larger than 1, but a decision needs a quantity from 0 to 1. "
+            "Use quantity=auc_top1, or compare the methods with `pixel-quorum aggregate`."
+        )
+    final = None
+    if len(gain_n) >= total and len(finite_gain_n):
+        final = _test_once(finite_gain_n, total, margin, alpha)
+        if final.verdict is None:
+            return final
+    # A failed pair counts as a difference of 0, so that no image drops out of the random order.
+    sequential = _test_sequentially(np.nan_to_num(gain_n), total, margin, alpha)
+    if final is not None and final.verdict != sequential.verdict:
+        return final
+    return sequential
 
 
 def build_decision_record(
     question: DecisionQuestion, seed: int, failed: int, decision: Decision
 ) -> Mapping[str, Any]:
-    """The content of <out>/decision.json."""
-    asked = question.to_dict() | {"seed": seed, "failed": failed}
-    return asked | vars(decision) | {"said": decision.format_text()}
+    """Build the content of `<out>/decision.json`.
+
+    Args:
+        question: The comparison.
+        seed: The seed of the random order.
+        failed: The number of images on which a method failed.
+        decision: The result.
+
+    Returns:
+        The fields of all arguments in one flat mapping, with the decision as text under `said`.
+    """
+    return {
+        **question.to_dict(),
+        "seed": seed,
+        "failed": failed,
+        **vars(decision),
+        "said": decision.format_text(),
+    }
+
+
+def _test_sequentially(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
+    """Return the first verdict that the confidence sequence reaches, or an undecided result."""
+    # The bets need values in [0, 1], so the gains and the margins are rescaled.
+    x_n = (1 + gain_n) / 2
+    upper_margin = (1 + margin) / 2
+    lower_margin = (1 - margin) / 2
+    never = len(gain_n) + 1
+
+    def count_images_to_exceed(values_n: np.ndarray, mean: float) -> int:
+        """Return how many values prove that their mean is above `mean`, or `never`."""
+        return find_refutation_time(values_n, math.inf, mean, alpha) or never
+
+    images_needed = {
+        "better": count_images_to_exceed(x_n, upper_margin),
+        "worse": count_images_to_exceed(1 - x_n, upper_margin),
+        "equivalent": never,
+    }
+    if margin:
+        images_needed["equivalent"] = max(
+            count_images_to_exceed(x_n, lower_margin), count_images_to_exceed(1 - x_n, lower_margin)
+        )
+    verdict = min(images_needed, key=lambda name: images_needed[name])
+    n = min(images_needed[verdict], len(gain_n))
+    low, high = compute_confidence_sequence(gain_n[:n], math.inf, alpha)
+    return Decision(
+        verdict=verdict if images_needed[verdict] < never else None,
+        n=n,
+        total=total,
+        difference=float(gain_n[:n].mean()) if n else math.nan,
+        low=low,
+        high=high,
+        margin=margin,
+        alpha=alpha,
+    )
+
+
+def _test_once(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
+    """Return the verdict of the ordinary confidence interval over all images."""
+    gain = estimate_mean(gain_n, confidence=1 - alpha, within=(-1, 1))
+    low, high = gain.low, gain.high
+    if has_too_few_samples(gain, 1 - alpha):
+        low = high = math.nan
+    verdict = VERDICTS.get(locate_interval(low, high, margin))
+    if verdict == "equivalent" and not margin:
+        verdict = None
+    return Decision(
+        verdict=verdict,
+        n=total,
+        total=total,
+        difference=gain.mean,
+        low=low,
+        high=high,
+        margin=margin,
+        alpha=alpha,
+        once=True,
+    )

@@ -1,17 +1,23 @@
-"""Ranks of methods: how probable each is, and whether judges agree on them.
+"""The probability of each rank for each method, and the agreement between rankings.
 
-Each draw of the Bayesian bootstrap weighs images anew, all methods alike; the share of draws in
-which a method leads is the probability that it is best (Benavoli et al., JMLR 2017), and so for
-ranks and differences. Draws of few or skewed images are surer than these can be. So in some of them
-the leader is taken to be only as good as its closest rival: in as many as it takes that it is not
-surer to be the best than `certainty` allows, by which equal methods are told apart in no more than
-one of twenty data sets.
+Each draw of the Bayesian bootstrap reweights the images, in the same way for all methods. The
+fraction of draws in which a method leads is the probability that it is the best (Benavoli et al.,
+JMLR 2017), and the other ranks follow in the same way.
 
-Of two judges Kendall's tau says whether they agree, of many Krippendorff's alpha = 1 - D_o / D_e,
-observed over expected disagreement of ratings of one unit (Krippendorff, Content Analysis). The
-ordinal metric is the interval metric of mid-ranks among all ratings.
+With few or skewed images these probabilities are overconfident. In some draws the leader is
+therefore lowered to the mean of its closest rival. This is done in just enough draws that the
+leader's probability does not exceed the limit from `certainty`, whose rule calls equal methods
+different in at most one of twenty datasets.
+
+Kendall's tau measures the agreement of two rankings. Krippendorff's alpha = 1 - D_o / D_e measures
+the agreement of many raters, where D_o is the observed and D_e the expected disagreement between
+ratings of one unit (Krippendorff, Content Analysis). Its ordinal form is the interval form applied
+to the mid-ranks of all ratings.
+
+Shape suffixes: n counts images, M methods, R resamples (or raters), and P ranks.
 """
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,113 +27,160 @@ from scipy import stats
 from pipeline.statistics.bootstrap import BootstrapSums, compute_widening_factor, draw_unit_weights
 from pipeline.statistics.certainty import compute_probability_above, estimate_mean
 
-BLOCK = 4096
-"""Images whose weights are in memory at once."""
-LEVEL = 0.95
-"""At which draws are as wide as Student's t."""
+IMAGES_PER_BLOCK = 4096
+"""The number of images whose bootstrap weights are in memory at once."""
+WIDENING_CONFIDENCE = 0.95
+"""The confidence level at which the widened draws match Student's t interval."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Standings:
-    """Of M methods on the same images: the mean of each, `drawn_RM` draws of it, all of what is
-    better the higher."""
+    """The means of several methods on the same images, where higher is better.
+
+    Attributes:
+        mean_M: The mean of each method.
+        drawn_RM: The mean of each method in each bootstrap draw.
+    """
 
     mean_M: np.ndarray
     drawn_RM: np.ndarray
 
     @property
     def best_M(self) -> np.ndarray:
-        """Probability of being best; ties share it."""
-        return _leads(self.drawn_RM).mean(0)
+        """The probability that each method is the best. Tied methods share a draw equally."""
+        return _mark_leaders(self.drawn_RM).mean(0)
 
     @property
     def ranks_MP(self) -> np.ndarray:
-        """Probability of each method (M) to have each rank (P, first to last); ties take the
-        better one."""
+        """The probability of each rank, best first. Tied methods all get the better rank."""
         rank_RM = stats.rankdata(-self.drawn_RM, axis=1, method="min").astype(int) - 1
-        places = range(self.drawn_RM.shape[1])
-        return np.stack([(rank_RM == place).mean(0) for place in places], 1)
+        n_methods = self.drawn_RM.shape[1]
+        return np.stack([(rank_RM == rank).mean(0) for rank in range(n_methods)], 1)
 
 
 def compute_standings(
     values_nM: np.ndarray, unit_n: np.ndarray, *, resamples: int, seed: int
 ) -> Standings:
-    """Of finite values; `unit_n`: the unit (image or cluster, see `bootstrap`) that a row is of."""
+    """Bootstrap the means of several methods to find the probability of each rank.
+
+    Args:
+        values_nM: The finite value of each method on each image. Higher must be better.
+        unit_n: The ID of each image, or of its cluster, from `bootstrap.hash_units`.
+        resamples: The number of bootstrap draws.
+        seed: The seed of the bootstrap.
+
+    Returns:
+        The means and their draws, corrected for small samples.
+    """
     sums = BootstrapSums.build_empty(resamples, values_nM.shape[1])
-    order_n = unit_n.argsort(kind="stable")  # a cluster's rows share their weights
-    for start in range(0, len(values_nM), BLOCK):
-        some = order_n[start : start + BLOCK]
-        sums.add(values_nM[some], draw_unit_weights(unit_n[some], resamples, seed))
-    mean_M, units = sums.compute_mean(), len(np.unique(unit_n))
-    drawn_RM = mean_M + compute_widening_factor(units, LEVEL) * (
-        sums.compute_resampled_means() - mean_M
-    )
+    # The rows of a cluster share their weights, which are drawn only once within a block.
+    by_unit_n = unit_n.argsort(kind="stable")
+    for start in range(0, len(values_nM), IMAGES_PER_BLOCK):
+        block = by_unit_n[start : start + IMAGES_PER_BLOCK]
+        sums.add(values_nM[block], draw_unit_weights(unit_n[block], resamples, seed))
+    mean_M = sums.compute_mean()
+    factor = compute_widening_factor(len(np.unique(unit_n)), WIDENING_CONFIDENCE)
+    drawn_RM = mean_M + factor * (sums.compute_resampled_means() - mean_M)
     if len(mean_M) > 1 and sums.n:
-        drawn_RM = _cautious(drawn_RM, mean_M, values_nM, unit_n)
+        drawn_RM = _limit_leader_probability(drawn_RM, mean_M, values_nM, unit_n)
     return Standings(mean_M=mean_M, drawn_RM=drawn_RM)
 
 
-def _cautious(
-    drawn_RM: np.ndarray, mean_M: np.ndarray, values_nM: np.ndarray, unit_n: np.ndarray
-) -> np.ndarray:
-    """Draws in which the leader is the best no more often than it may be said to be."""
-    leader = int(mean_M.argmax())
-    others = [i for i in range(len(mean_M)) if i != leader]
-    sure = {
-        i: compute_probability_above(estimate_mean(values_nM[:, leader] - values_nM[:, i], unit_n))
-        for i in others
-    }
-    rival = min(others, key=lambda i: sure[i])
-    level_RM = drawn_RM.copy()
-    level_RM[:, leader] -= mean_M[leader] - mean_M[rival]
-    ahead_R, level_R = _leads(drawn_RM)[:, leader], _leads(level_RM)[:, leader]
-    best_K = ahead_R.sum() + np.concatenate([[0], np.cumsum(level_R - ahead_R)])
-    enough_K = best_K <= sure[rival] * len(drawn_RM) + 1e-6
-    changed = int(enough_K.argmax()) if enough_K.any() else len(drawn_RM)
-    return np.concatenate([level_RM[:changed], drawn_RM[changed:]])
+def compute_performance_profile(values_n: np.ndarray, thresholds_T: np.ndarray) -> np.ndarray:
+    """Compute a performance profile (Agarwal et al., NeurIPS 2021).
 
+    Args:
+        values_n: A method's value on each image.
+        thresholds_T: The thresholds.
 
-def _leads(drawn_RM: np.ndarray) -> np.ndarray:
-    """Whether each method leads in each draw; ties share it."""
-    leads_RM = drawn_RM == drawn_RM.max(1, keepdims=True)
-    return leads_RM / leads_RM.sum(1, keepdims=True)
-
-
-def compute_performance_profile(values_n: np.ndarray, at_T: np.ndarray) -> np.ndarray:
-    """Share of images whose value is above each threshold, (T,): a performance profile (Agarwal et
-    al., NeurIPS 2021)."""
-    ordered_n = np.sort(values_n)
-    return 1 - np.searchsorted(ordered_n, at_T, side="right") / max(1, len(values_n))
+    Returns:
+        The fraction of images whose value is above each threshold, with shape (T,).
+    """
+    n_at_or_below_T = np.searchsorted(np.sort(values_n), thresholds_T, side="right")
+    return 1 - n_at_or_below_T / max(1, len(values_n))
 
 
 def compute_kendall_tau(rating_m: np.ndarray, other_m: np.ndarray) -> float:
-    """Tau-b of two ratings of the same m methods, -1 to 1; NaN of fewer than two, or where one
-    tells nothing apart."""
+    """Compute Kendall's tau-b between two ratings of the same methods.
+
+    Args:
+        rating_m: The first rating of each method.
+        other_m: The second rating of each method.
+
+    Returns:
+        A value from -1 to 1. It is NaN for fewer than two methods, or if a rating is constant.
+    """
     if len(rating_m) < 2:
-        return float("nan")
+        return math.nan
     tau_and_p: Any = stats.kendalltau(rating_m, other_m)
     return float(tau_and_p[0])
 
 
 def compute_krippendorff_alpha(ratings_RU: np.ndarray) -> float:
-    """Ordinal alpha of R raters on U units, NaN where a rater gives none: 1 is agreement, 0 what
-    chance brings; NaN where nothing can be compared."""
-    known_RU = np.isfinite(ratings_RU)
-    known_RU &= known_RU.sum(0) > 1  # a unit with one rating can be compared with none
-    n = int(known_RU.sum())
-    if n < 2:
-        return float("nan")
+    """Compute Krippendorff's alpha for ordinal ratings.
+
+    Args:
+        ratings_RU: The rating that each of R raters gives each of U units. NaN means no rating.
+
+    Returns:
+        1 for perfect agreement and 0 for agreement by chance. It is NaN if no ratings can be
+        compared, or if all ratings are equal.
+    """
+    is_rated_RU = np.isfinite(ratings_RU)
+    is_rated_RU &= is_rated_RU.sum(0) > 1  # A single rating of a unit cannot be compared.
+    n_ratings = int(is_rated_RU.sum())
+    if n_ratings < 2:
+        return math.nan
     rank_RU = np.zeros(ratings_RU.shape)
-    rank_RU[known_RU] = stats.rankdata(ratings_RU[known_RU])
-    rank_RU[known_RU] -= rank_RU[known_RU].mean()  # sums of squares stay exact
-    count_U = known_RU.sum(0)
-    spread_U = count_U * (rank_RU**2).sum(0) - rank_RU.sum(0) ** 2
-    there_U = count_U > 1
-    observed = (spread_U[there_U] / (count_U[there_U] - 1)).sum() / n
-    expected = (n * (rank_RU**2).sum() - rank_RU.sum() ** 2) / (n * (n - 1))
-    return float(1 - observed / expected) if expected else float("nan")
+    rank_RU[is_rated_RU] = stats.rankdata(ratings_RU[is_rated_RU])
+    rank_RU[is_rated_RU] -= rank_RU[is_rated_RU].mean()  # Centring keeps the sums of squares exact.
+    count_U = is_rated_RU.sum(0)
+    disagreement_U = count_U * (rank_RU**2).sum(0) - rank_RU.sum(0) ** 2
+    is_compared_U = count_U > 1
+    observed = (disagreement_U[is_compared_U] / (count_U[is_compared_U] - 1)).sum() / n_ratings
+    total_disagreement = n_ratings * (rank_RU**2).sum() - rank_RU.sum() ** 2
+    expected = total_disagreement / (n_ratings * (n_ratings - 1))
+    return float(1 - observed / expected) if expected else math.nan
 
 
 def rank_methods(values_nM: np.ndarray) -> np.ndarray:
-    """Ranks among M methods of each row, 1 for the highest, ties by their mean."""
+    """Rank the methods on each image.
+
+    Args:
+        values_nM: The value of each method on each image.
+
+    Returns:
+        The ranks, with the same shape. The highest value has rank 1, and ties get their mean rank.
+    """
     return stats.rankdata(-values_nM, axis=-1)
+
+
+def _limit_leader_probability(
+    drawn_RM: np.ndarray, mean_M: np.ndarray, values_nM: np.ndarray, unit_n: np.ndarray
+) -> np.ndarray:
+    """Lower the leader in the first draws, until it wins no more often than its test allows."""
+    leader = int(mean_M.argmax())
+    certainty_by_rival = {
+        rival: compute_probability_above(
+            estimate_mean(values_nM[:, leader] - values_nM[:, rival], unit_n)
+        )
+        for rival in range(len(mean_M))
+        if rival != leader
+    }
+    closest_rival = min(certainty_by_rival, key=lambda rival: certainty_by_rival[rival])
+    lowered_RM = drawn_RM.copy()
+    lowered_RM[:, leader] -= mean_M[leader] - mean_M[closest_rival]
+
+    wins_R = _mark_leaders(drawn_RM)[:, leader]
+    lowered_wins_R = _mark_leaders(lowered_RM)[:, leader]
+    # Entry k is the leader's number of wins if the first k draws are lowered.
+    total_wins_K = wins_R.sum() + np.concatenate([[0], np.cumsum(lowered_wins_R - wins_R)])
+    is_allowed_K = total_wins_K <= certainty_by_rival[closest_rival] * len(drawn_RM) + 1e-6
+    n_lowered = int(is_allowed_K.argmax()) if is_allowed_K.any() else len(drawn_RM)
+    return np.concatenate([lowered_RM[:n_lowered], drawn_RM[n_lowered:]])
+
+
+def _mark_leaders(drawn_RM: np.ndarray) -> np.ndarray:
+    """Return 1 for the leading method of each draw, or 1 / k for each of k tied leaders."""
+    is_leader_RM = drawn_RM == drawn_RM.max(1, keepdims=True)
+    return is_leader_RM / is_leader_RM.sum(1, keepdims=True)

@@ -1,0 +1,110 @@
+"""Write summaries as Parquet and CSV files whose column types are the same in every run.
+
+Users read the summaries of many runs as one table. That fails if a column without values gets the
+type `null` in one file and a real type in another.
+"""
+
+import io
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.csv
+import pyarrow.parquet as pq
+
+from pipeline.statistics.groups import LABEL_COLUMNS
+from pipeline.storage import Storage
+
+TEXT_COLUMNS = {*LABEL_COLUMNS, "measure", "published_source", "against", "other"}
+"""The text columns that may have no value in a whole run."""
+INTEGER_COLUMN_PREFIXES = ("n_", "missed_", "more_images")
+
+
+def save_summary(
+    run: Storage,
+    name: str,
+    rows: Sequence[Mapping[str, Any]],
+    optional_columns: Sequence[str] = (),
+) -> None:
+    """Write rows to `<out>/<name>.parquet` and `<out>/<name>.csv`.
+
+    Args:
+        run: The directory to write to.
+        name: The stem of both files.
+        rows: The rows. They need not all have the same columns.
+        optional_columns: Columns that the Parquet file must have even if no row has them, so that
+            it has the same schema as the files of other runs.
+    """
+    table = build_typed_table(rows, optional_columns)
+    csv_buffer = io.BytesIO()
+    pyarrow.csv.write_csv(table.select(_list_columns(rows)), csv_buffer)
+    run.write(run.path(f"{name}.parquet"), _encode_parquet(table))
+    run.write(run.path(f"{name}.csv"), csv_buffer.getvalue())
+
+
+def replace_table(run: Storage, name: str, table: pa.Table | None) -> None:
+    """Write a table to `<out>/<name>.parquet`, or delete that file if there are no rows.
+
+    Args:
+        run: The directory to write to.
+        name: The stem of the file.
+        table: The new content. None or an empty table removes the file of an earlier aggregation.
+    """
+    path = run.path(f"{name}.parquet")
+    if table is None or not len(table):
+        run.remove(path)
+    else:
+        run.write(path, _encode_parquet(table))
+
+
+def build_typed_table(
+    rows: Sequence[Mapping[str, Any]], optional_columns: Sequence[str] = ()
+) -> pa.Table:
+    """Convert rows to a table in which a column without values still has its usual type.
+
+    Args:
+        rows: The rows. They need not all have the same columns.
+        optional_columns: Columns to add, filled with nulls, if no row has them.
+
+    Returns:
+        A table with the columns in the order of their first appearance.
+    """
+    columns = {}
+    for name in dict.fromkeys([*_list_columns(rows), *optional_columns]):
+        column = pa.array([row.get(name) for row in rows])
+        if pa.types.is_null(column.type):
+            column = column.cast(_infer_type_from_name(name))
+        columns[name] = column
+    return pa.table(columns)
+
+
+def fill_missing_columns(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Give all rows the same columns.
+
+    Args:
+        rows: Rows that may have different columns.
+
+    Returns:
+        Copies of the rows with every column that any row has. A missing value is None.
+    """
+    names = _list_columns(rows)
+    return [{name: row.get(name) for name in names} for row in rows]
+
+
+def _list_columns(rows: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return the column names of all rows, in the order of their first appearance."""
+    return list(dict.fromkeys(name for row in rows for name in row))
+
+
+def _infer_type_from_name(name: str) -> pa.DataType:
+    """Return the type that a summary column has in runs where it has values."""
+    if name in TEXT_COLUMNS or name.startswith("sweep."):
+        return pa.string()
+    return pa.int64() if name.startswith(INTEGER_COLUMN_PREFIXES) else pa.float64()
+
+
+def _encode_parquet(table: pa.Table) -> bytes:
+    """Return the content of a Parquet file with this table."""
+    buffer = io.BytesIO()
+    pq.write_table(table, buffer)
+    return buffer.getvalue()

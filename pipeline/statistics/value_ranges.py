@@ -1,0 +1,36 @@
+"""The bounds of the quantities in rows. Confidence intervals are clipped to these bounds."""
+
+import re
+
+from pipeline.statistics.certainty import UNBOUNDED, Range
+
+UNIT_RANGE_MEASURES = ("pointing", "energy", "monotonicity", "mas", "sparseness")
+"""The measures that lie between 0 and 1, apart from AUCs of probabilities and of top-1 accuracy."""
+
+
+def get_value_range(measure: str, quantity: str = "value") -> Range:
+    """Return the lowest and the highest value that a quantity can have.
+
+    Args:
+        measure: The name of the metric's result, as in the column `measure`.
+        quantity: A column of the row. `value` is the metric's result.
+
+    Returns:
+        (0, 1) for probabilities, fractions and their AUCs, and `UNBOUNDED` otherwise.
+    """
+    name = measure if quantity == "value" else quantity
+    is_unit_auc = re.match("(auc|mean)_(probability|top1)", name) is not None
+    return (0.0, 1.0) if is_unit_auc or name in UNIT_RANGE_MEASURES else UNBOUNDED
+
+
+def get_difference_range(within: Range) -> Range:
+    """Return the bounds of the difference between two values.
+
+    Args:
+        within: The bounds of each of the two values.
+
+    Returns:
+        A range that is symmetric around 0, such as (-1, 1) for values from 0 to 1.
+    """
+    width = within[1] - within[0]
+    return -width, width
