@@ -1,3 +1,3 @@
-# Which share of positive heat lies in the boxes of the sample
+# The fraction of the positive heatmap values that lies inside the sample's bounding boxes.
 _target_: pipeline.metrics.boxes.Boxes
 measure: energy

@@ -1,3 +1,3 @@
-# Complexity: over how many players importance is spread, the entropy of scores in nats
+# Complexity: the entropy of the players' scores in nats. A low value means few important players.
 _target_: pipeline.metrics.complexity.Complexity
 measure: entropy

@@ -1,2 +1,2 @@
-# Magnitude-aligned scoring: curves that see how much, not only in which order
+# Magnitude-aligned scoring: a curve that checks the size of the scores as well as their order.
 _target_: pipeline.metrics.mas.Mas

@@ -1,2 +1,2 @@
-# Stability: how much an explanation changes at most, in shares of it, where the image hardly does
+# Stability: the largest relative change of the explanation when a little noise is added.
 _target_: pipeline.metrics.stability.Stability

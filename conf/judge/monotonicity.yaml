@@ -1,2 +1,2 @@
-# Share of steps, from the least important player on, that move the expected way
+# The fraction of insertion or deletion steps at which the output moves in the expected direction.
 _target_: pipeline.metrics.monotonicity.Monotonicity

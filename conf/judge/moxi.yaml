@@ -1,4 +1,4 @@
-# MoXI (CVPR 2024): accuracy at k = 1..n patches, with none inserted never, with none deleted always
+# MoXI (CVPR 2024): the mean top-1 accuracy after inserting or deleting k = 1..n patches.
 _target_: pipeline.metrics.regions.Regions
 read: top1
 area: mean

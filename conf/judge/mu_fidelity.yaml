@@ -1,2 +1,2 @@
-# mu-Fidelity: rank correlation of what hidden cells are said to be worth and of what they cost
+# mu-Fidelity: the rank correlation between the importance of cells and the effect of hiding them.
 _target_: pipeline.metrics.mu_fidelity.MuFidelity

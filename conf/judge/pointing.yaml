@@ -1,2 +1,2 @@
-# Pointing game: whether the hottest pixel lies in one of the sample's boxes
+# Pointing game: whether the heatmap's maximum lies in one of the sample's bounding boxes.
 _target_: pipeline.metrics.boxes.Boxes

@@ -1,2 +1,2 @@
-# One step a player, x = fraction of pixels, y = probability, log-odds and top-1 of the target
+# The AUC of the target's probability over the fraction of pixels, with one step per player.
 _target_: pipeline.metrics.regions.Regions

@@ -1,3 +1,3 @@
-# The same, least important first: what matters must come last
+# The same curve as regions, but with the least important players first.
 _target_: pipeline.metrics.regions.Regions
 first: least

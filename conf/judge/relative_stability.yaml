@@ -1,3 +1,3 @@
-# Relative input stability: the same, over how much the image has changed; predictions stay
+# Stability: the change of the explanation, relative to the change of the image that caused it.
 _target_: pipeline.metrics.stability.Stability
 measure: relative_stability

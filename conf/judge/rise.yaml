@@ -1,4 +1,4 @@
-# RISE (BMVC 2018): 224 pixels a step, inserted into a blurred image, deleted to the mean colour
+# RISE (BMVC 2018): 224 pixels per step, inserted into a blurred image or deleted to the mean colour.
 _target_: pipeline.metrics.pixel_steps.PixelSteps
 pixels: 224
 insertion_masking:

@@ -1,2 +1,2 @@
-# Parameter randomisation: rank correlation with the explanation of a model of shuffled weights
+# Parameter randomisation: the rank correlation with the explanation for shuffled model weights.
 _target_: pipeline.metrics.sanity.Sanity

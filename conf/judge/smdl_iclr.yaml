@@ -1,4 +1,4 @@
-# Submodular subset selection (ICLR 2024), by Xplique: 10 steps of pixels; CUB inserts in 25
+# Submodular subset selection (ICLR 2024) with Xplique: 10 pixel steps (25 for insertion on CUB).
 _target_: pipeline.metrics.pixel_steps.PixelSteps
 insertion_steps: 10
 deletion_steps: 10

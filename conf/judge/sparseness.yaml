@@ -1,2 +1,2 @@
-# Complexity: whether few players have all importance, the Gini index of a method's scores
+# Complexity: the Gini index of the players' scores. A high value means few important players.
 _target_: pipeline.metrics.complexity.Complexity

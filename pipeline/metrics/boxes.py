@@ -1,7 +1,8 @@
-"""Is the heat inside the object's boxes? For samples that have boxes.
+"""Localisation metrics, which compare a heatmap with the bounding boxes of a sample.
 
-Pointing game (Zhang et al., ECCV 2016): whether the hottest pixel, with a tolerance, lies in a box.
-Energy (Wang et al., CVPR-W 2020): which share of all positive heat does.
+The pointing game (Zhang et al., ECCV 2016) checks whether the heatmap's maximum lies in a box, with
+a tolerance. The energy (Wang et al., CVPR-W 2020) is the fraction of the positive heatmap values
+that lies in the boxes.
 """
 
 from collections.abc import Mapping
@@ -14,55 +15,77 @@ from pipeline.components.limits import Component, at_least, setting
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, compute_pixel_importance
+from pipeline.metrics.importance import compute_pixel_importance
+from pipeline.metrics.protocol import Verdict
 from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
 
 
 @dataclass(frozen=True, kw_only=True)
 class Boxes(Component, place="judge"):
-    """Boxes are of the image as it is stored and turn with it, or of the upright one where
-    dataset.exif=true says so."""
+    """Score how well a heatmap localises the object in the sample's bounding boxes.
+
+    The boxes refer to the image as it is stored, and are rotated with it. With `dataset.exif=true`
+    they refer to the upright image.
+    """
 
     component_id: ClassVar[str] = "pipeline.judges.boxes.Boxes"
 
+    # pointing: whether the maximum is in a box | energy: the fraction of the heatmap in the boxes
     measure: Literal["pointing", "energy"] = "pointing"
-    field: str = "boxes"  # of the sample's json: a box or a list of boxes, in pixels of the image
+    # The field of the sample's JSON file with a box or a list of boxes, in pixels of the image.
+    field: str = "boxes"
     # xyxy: left, top, right, bottom | xywh: left, top, width, height
     form: Literal["xyxy", "xywh"] = "xyxy"
-    tolerance: int = setting(15, at_least(0))  # pixels of the model's input; of pointing alone
+    # For pointing: the allowed distance from a box, in pixels of the model's input.
+    tolerance: int = setting(15, at_least(0))
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"pointing": True, "energy": True}
 
     @property
     def members(self) -> tuple[str, ...]:
+        """The sample's JSON file, which holds the boxes."""
         return ("json",)
 
     def forwards(self, n_players: int) -> int:
+        """Return 0, because this metric does not run the model."""
         return 0
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        """0 or 1, or a share. Raises ValueError for a sample without boxes that can be seen."""
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Return 0 or 1 for pointing, or a fraction for energy. A sample without boxes fails."""
         yield from ()
-        assert game.view is not None
-        if game.view.blank:  # tries the settings, and has no boxes
+        view = game.view
+        assert view is not None
+        if view.blank:  # The image of the dry run has no boxes.
             return {"measure": self.measure, "value": 0.0}
-        if game.view.sample is None:
-            raise UsageError("judge: boxes are of a data set's samples")
-        boxes = read_sample_boxes(game.view.sample, self.field)
-        inside_HW = rasterise_boxes(boxes, self.form, game.view.sample, game.view.preprocessing)
-        heat_HW = compute_pixel_importance(found, game)
+        if view.sample is None:
+            raise UsageError(
+                "judge: This metric needs the boxes of a dataset's samples, but the image was "
+                "passed without a sample. Use `pixel-quorum evaluate`, or choose another metric."
+            )
+        boxes = read_sample_boxes(view.sample, self.field)
+        inside_HW = rasterise_boxes(boxes, self.form, view.sample, view.preprocessing)
+        heatmap_HW = compute_pixel_importance(attribution, game)
         if self.measure == "energy":
-            positive_HW = heat_HW.double().clamp_min(0)
-            if not positive_HW.sum():
-                raise ValueError("energy in boxes: no pixel has positive heat")
-            value = float(positive_HW[inside_HW].sum() / positive_HW.sum())
+            value = _compute_energy_inside(heatmap_HW, inside_HW)
         else:
-            row, column = divmod(int(heat_HW.argmax()), heat_HW.shape[1])
-            value = float(_near(inside_HW, row, column, self.tolerance))
+            value = float(_is_maximum_near_box(heatmap_HW, inside_HW, self.tolerance))
         return {"measure": self.measure, "value": value}
 
 
-def _near(inside_HW: Tensor, row: int, column: int, tolerance: int) -> bool:
-    """Whether a pixel of a box lies within the tolerance of a place."""
-    rows, columns = inside_HW.nonzero().T
-    return bool((((rows - row) ** 2 + (columns - column) ** 2) <= tolerance**2).any())
+def _compute_energy_inside(heatmap_HW: Tensor, inside_HW: Tensor) -> float:
+    """Return the fraction of the positive heatmap values that lies inside the boxes."""
+    positive_HW = heatmap_HW.double().clamp_min(0)
+    if not positive_HW.sum():
+        raise ValueError(
+            "The energy in the boxes is undefined, because no pixel has a positive heatmap value. "
+            "Use judge=pointing for this method."
+        )
+    return float(positive_HW[inside_HW].sum() / positive_HW.sum())
+
+
+def _is_maximum_near_box(heatmap_HW: Tensor, inside_HW: Tensor, tolerance: int) -> bool:
+    """Return whether a pixel of a box is within `tolerance` pixels of the heatmap's maximum."""
+    row, column = divmod(int(heatmap_HW.argmax()), heatmap_HW.shape[1])
+    box_rows, box_columns = inside_HW.nonzero().T
+    squared_distances = (box_rows - row) ** 2 + (box_columns - column) ** 2
+    return bool((squared_distances <= tolerance**2).any())

@@ -1,9 +1,13 @@
-"""How few players does an explanation name? Of what the method says of them, whatever the model.
+"""Complexity metrics, which measure whether an explanation concentrates on few players.
 
-s_i = |score of player i|, in rising order; of n players:
-sparseness (Chalasani et al., ICML 2020): the Gini index 1 - 2 sum_i s_i (n - i + 1/2) / (n sum s),
-0 where all count the same, 1 - 1/n where one alone does;
-entropy (Bhatt, Weller & Moura, IJCAI 2020): - sum_i p_i ln p_i, p_i = s_i / sum s, ln n down to 0.
+They use only the method's scores, not the model. Let s_i be the absolute scores of the n players in
+ascending order.
+
+- Sparseness (Chalasani et al., ICML 2020) is the Gini index
+  1 - 2 sum_i s_i (n - i + 1/2) / (n sum s). It is 0 if all scores are equal, and 1 - 1/n if only
+  one score is not 0.
+- Entropy (Bhatt, Weller & Moura, IJCAI 2020) is -sum_i p_i ln p_i with p_i = s_i / sum s. For the
+  same two cases it is ln n and 0.
 """
 
 from collections.abc import Mapping
@@ -16,51 +20,86 @@ from pipeline.components.limits import Component
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution, Method
-from pipeline.metrics import Verdict
+from pipeline.metrics.protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)
 class Complexity(Component, place="judge"):
-    """`measure`: sparseness or entropy. Both need scores, which some searches do not give; those of
-    a heat map are its means over players, so that all methods are measured alike."""
+    """Score how strongly the importance is concentrated on a few players.
+
+    The metric needs scores, which some searches do not produce. The scores of a heatmap are its
+    means over the players, so that all methods are measured at the same resolution.
+    """
 
     component_id: ClassVar[str] = "pipeline.judges.complexity.Complexity"
 
+    # sparseness: the Gini index of the scores | entropy: their entropy in nats
     measure: Literal["sparseness", "entropy"] = "sparseness"
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"sparseness": True, "entropy": False}
 
     def forwards(self, n_players: int) -> int:
+        """Return 0, because this metric does not run the model."""
         return 0
 
     def fits(self, methods: Mapping[str, Method], n_players: int) -> None:
-        """Raise UsageError for methods that give no scores."""
-        if bare := [name for name, one in methods.items() if not getattr(one, "scored", True)]:
+        """Check that every method produces scores.
+
+        Args:
+            methods: The methods of the run, by name.
+            n_players: Unused.
+
+        Raises:
+            UsageError: If a method only ranks the players.
+        """
+        unscored = [name for name, method in methods.items() if not getattr(method, "scored", True)]
+        if unscored:
             raise UsageError(
-                f"judge: {self.measure} is of scores, and {', '.join(bare)} ranks players without "
-                "any; leave it out of methods"
+                f"judge: The measure {self.measure} needs scores, but {', '.join(unscored)} ranks "
+                "players without scores. Remove it from methods, or choose another metric."
             )
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        """The same for both objectives of one order."""
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Compute the measure from the absolute scores. The objective has no effect."""
         yield from ()
-        if found.scores_N is None:
-            raise UsageError(f"judge: {self.measure} is of scores, and this order has none")
-        score_N = np.sort(found.scores_N.float().abs().double().numpy())  # as rows keep them
+        if attribution.scores_N is None:
+            raise UsageError(
+                f"judge: The measure {self.measure} needs scores, but this order has none. Use a "
+                "method that scores the players, or choose another metric."
+            )
+        # Rows store float32, so this rounding gives a stored order the same value as a new order.
+        score_N = np.sort(attribution.scores_N.float().abs().double().numpy())
         if not score_N.sum() > 0:
-            raise ValueError(f"{self.measure}: every player's score is 0")
-        measured = {"sparseness": compute_gini_index, "entropy": compute_entropy}[self.measure]
-        return {"measure": self.measure, "value": measured(score_N)}
+            raise ValueError(
+                f"The {self.measure} is undefined, because every player's score is 0. Check that "
+                "the method works with this model."
+            )
+        compute = compute_gini_index if self.measure == "sparseness" else compute_entropy
+        return {"measure": self.measure, "value": compute(score_N)}
 
 
 def compute_gini_index(score_N: np.ndarray) -> float:
-    """Gini index of numbers that rise from 0 or more."""
-    n = len(score_N)
-    weight_N = (n - np.arange(n) - 0.5) / n
+    """Compute the Gini index of scores.
+
+    Args:
+        score_N: Non-negative scores in ascending order, with a positive sum.
+
+    Returns:
+        A value from 0 (all scores are equal) to 1 - 1/N (only one score is not 0).
+    """
+    n_players = len(score_N)
+    weight_N = (n_players - np.arange(n_players) - 0.5) / n_players
     return float(1 - 2 * (score_N * weight_N).sum() / score_N.sum())
 
 
 def compute_entropy(score_N: np.ndarray) -> float:
-    """Of each number's share of all, in nats."""
-    share_N = score_N[score_N > 0] / score_N.sum()
-    return float(-(share_N * np.log(share_N)).sum())
+    """Compute the entropy of scores, after normalising them to a sum of 1.
+
+    Args:
+        score_N: Non-negative scores with a positive sum.
+
+    Returns:
+        The entropy in nats, from 0 to ln N.
+    """
+    fractions = score_N[score_N > 0] / score_N.sum()
+    return float(-(fractions * np.log(fractions)).sum())

@@ -1,11 +1,12 @@
-"""Insertion and deletion curves: the target's output as players appear or vanish in order.
+"""Insertion and deletion curves: the target's output while players appear or vanish in order.
 
-Point k is the model's real output with the first k players inserted (visible) or deleted (hidden);
-both end points are evaluated. The AUC is the trapezoid over the fraction of pixels, no rescaling.
+Point k is the model's output with the first k players inserted (visible) or deleted (hidden). Both
+end points are real evaluations. The AUC is the trapezoid over the fraction of pixels, without any
+rescaling.
 
-Published tools disagree about what an area is. Of p(f) = exp(-20 f), true area .0500: the trapezoid
-of RISE's 224 steps gives .0500, that of Xplique's 10 steps .0657, the mean of MoXI's 196 patches
-without the first point .0475.
+Published tools define the AUC differently. For p(f) = exp(-20 f), whose true AUC is 0.0500, the
+trapezoid over RISE's 224 steps gives 0.0500, the trapezoid over Xplique's 10 steps gives 0.0657,
+and MoXI's mean over 196 patches without the first point gives 0.0475.
 """
 
 from collections.abc import Callable, Generator
@@ -21,7 +22,44 @@ from pipeline.players import View, build_prefix_coalitions
 AucRule = Literal["trapezoid", "mean"]
 
 CLASS_COLUMNS = ("probability", "top1", "auc_probability", "auc_top1", "flip")
-"""Columns that say something of a class."""
+"""The columns that are only defined if the model's outputs are classes."""
+
+
+def play_curve(
+    order: list[int],
+    n_players: int,
+    objective: Objective,
+    ends: Outputs,
+    path: Outputs | None = None,
+) -> Generator[Query, Outputs, Outputs]:
+    """Evaluate the model along an order.
+
+    Args:
+        order: The players in the order in which they are inserted or deleted. It may be a prefix.
+        n_players: The number of players of the image.
+        objective: `insertion` or `deletion`.
+        ends: The outputs for the empty and for the full coalition.
+        path: The outputs after each step, if the search saw them under the same masking. The model
+            is then not queried again.
+
+    Returns:
+        A coroutine that returns the outputs at the start and after each step, which makes
+        n_players + 1 points for a complete order. An incomplete order gets one final step that
+        inserts or deletes all remaining players.
+    """
+    empty, full = ends[:1], ends[1:]
+    start, end = (empty, full) if objective == "insertion" else (full, empty)
+    # The last step of a complete order reaches the end point, which is already known.
+    is_complete = len(order) == n_players
+    inner_order = order[:-1] if is_complete else order
+    if path is not None:
+        inner = path[:-1] if is_complete else path
+    elif inner_order:
+        picked_CN = build_prefix_coalitions(inner_order, n_players)
+        inner = yield Coalitions(picked_CN if objective == "insertion" else ~picked_CN)
+    else:
+        inner = ends[:0]
+    return Outputs.cat([start, inner, end])
 
 
 def request_curve_in_other_game(
@@ -30,9 +68,20 @@ def request_curve_in_other_game(
     masking: Masking | None,
     cut: Callable[[View], Tensor] | None = None,
 ) -> VariantGameQuery:
-    """The question for a curve in another game of the same image."""
+    """Build the query for a curve of the same image under another masking or with other players.
+
+    Args:
+        order: The players in the order in which they are inserted or deleted.
+        objective: `insertion` or `deletion`.
+        masking: The masking of the curve. None keeps the current masking.
+        cut: Returns the player of each pixel, with shape (H, W). None keeps the current players.
+
+    Returns:
+        A query to yield. Its reply is the result of `play_curve`.
+    """
 
     def play(game: Game) -> Generator[Query, Outputs, Outputs]:
+        """Evaluate the curve in the other game."""
         return play_curve(order, game.n_players, objective, game.ends)
 
     return VariantGameQuery(play, cut=cut, masking=masking)
@@ -41,8 +90,19 @@ def request_curve_in_other_game(
 def build_curve_columns(
     outputs: Outputs, fraction_G: np.ndarray, objective: Objective, fixed_start: bool = False
 ) -> dict[str, Any]:
-    """Columns of a curve: its points, areas and flip. Of a scalar output `log_odds` is the output
-    and all that is said of classes is None."""
+    """Convert the outputs along a curve to the columns of a row.
+
+    Args:
+        outputs: The result of `play_curve`.
+        fraction_G: The x value of each point.
+        objective: `insertion` or `deletion`.
+        fixed_start: If True, the first top-1 value is set as some papers do: False when nothing is
+            inserted, and True when nothing is deleted.
+
+    Returns:
+        The points, the AUCs and the flip. For a model with a scalar output, `log_odds` holds that
+        output and `CLASS_COLUMNS` are None.
+    """
     if outputs.is_scalar:
         points = {"fraction": fraction_G, "log_odds": outputs.value_C.numpy()}
         return points | dict.fromkeys(CLASS_COLUMNS)
@@ -63,53 +123,61 @@ def build_curve_columns(
 
 
 def reverse_order(order: list[int], n_players: int) -> list[int]:
-    """Least important first: players that an order leaves out, which nobody ranks, by their index
-    before its last."""
-    return sorted(set(range(n_players)) - set(order)) + order[::-1]
+    """Order all players from the least to the most important.
 
+    Args:
+        order: The most important players first. It may be a prefix.
+        n_players: The number of players of the image.
 
-def play_curve(
-    order: list[int],
-    n_players: int,
-    objective: Objective,
-    ends: Outputs,
-    path: Outputs | None = None,
-) -> Generator[Query, Outputs, Outputs]:
-    """Coroutine: outputs at both end points and after each pick, G = n + 1 points for a full order.
-
-    `ends` answers the empty and the full coalition. `path` holds what the search itself saw along
-    the order, where it played under the same masking: then nothing is asked again. An order that
-    stops early is closed by the end point, with all players picked.
+    Returns:
+        The players that `order` leaves out, by index, followed by `order` in reverse.
     """
-    first, last = (ends[:1], ends[1:]) if objective == "insertion" else (ends[1:], ends[:1])
-    complete = len(order) == n_players
-    if path is None:
-        inner = order[:-1] if complete else order
-        picked_CN = build_prefix_coalitions(inner, n_players)
-        asked = Coalitions(picked_CN if objective == "insertion" else ~picked_CN)
-        path = (yield asked) if inner else ends[:0]
-    else:
-        path = path[:-1] if complete else path
-    return Outputs.cat([first, path, last])
+    unranked = sorted(set(range(n_players)) - set(order))
+    return unranked + order[::-1]
 
 
-def compute_curve_fractions(order: list[int], share_N: Tensor) -> np.ndarray:
-    """Fraction of pixels picked at each point of the curve, float64, from 0 to 1."""
-    steps = np.concatenate([[0.0], np.cumsum(share_N.numpy()[order])])
-    if len(order) < len(share_N):
-        steps = np.append(steps, 1.0)
-    steps[-1] = 1.0
-    return steps
+def compute_curve_fractions(order: list[int], area_fraction_N: Tensor) -> np.ndarray:
+    """Compute the x values of a curve: the fraction of pixels inserted or deleted at each point.
+
+    Args:
+        order: The players in the order of the curve. It may be a prefix.
+        area_fraction_N: The fraction of the image that each player covers.
+
+    Returns:
+        A float64 array that rises from 0 to exactly 1, with one value per point of `play_curve`.
+    """
+    fraction_G = np.concatenate([[0.0], np.cumsum(area_fraction_N.numpy()[order])])
+    if len(order) < len(area_fraction_N):
+        fraction_G = np.append(fraction_G, 1.0)
+    fraction_G[-1] = 1.0
+    return fraction_G
 
 
 def find_flip(top1_G: Tensor, objective: Objective) -> int | None:
-    """First k at which the target is the prediction (insertion) or no longer is (deletion)."""
-    hit = (top1_G if objective == "insertion" else ~top1_G).nonzero()
-    return int(hit[0]) if len(hit) else None
+    """Find the first point where the target is predicted (insertion) or is not (deletion).
+
+    Args:
+        top1_G: Whether the target is the top-1 class at each point.
+        objective: `insertion` or `deletion`.
+
+    Returns:
+        The index of the point, or None if there is no such point.
+    """
+    flipped = (top1_G if objective == "insertion" else ~top1_G).nonzero()
+    return int(flipped[0]) if len(flipped) else None
 
 
 def compute_auc(fraction_G: np.ndarray, y_G: np.ndarray, area: AucRule = "trapezoid") -> float:
-    """Area under the curve by the trapezoid rule; x runs from 0 to 1, nothing is rescaled. Or the
-    `mean` over all points but the first, as MoXI's accuracies over k = 1..n are averaged."""
+    """Compute the area under a curve, without rescaling it.
+
+    Args:
+        fraction_G: The x values, from 0 to 1.
+        y_G: The y values.
+        area: `trapezoid` for the trapezoid rule. `mean` averages all points except the first, as
+            MoXI averages its accuracies over k = 1..n.
+
+    Returns:
+        The AUC.
+    """
     y_G = np.asarray(y_G, dtype=np.float64)
     return float(np.mean(y_G[1:]) if area == "mean" else np.trapezoid(y_G, fraction_G))

@@ -1,60 +1,113 @@
-"""Is more of a measure better? Each judge declares it, and everything else asks here.
+"""Determine whether a higher value of a measure is better. All other code uses this module.
 
-A judge declares `more_is_better`, a mapping of measures to true or false, whatever the objective.
-What it does not name there is an area under a curve, most important players first: of insertion
-more is better, of deletion less, and the other way round where its name ends in `_least_first`.
+A metric declares `more_is_better`, which maps the names of its measures to True or False for both
+objectives. A measure that is not declared is treated as the AUC of a curve that takes the most
+important players first: more is better for insertion, and less is better for deletion. If its name
+ends in `_least_first`, the directions are swapped.
 """
 
-import importlib
 import pkgutil
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cache
+from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 Directions = Mapping[str, bool]
+"""Whether more is better, by the name of the measure."""
 
 
 def get_declared_directions(judge: Any) -> dict[str, bool]:
-    """What a judge, or its class, says."""
+    """Read the optional declaration `more_is_better` of a metric.
+
+    Args:
+        judge: A metric or its class.
+
+    Returns:
+        A copy of the declaration, which is empty if the metric has none.
+    """
     return dict(getattr(judge, "more_is_better", {}))
 
 
 def get_measure_name(judge: Any) -> str:
-    """What it measures, before there are rows: by its own word `measure`, else as it declares."""
-    own = [measure for measure in get_declared_directions(judge) if not measure.startswith("auc_")]
-    return getattr(judge, "measure", None) or next(iter(own), "auc_probability")
+    """Return the value that a metric will write to the column `measure`, before any row exists.
+
+    Args:
+        judge: A metric.
+
+    Returns:
+        The metric's attribute `measure`, or else its first declared measure that is not an AUC, or
+        else `auc_probability`.
+    """
+    declared = [name for name in get_declared_directions(judge) if not name.startswith("auc_")]
+    return getattr(judge, "measure", None) or next(iter(declared), "auc_probability")
 
 
 def get_direction_sign(
     measure: str, objective: str, directions: Directions | None = None, quantity: str = "value"
 ) -> int:
-    """+1 where more is better, -1 where less is; `said` by the judge, or what ours say of it.
-    `quantity`: of a row whose judge measures `measure`, its value or an area of its curve."""
-    directions = collect_builtin_directions().get(measure, {}) if directions is None else directions
-    # what is said of one area of a curve holds for the others
-    known = quantity if quantity in directions else "auc_probability"
-    asked = measure if quantity == "value" else known
-    if asked in directions:
-        return 1 if directions[asked] else -1
-    return 1 if (objective == "insertion") != measure.endswith("least_first") else -1
+    """Return the factor that turns a column of a row into a value for which more is better.
+
+    Args:
+        measure: The row's column `measure`.
+        objective: The row's objective.
+        directions: The declaration of the row's metric. None looks up the built-in metric that has
+            this measure.
+        quantity: The column in question: `value`, or an AUC of the row's curve.
+
+    Returns:
+        +1 if more is better, and -1 if less is better.
+    """
+    if directions is None:
+        directions = collect_builtin_directions().get(measure, {})
+    if quantity == "value":
+        name = measure
+    elif quantity in directions:
+        name = quantity
+    else:
+        name = "auc_probability"  # All AUCs of one curve have the same direction.
+    if name in directions:
+        more_is_better = directions[name]
+    else:
+        more_is_better = (objective == "insertion") != measure.endswith("least_first")
+    return 1 if more_is_better else -1
 
 
 def is_most_important_first(
     measure: str, objective: str, directions: Directions | None = None
 ) -> bool:
-    """Whether a row's curve takes the most important players first, as its order does."""
-    forwards = 1 if objective == "insertion" else -1
-    return get_direction_sign(measure, objective, directions, "auc_probability") == forwards
+    """Check whether a row's curve follows its order, and not the reversed order.
+
+    Args:
+        measure: The row's column `measure`.
+        objective: The row's objective.
+        directions: The declaration of the row's metric, as for `get_direction_sign`.
+
+    Returns:
+        True if the curve takes the most important players first.
+    """
+    usual_sign = 1 if objective == "insertion" else -1
+    return get_direction_sign(measure, objective, directions, "auc_probability") == usual_sign
 
 
 @cache
 def collect_builtin_directions() -> dict[str, dict[str, bool]]:
-    """What the judges of this folder declare, by each measure that is theirs alone."""
-    found = {}
-    package = __name__.rpartition(".")[0]
-    for module in pkgutil.iter_modules(importlib.import_module(package).__path__):
-        for kind in vars(importlib.import_module(f"{package}.{module.name}")).values():
-            if isinstance(kind, type) and hasattr(kind, "judge"):
-                said = get_declared_directions(kind)
-                found |= {measure: said for measure in said if not measure.startswith("auc_")}
-    return found
+    """Collect the declarations of the metrics in this package.
+
+    Returns:
+        For each measure that is not an AUC, the whole declaration of the metric that computes it.
+    """
+    by_measure = {}
+    for metric_class in _iter_builtin_metric_classes():
+        directions = get_declared_directions(metric_class)
+        by_measure |= {name: directions for name in directions if not name.startswith("auc_")}
+    return by_measure
+
+
+def _iter_builtin_metric_classes() -> Iterator[type]:
+    """Import every module of this package, and yield the classes that have a method `judge`."""
+    for module_info in pkgutil.iter_modules([str(Path(__file__).parent)]):
+        module = import_module(f".{module_info.name}", __package__)
+        for value in vars(module).values():
+            if isinstance(value, type) and hasattr(value, "judge"):
+                yield value

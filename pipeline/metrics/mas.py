@@ -1,9 +1,9 @@
-"""Magnitude-aligned scoring (Walker, Jha & Ewetz, IJCAI 2024): curves that see not only in which
-order but also how much.
+"""Magnitude-aligned scoring (MAS; Walker, Jha & Ewetz, IJCAI 2024).
 
-m: the probability along the curve, rescaled so that its ends are 0 and 1, and made monotone. d: the
-share of all importance that has been inserted, or is still there. The score is the area under
-m - |m - d| of insertion, m + |m - d| of deletion, kept within 0 to 1.
+An ordinary curve depends only on the order of the players. MAS also checks the size of their
+scores. Let m be the probability along the curve, rescaled so that its ends are 0 and 1, and made
+monotone. Let d be the fraction of the total importance that is visible. The score is the AUC of
+m - |m - d| for insertion and of m + |m - d| for deletion, with the curve clipped to [0, 1].
 """
 
 from dataclasses import dataclass
@@ -14,51 +14,78 @@ import numpy as np
 from pipeline.components.limits import Component
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, compute_player_importance
 from pipeline.metrics.curves import (
     build_curve_columns,
     compute_auc,
     compute_curve_fractions,
     play_curve,
 )
+from pipeline.metrics.importance import compute_player_importance
+from pipeline.metrics.protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)
 class Mas(Component):
-    """Over players; magnitudes are those of a method's scores, or ranks along an order."""
+    """Score a curve by how well it follows the magnitudes of the players' scores.
+
+    The curve takes one step per player. For a method without scores, the magnitudes are derived
+    from the ranks in its order.
+    """
 
     component_id: ClassVar[str] = "pipeline.judges.mas.Mas"
 
     def forwards(self, n_players: int) -> int:
+        """Return the number of points between the two ends of the curve."""
         return n_players - 1
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Curve and score. Raises ValueError where the whole image is as probable as none of it."""
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Evaluate the ordinary curve, and return its columns with the MAS score as `value`."""
+        order = attribution.order
         outputs = yield from play_curve(
-            found.order, game.n_players, objective, game.ends, found.path
+            order, game.n_players, objective, game.ends, attribution.path
         )
-        row = build_curve_columns(
-            outputs, compute_curve_fractions(found.order, game.share_N), objective
-        )
-        magnitude_N = compute_player_importance(found, game.n_players).abs().numpy()
-        placed = magnitude_N[found.order]
-        held_G = np.concatenate([[0], np.cumsum(placed)]) / (magnitude_N.sum() or 1)
-        if len(held_G) < len(outputs):  # the end point of an order that stops early
-            held_G = np.append(held_G, 1.0)
-        aligned_G = compute_aligned_curve(outputs.probability_C.numpy(), held_G, objective)
-        return row | {"measure": "mas", "value": compute_auc(row["fraction"], aligned_G)}
+        fraction_G = compute_curve_fractions(order, game.share_N)
+        columns = build_curve_columns(outputs, fraction_G, objective)
+
+        magnitude_N = compute_player_importance(attribution, game.n_players).abs().numpy()
+        picked_importance_G = np.concatenate([[0], np.cumsum(magnitude_N[order])])
+        picked_importance_G = picked_importance_G / (magnitude_N.sum() or 1)
+        if len(picked_importance_G) < len(outputs):  # An incomplete order has one more point.
+            picked_importance_G = np.append(picked_importance_G, 1.0)
+        probability_G = outputs.probability_C.numpy()
+        aligned_G = compute_aligned_curve(probability_G, picked_importance_G, objective)
+        return columns | {"measure": "mas", "value": compute_auc(fraction_G, aligned_G)}
 
 
 def compute_aligned_curve(
-    probability_G: np.ndarray, held_G: np.ndarray, objective: Objective
+    probability_G: np.ndarray, picked_importance_G: np.ndarray, objective: Objective
 ) -> np.ndarray:
-    """The curve that is scored; `held_G`: share of all importance in the players picked so far."""
-    insertion = objective == "insertion"
-    empty, full = probability_G[[0, -1]] if insertion else probability_G[[-1, 0]]
+    """Penalise a curve for its distance from the cumulative importance of the players.
+
+    Args:
+        probability_G: The target's probability at each point.
+        picked_importance_G: The fraction of the total importance that has been inserted or deleted
+            at each point.
+        objective: `insertion` or `deletion`.
+
+    Returns:
+        The curve whose AUC is the MAS score, with values from 0 to 1.
+
+    Raises:
+        ValueError: If both ends of the curve have the same probability.
+    """
+    is_insertion = objective == "insertion"
+    empty, full = probability_G[[0, -1]] if is_insertion else probability_G[[-1, 0]]
     if full == empty:
-        raise ValueError("MAS: the image is as probable with everything hidden as with nothing")
+        raise ValueError(
+            "MAS is undefined, because the target has the same probability for the whole image and "
+            "for the fully masked image. Use another masking or another metric."
+        )
     response_G = np.clip((probability_G - empty) / (full - empty), 0, 1)
-    monotone_G = (np.maximum if insertion else np.minimum).accumulate(response_G)
-    density_G = held_G if insertion else 1 - held_G
-    penalty_G = np.abs(monotone_G - density_G)
-    return np.clip(monotone_G - penalty_G if insertion else monotone_G + penalty_G, 0, 1)
+    if is_insertion:
+        monotone_G = np.maximum.accumulate(response_G)
+        aligned_G = monotone_G - np.abs(monotone_G - picked_importance_G)
+    else:
+        monotone_G = np.minimum.accumulate(response_G)
+        aligned_G = monotone_G + np.abs(monotone_G - (1 - picked_importance_G))
+    return np.clip(aligned_G, 0, 1)

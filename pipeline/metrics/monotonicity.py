@@ -1,7 +1,8 @@
-"""Monotonicity (Luss et al., KDD 2021): does every player, from the least important on, add?
+"""Monotonicity (Luss et al., KDD 2021), which checks that every player contributes to the target.
 
-Players appear (insertion), the least important first; of deletion the most important vanish first.
-The measure is the share of steps at which the target's probability moves the expected way.
+For insertion, the players appear from the least to the most important. For deletion, the most
+important players vanish first. The measure is the fraction of steps at which the target's
+probability does not fall (insertion) or does not rise (deletion).
 """
 
 from collections.abc import Mapping
@@ -13,36 +14,42 @@ import numpy as np
 from pipeline.components.limits import Component
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict
 from pipeline.metrics.curves import (
     build_curve_columns,
     compute_curve_fractions,
     play_curve,
     reverse_order,
 )
+from pipeline.metrics.protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)
 class Monotonicity(Component):
-    """No settings; the row's curve is the one looked at."""
+    """Score the fraction of steps at which the target's output moves in the expected direction."""
 
     component_id: ClassVar[str] = "pipeline.judges.monotonicity.Monotonicity"
 
     more_is_better: ClassVar[Mapping[str, bool]] = {
         "monotonicity": True,
-        "auc_probability": False,  # what matters appears last, and vanishes first
+        # The important players appear last and vanish first, so both curves should be low.
+        "auc_probability": False,
         "auc_top1": False,
     }
 
     def forwards(self, n_players: int) -> int:
+        """Return the number of points between the two ends of the curve."""
         return n_players - 1
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        order, path = found.order, found.path
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Evaluate the curve, and return its columns with the monotonicity as `value`."""
+        order = attribution.order
+        path = attribution.path
         if objective == "insertion":
-            order, path = reverse_order(order, game.n_players), None
+            order = reverse_order(order, game.n_players)
+            path = None
         outputs = yield from play_curve(order, game.n_players, objective, game.ends, path)
-        row = build_curve_columns(outputs, compute_curve_fractions(order, game.share_N), objective)
-        steps = np.diff(row["log_odds"].astype(np.float64))
-        right = (steps >= 0) if objective == "insertion" else (steps <= 0)
-        return row | {"measure": "monotonicity", "value": float(right.mean())}
+        fraction_G = compute_curve_fractions(order, game.share_N)
+        columns = build_curve_columns(outputs, fraction_G, objective)
+        changes = np.diff(columns["log_odds"].astype(np.float64))
+        is_expected = (changes >= 0) if objective == "insertion" else (changes <= 0)
+        return columns | {"measure": "monotonicity", "value": float(is_expected.mean())}

@@ -1,10 +1,11 @@
-"""Curves over pixels: the hottest pixels first, a fixed number per step.
+"""Insertion and deletion curves over pixels, with a fixed number of pixels per step.
 
-RISE (Petsiuk et al., BMVC 2018) inserts into a blurred image and deletes to the mean colour, 224
-pixels a step; Xplique, which submodular subset selection (ICLR 2024) is judged by, takes 10 steps
-of equal size. Pixels of equal heat follow each other row by row.
+RISE (Petsiuk et al., BMVC 2018) takes 224 pixels per step. It inserts them into a blurred image and
+deletes them to the mean colour. Xplique, with which submodular subset selection (ICLR 2024) is
+evaluated, takes 10 steps of equal size. Pixels with equal heatmap values are taken row by row.
 """
 
+import math
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -17,72 +18,94 @@ from pipeline.errors import UsageError
 from pipeline.game import Game, Objective
 from pipeline.masking import Masking
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, compute_pixel_importance
 from pipeline.metrics.curves import (
     build_curve_columns,
     compute_auc,
     compute_curve_fractions,
     request_curve_in_other_game,
 )
-from pipeline.players import compute_area_fractions as shares
+from pipeline.metrics.importance import compute_pixel_importance
+from pipeline.metrics.protocol import Verdict
+from pipeline.players import compute_area_fractions
+
+TYPICAL_IMAGE_PIXELS = 224 * 224
+"""The image size that is assumed when the cost is estimated."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class PixelSteps(Component):
-    """`insertion_steps`, `deletion_steps` of equal size, or `pixels` a step. `insertion_masking`,
-    `deletion_masking`: to judge under, None for the run's. `value` is auc_probability.
+    """Score a heatmap by the AUC of a curve that takes its highest pixels first.
 
-    Heat is the method's own, in cells (see `pipeline.players.downsample_heatmap`); an order without
-    heat ranks pixels by their players. The flip counts steps.
+    Set either both numbers of steps or `pixels`. The heatmap is the method's own, at the reduced
+    resolution at which rows store it. For an order without a heatmap, each pixel has the importance
+    of its player. The column `flip` counts steps, not players.
     """
 
     component_id: ClassVar[str] = "pipeline.judges.pixel_steps.PixelSteps"
 
-    insertion_steps: int | None = None
-    deletion_steps: int | None = None
-    pixels: int | None = None
+    insertion_steps: int | None = None  # The number of equal steps of the insertion curve.
+    deletion_steps: int | None = None  # The number of equal steps of the deletion curve.
+    pixels: int | None = None  # The number of pixels per step, instead of the numbers of steps.
+    # The masking of the insertion curve. null uses curve_masking.
     insertion_masking: Masking | None = None
+    # The masking of the deletion curve. null uses curve_masking.
     deletion_masking: Masking | None = None
 
     def __post_init__(self):
         steps = (self.insertion_steps, self.deletion_steps)
-        if (None in steps) == (self.pixels is None) or set(steps) > {None}:
+        uses_steps = None not in steps and self.pixels is None
+        uses_pixels = steps == (None, None) and self.pixels is not None
+        if not (uses_steps or uses_pixels):
             raise UsageError(
                 f"judge.insertion_steps={steps[0]}, judge.deletion_steps={steps[1]}, "
-                f"judge.pixels={self.pixels}: give the steps of both, or the pixels of one"
+                f"judge.pixels={self.pixels}: These settings do not define the steps. Set either "
+                "both numbers of steps, or only the pixels per step."
             )
-        if any(given is not None and given < 1 for given in (*steps, self.pixels)):
-            raise UsageError("judge: steps and pixels are positive numbers")
+        if any(value is not None and value < 1 for value in (*steps, self.pixels)):
+            raise UsageError("judge: The numbers of steps and pixels must be at least 1.")
 
     def forwards(self, n_players: int) -> int:
-        """All points between the ends; of `pixels`, those of an image of 224."""
-        steps = max(self.insertion_steps or 0, self.deletion_steps or 0)
-        return (steps or -(-224 * 224 // (self.pixels or 1))) - 1
+        """Return the number of points between the ends, assuming 224 x 224 pixels for `pixels`."""
+        if self.pixels is not None:
+            return math.ceil(TYPICAL_IMAGE_PIXELS / self.pixels) - 1
+        return max(self.insertion_steps or 0, self.deletion_steps or 0) - 1
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        insertion = objective == "insertion"
-        steps = self.insertion_steps if insertion else self.deletion_steps
-        masking = self.insertion_masking if insertion else self.deletion_masking
-        step_HW = assign_pixel_steps(compute_pixel_importance(found, game), steps, self.pixels)
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Evaluate the curve in a game whose players are the steps, with its AUC as `value`."""
+        is_insertion = objective == "insertion"
+        n_steps = self.insertion_steps if is_insertion else self.deletion_steps
+        masking = self.insertion_masking if is_insertion else self.deletion_masking
+        heatmap_HW = compute_pixel_importance(attribution, game)
+        step_HW = assign_pixel_steps(heatmap_HW, n_steps, self.pixels)
         order = list(range(int(step_HW.max()) + 1))
         outputs = yield request_curve_in_other_game(order, objective, masking, lambda view: step_HW)
-        row = build_curve_columns(
-            outputs, compute_curve_fractions(order, shares(step_HW)), objective
-        )
-        measure = "auc_output" if outputs.is_scalar else "auc_probability"
-        area = compute_auc(row["fraction"], row["log_odds"]) if outputs.is_scalar else row[measure]
+
+        fraction_G = compute_curve_fractions(order, compute_area_fractions(step_HW))
+        columns = build_curve_columns(outputs, fraction_G, objective)
         if masking is not None:
-            row["curve_masking"] = get_component_name(masking)
-        return row | {"measure": measure, "value": area}
+            columns["curve_masking"] = get_component_name(masking)
+        if outputs.is_scalar:
+            auc = compute_auc(fraction_G, columns["log_odds"])
+            return columns | {"measure": "auc_output", "value": auc}
+        return columns | {"measure": "auc_probability", "value": columns["auc_probability"]}
 
 
-def assign_pixel_steps(heat_HW: Tensor, steps: int | None, pixels: int | None) -> Tensor:
-    """The step of each pixel, int64 (H, W), the hottest pixels in step 0."""
-    count = heat_HW.numel()
-    place_P = torch.empty(count, dtype=torch.long)
-    place_P[heat_HW.flatten().argsort(descending=True, stable=True)] = torch.arange(count)
+def assign_pixel_steps(heatmap_HW: Tensor, steps: int | None, pixels: int | None) -> Tensor:
+    """Assign each pixel to a step of the curve, with the highest heatmap values in step 0.
+
+    Args:
+        heatmap_HW: The importance of each pixel.
+        steps: The number of steps of equal size. It is only used if `pixels` is None.
+        pixels: The number of pixels per step.
+
+    Returns:
+        The step of each pixel, as an int64 tensor of shape (H, W).
+    """
+    n_pixels = heatmap_HW.numel()
+    rank_P = torch.empty(n_pixels, dtype=torch.long)
+    rank_P[heatmap_HW.flatten().argsort(descending=True, stable=True)] = torch.arange(n_pixels)
     if pixels is not None:
-        return (place_P // pixels).view(heat_HW.shape)
+        return (rank_P // pixels).view(heatmap_HW.shape)
     assert steps is not None
-    bounds_S = torch.linspace(0, count, min(steps, count) + 1, dtype=torch.float64).long()[1:]
-    return torch.bucketize(place_P, bounds_S, right=True).view(heat_HW.shape)
+    boundaries = torch.linspace(0, n_pixels, min(steps, n_pixels) + 1, dtype=torch.float64).long()
+    return torch.bucketize(rank_P, boundaries[1:], right=True).view(heatmap_HW.shape)

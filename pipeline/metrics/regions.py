@@ -1,4 +1,4 @@
-"""Insertion and deletion curves along the players' order, one step a player."""
+"""The default metric: the AUC of an insertion or deletion curve with one step per player."""
 
 from dataclasses import dataclass
 from typing import ClassVar, Literal
@@ -8,7 +8,6 @@ from pipeline.components.limits import Component, setting
 from pipeline.game import Game, Objective
 from pipeline.masking import Masking
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict
 from pipeline.metrics.curves import (
     AucRule,
     build_curve_columns,
@@ -18,54 +17,60 @@ from pipeline.metrics.curves import (
     request_curve_in_other_game,
     reverse_order,
 )
+from pipeline.metrics.protocol import Verdict
 
-Read = Literal["probability", "log_odds", "logit", "top1"]
+CurveQuantity = Literal["probability", "log_odds", "logit", "top1"]
 
 
 @dataclass(frozen=True, kw_only=True)
 class Regions(Component, place="judge"):
-    """One step a player. `value` is the area under what is `read` of the target, or under a scalar
-    output, which is no class's."""
+    """Score an order by the AUC of a curve that inserts or deletes one player per step.
+
+    For a model with a scalar output, `read` has no effect and the curve is that output.
+    """
 
     component_id: ClassVar[str] = "pipeline.judges.regions.Regions"
 
-    # most | least important players first
+    # most | least: whether the most or the least important players come first
     first: Literal["most", "least"] = setting("most", later=True)
-    # what `value` is the area of: probability | log_odds | logit | top1
-    read: Read = setting("probability", later=True)
-    area: AucRule = setting(
-        "trapezoid", later=True
-    )  # trapezoid | mean: of all points but the first
-    # true: the first point's top-1 is set as papers do: never with nothing inserted, always with
-    # nothing deleted
+    # The quantity whose AUC is the row's value: probability | log_odds | logit | top1
+    read: CurveQuantity = setting("probability", later=True)
+    # trapezoid: the trapezoid rule | mean: the mean of all points except the first
+    area: AucRule = setting("trapezoid", later=True)
+    # true sets the first top-1 value as some papers do: false when nothing is inserted, and true
+    # when nothing is deleted.
     fixed_start: bool = setting(False, later=True)
-    masking: Masking | None = setting(None, later=True)  # to judge under; null: curve_masking
+    # The masking of the curve. null uses curve_masking.
+    masking: Masking | None = setting(None, later=True)
 
     @property
     def measure(self) -> str:
-        """What `value` is called; of a scalar output nothing else can be read."""
-        measure = f"{'auc' if self.area == 'trapezoid' else 'mean'}_{self.read}"
-        return measure if self.first == "most" else f"{measure}_least_first"
+        """The name of the result for a classifier, such as `auc_probability` or `mean_top1`."""
+        prefix = "auc" if self.area == "trapezoid" else "mean"
+        suffix = "" if self.first == "most" else "_least_first"
+        return f"{prefix}_{self.read}{suffix}"
 
     def forwards(self, n_players: int) -> int:
+        """Return the number of points between the two ends of the curve."""
         return n_players - 1
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        order, path = found.order, found.path
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Evaluate the curve, and return its columns with the AUC of `read` as `value`."""
+        order = attribution.order
+        path = attribution.path
         if self.first == "least":
-            order, path = reverse_order(order, game.n_players), None
+            order = reverse_order(order, game.n_players)
+            path = None
         if self.masking is None:
             outputs = yield from play_curve(order, game.n_players, objective, game.ends, path)
         else:
             outputs = yield request_curve_in_other_game(order, objective, self.masking)
-        row = build_curve_columns(
-            outputs, compute_curve_fractions(order, game.share_N), objective, self.fixed_start
-        )
-        measure = self.measure
-        if outputs.is_scalar:
-            measure = measure.replace(self.read, "output")
-        as_given = outputs.is_scalar or self.read == "logit"
-        y_G = outputs.logits_CT[:, 0].numpy() if as_given else row[self.read]
+
+        fraction_G = compute_curve_fractions(order, game.share_N)
+        columns = build_curve_columns(outputs, fraction_G, objective, self.fixed_start)
         if self.masking is not None:
-            row["curve_masking"] = get_component_name(self.masking)
-        return row | {"measure": measure, "value": compute_auc(row["fraction"], y_G, self.area)}
+            columns["curve_masking"] = get_component_name(self.masking)
+        measure = self.measure.replace(self.read, "output") if outputs.is_scalar else self.measure
+        uses_raw_output = outputs.is_scalar or self.read == "logit"
+        y_G = outputs.logits_CT[:, 0].numpy() if uses_raw_output else columns[self.read]
+        return columns | {"measure": measure, "value": compute_auc(fraction_G, y_G, self.area)}

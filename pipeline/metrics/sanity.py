@@ -1,7 +1,8 @@
-"""Does a method look at the model at all? Parameter randomisation (Adebayo et al., NeurIPS 2018).
+"""The parameter randomisation test (Adebayo et al., NeurIPS 2018).
 
-The image is explained again on a model whose weights are shuffled, each tensor within itself, and
-both explanations are compared by rank correlation. Near 1: the method explains one as the other.
+The image is explained again with a copy of the model in which the values of each weight tensor are
+shuffled. The measure is the rank correlation between the two explanations. A value near 1 means
+that the explanation does not depend on what the model has learned.
 """
 
 import copy
@@ -20,78 +21,104 @@ from pipeline.components.limits import Component
 from pipeline.engine import ForwardCounter, ProgramWrapper
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective, Query, VariantGameQuery
-from pipeline.methods import Attribution
-from pipeline.metrics import Verdict, compute_player_importance, play_once
+from pipeline.methods import Attribution, Explanation
+from pipeline.metrics.importance import compute_player_importance
+from pipeline.metrics.protocol import Verdict
+from pipeline.metrics.replay_cache import play_once
 from pipeline.models import Model
+
+_SHUFFLED_MODELS: WeakKeyDictionary[nn.Module, dict[int, Model]] = WeakKeyDictionary()
+"""The latest shuffled copy of each network, by its seed."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Sanity(Component):
-    """`seed`: of the shuffle, the same for every image. What a method costs is spent again."""
+    """Correlate an explanation with the explanation of a model whose weights are shuffled.
+
+    The method runs a second time for each image, so its cost doubles.
+    """
 
     component_id: ClassVar[str] = "pipeline.judges.sanity.Sanity"
 
-    seed: int = 0
+    seed: int = 0  # The seed of the shuffle, which is the same for every image.
 
     version: ClassVar[int] = 2
     more_is_better: ClassVar[Mapping[str, bool]] = {"sanity": False}
     explains_again: ClassVar[bool] = True
 
     def forwards(self, n_players: int) -> int:
-        """End points of the other game; the method's own come on top."""
+        """Return the two end points of the second game. The method's own cost is not included."""
         return 2
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Spearman's correlation of the players' importance; 0 where the other model's explanation
-        ranks nothing."""
-        if found.method is None or game.view is None:
-            raise UsageError("judge: sanity explains again, and needs the method and the image")
-        on = partial(ShuffledWeightsProgram, seed=self.seed)
-        try:
-            again = partial(
-                _asked, VariantGameQuery(found.method.explain, masking=found.masking, through=on)
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Compute Spearman's correlation of the two explanations, or 0 if either is constant."""
+        if attribution.method is None or game.view is None:
+            raise UsageError(
+                "judge: The sanity metric explains the image again, so it needs the method and the "
+                "image. Pass a method instead of a finished heatmap, or choose another metric."
             )
-            place = (self, found.method, game.target)
-            other = (yield from play_once(game.view, place, again))[objective]
-        except ValueError:  # a constant heat map, say
+        cache_key = (self, attribution.method, game.target)
+        explain_again = partial(self._explain_with_shuffled_weights, attribution)
+        try:
+            explanation = yield from play_once(game.view, cache_key, explain_again)
+        except ValueError:  # For example, the shuffled model gives a constant heatmap.
             return {"measure": "sanity", "value": 0.0}
-        before_N, after_N = (
-            compute_player_importance(one, game.n_players).numpy() for one in (found, other)
+        original_N = compute_player_importance(attribution, game.n_players).numpy()
+        shuffled_N = compute_player_importance(explanation[objective], game.n_players).numpy()
+        if np.ptp(original_N) == 0 or np.ptp(shuffled_N) == 0:
+            return {"measure": "sanity", "value": 0.0}
+        result: Any = spearmanr(original_N, shuffled_N)
+        return {"measure": "sanity", "value": float(result.statistic)}
+
+    def _explain_with_shuffled_weights(
+        self, attribution: Attribution
+    ) -> Generator[Query, Any, Explanation]:
+        """Run the attribution's method again, with all forward passes on the shuffled model."""
+        assert attribution.method is not None
+        wrap_program = partial(ShuffledWeightsProgram, seed=self.seed)
+        query = VariantGameQuery(
+            attribution.method.explain, masking=attribution.masking, through=wrap_program
         )
-        if np.ptp(before_N) == 0 or np.ptp(after_N) == 0:
-            return {"measure": "sanity", "value": 0.0}
-        agreement: Any = spearmanr(before_N, after_N)
-        return {"measure": "sanity", "value": float(agreement.statistic)}
-
-
-def _asked(question: Query) -> Generator[Query, Any, Any]:
-    return (yield question)
+        return (yield query)
 
 
 @dataclass(frozen=True)
 class ShuffledWeightsProgram(ProgramWrapper):
-    """A program that runs the model with shuffled weights."""
+    """Runs another program of the engine on the model with shuffled weights.
+
+    Attributes:
+        seed: The seed of the shuffle.
+    """
 
     seed: int
 
     def launch(self, model: Model, pieces: list[Any], spent: ForwardCounter) -> Any:
+        """Launch the wrapped program with the shuffled copy of the model."""
         return self.program.launch(shuffle_model_weights(model, self.seed), pieces, spent)
 
 
-_SHUFFLED: WeakKeyDictionary[nn.Module, dict[int, Model]] = WeakKeyDictionary()
-
-
 def shuffle_model_weights(model: Model, seed: int) -> Model:
-    """The model with the numbers of each of its parameters in another order; kept as long as the
-    model itself, beside which it takes the same memory again."""
-    known = _SHUFFLED.setdefault(model.module, {})
-    if seed not in known:
-        module, generator = copy.deepcopy(model.module), torch.Generator().manual_seed(seed)
+    """Return a copy of a model in which the values of each parameter tensor are shuffled.
+
+    The copy takes as much memory as the model. It is cached until the model is freed or another
+    seed is requested.
+
+    Args:
+        model: The model, which is not changed.
+        seed: The seed of the shuffle.
+
+    Returns:
+        The shuffled copy, on the same device.
+    """
+    models_by_seed = _SHUFFLED_MODELS.setdefault(model.module, {})
+    if seed not in models_by_seed:
+        module = copy.deepcopy(model.module)
+        generator = torch.Generator().manual_seed(seed)
         with torch.no_grad():
             for parameter in module.parameters():
-                order = torch.randperm(parameter.numel(), generator=generator)
-                flat = parameter.flatten()[order.to(parameter.device)]
-                parameter.copy_(flat.view_as(parameter))
-        known.clear()
-        known[seed] = replace(model, module=module)
-    return known[seed]
+                permutation = torch.randperm(parameter.numel(), generator=generator)
+                shuffled = parameter.flatten()[permutation.to(parameter.device)]
+                parameter.copy_(shuffled.view_as(parameter))
+        models_by_seed.clear()
+        models_by_seed[seed] = replace(model, module=module)
+    return models_by_seed[seed]

@@ -1,8 +1,8 @@
-"""Symmetric relevance gain (Bluecher, Vielhaben & Strodthoff, arXiv 2401.06654).
+"""Symmetric relevance gain (SRG; Bluecher, Vielhaben & Strodthoff, arXiv 2401.06654).
 
-The area between the curves of both ways along one order, least and most important first: of
-deletion AUC(least first) - AUC(most first), of insertion the other way round. What a masking does
-to every curve cancels.
+SRG is the area between the curve of an order and the curve of the reversed order. For deletion it
+is AUC(least important first) - AUC(most important first), and for insertion it is the opposite
+difference. An effect that the masking has on both curves cancels out.
 """
 
 from collections.abc import Mapping
@@ -12,7 +12,6 @@ from typing import ClassVar
 from pipeline.components.limits import Component
 from pipeline.game import Game, Objective
 from pipeline.methods import Attribution
-from pipeline.metrics import Verdict
 from pipeline.metrics.curves import (
     build_curve_columns,
     compute_auc,
@@ -20,29 +19,37 @@ from pipeline.metrics.curves import (
     play_curve,
     reverse_order,
 )
+from pipeline.metrics.protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)
 class Srg(Component):
-    """Of probabilities. The row's curve is that of the most important first; higher is better."""
+    """Score the area between the probability curves of an order and of its reverse.
+
+    Higher is better for both objectives. The row stores the curve of the order itself.
+    """
 
     component_id: ClassVar[str] = "pipeline.judges.srg.Srg"
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"srg": True}
 
     def forwards(self, n_players: int) -> int:
-        """All points of both curves between the ends."""
+        """Return the number of points between the ends of both curves."""
         return 2 * (n_players - 1)
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        n, order = game.n_players, found.order
-        most = yield from play_curve(order, n, objective, game.ends, found.path)
-        row = build_curve_columns(most, compute_curve_fractions(order, game.share_N), objective)
-        back = reverse_order(order, n)
-        least = yield from play_curve(back, n, objective, game.ends)
-        probability_G = least.probability_C.numpy()
-        gain = (
-            compute_auc(compute_curve_fractions(back, game.share_N), probability_G)
-            - row["auc_probability"]
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Evaluate both curves, and return the area between them as `value`."""
+        order = attribution.order
+        outputs = yield from play_curve(
+            order, game.n_players, objective, game.ends, attribution.path
         )
-        return row | {"measure": "srg", "value": gain if objective == "deletion" else -gain}
+        fraction_G = compute_curve_fractions(order, game.share_N)
+        columns = build_curve_columns(outputs, fraction_G, objective)
+
+        least_first = reverse_order(order, game.n_players)
+        reverse_outputs = yield from play_curve(least_first, game.n_players, objective, game.ends)
+        reverse_fraction_G = compute_curve_fractions(least_first, game.share_N)
+        reverse_auc = compute_auc(reverse_fraction_G, reverse_outputs.probability_C.numpy())
+
+        gain = reverse_auc - columns["auc_probability"]
+        return columns | {"measure": "srg", "value": gain if objective == "deletion" else -gain}

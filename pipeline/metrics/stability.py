@@ -1,11 +1,14 @@
-"""Does an explanation stay the same when the image hardly changes?
+"""Stability metrics, which measure how much an explanation changes when the image barely changes.
 
-e: the importance of the players of image x; e', x' the same after each pixel has moved by up to
-`radius`, at random; |.| the Euclidean norm. Of all changed images the largest counts:
-max_sensitivity (Yeh et al., NeurIPS 2019), as captum scales it: |e - e'| / |e|;
-relative_stability (input stability of Agarwal et al., 2022), of images whose prediction stays the
-same: (|e - e'| / |e|) / (|x - x'| / |x|). As in the authors' code norms are compared, since the
-ratio of single values, as printed, has no end where a player's is 0.
+Let e be the importance of the players of the image x. Let x' be the image after each pixel has
+moved randomly by up to `radius`, and e' its explanation. |.| is the Euclidean norm. Both measures
+are the maximum over several perturbed images.
+
+- max_sensitivity (Yeh et al., NeurIPS 2019), scaled as in Captum, is |e - e'| / |e|.
+- relative_stability (the relative input stability of Agarwal et al., 2022) is
+  (|e - e'| / |e|) / (|x - x'| / |x|), over the perturbed images that keep their prediction. As in
+  the authors' code, it divides norms. The element-wise ratio in the paper is infinite where a
+  player's importance is 0.
 """
 
 from collections.abc import Generator, Mapping
@@ -21,12 +24,14 @@ from pipeline.components.limits import Component, above, at_least, setting
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective, Query, VariantGameQuery
 from pipeline.methods import Attribution, Explanation, Method
-from pipeline.metrics import Verdict, compute_player_importance, play_once
+from pipeline.metrics.importance import compute_player_importance
+from pipeline.metrics.protocol import Verdict
+from pipeline.metrics.replay_cache import play_once
 from pipeline.players import View
 
 
-class _Changed(NamedTuple):
-    """How far an image has moved, the prediction there, and what the method says of it."""
+class _Perturbation(NamedTuple):
+    """A perturbed image's relative distance from the original, prediction and explanation."""
 
     distance: float
     prediction: int
@@ -35,14 +40,20 @@ class _Changed(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Stability(Component, place="judge"):
+    """Score the largest change of an explanation when a little noise is added to the image."""
+
     component_id: ClassVar[str] = "pipeline.judges.stability.Stability"
 
+    # max_sensitivity: the relative change of the explanation | relative_stability: that change
+    # divided by the relative change of the image
     measure: Literal["max_sensitivity", "relative_stability"] = "max_sensitivity"
-    samples: int = setting(10, at_least(1))  # changed images; the method explains each
-    radius: float = setting(0.02, above(0))  # by which pixels move at most, 1 from black to white
-    # forwards an image and method; dearer methods are refused
+    # The number of perturbed images. The method explains each of them.
+    samples: int = setting(10, at_least(1))
+    # The largest change of a pixel, where 1 is the distance from black to white.
+    radius: float = setting(0.02, above(0))
+    # The maximum number of forward passes per image and method. Costlier methods are rejected.
     most: int = setting(1000, at_least(1))
-    seed: int = 0
+    seed: int = 0  # The seed of the noise.
 
     more_is_better: ClassVar[Mapping[str, bool]] = {
         "max_sensitivity": False,
@@ -51,73 +62,127 @@ class Stability(Component, place="judge"):
 
     @property
     def explains_again(self) -> int:
-        """How often a method is asked again."""
+        """The number of additional times that a method runs for each image."""
         return self.samples
 
     def forwards(self, n_players: int) -> int:
-        """End points of the other games; the method's own come on top."""
+        """Return the end points of all perturbed games. The method's own cost is not included."""
         return 2 * self.samples
 
     def fits(self, methods: Mapping[str, Method], n_players: int) -> None:
-        """Raise UsageError for methods that would take too long."""
-        costs = {n: self.samples * (2 + m.most_forwards(n_players)) for n, m in methods.items()}
-        if dear := [f"{name} {cost:,}" for name, cost in costs.items() if cost > self.most]:
+        """Check that repeating each method stays within the budget `most`.
+
+        Args:
+            methods: The methods of the run, by name.
+            n_players: The number of players of an image.
+
+        Raises:
+            UsageError: If a method may need more forward passes than the budget.
+        """
+        costs = {
+            name: self.samples * (2 + method.most_forwards(n_players))
+            for name, method in methods.items()
+        }
+        over_budget = [f"{name} {cost:,}" for name, cost in costs.items() if cost > self.most]
+        if over_budget:
             raise UsageError(
-                f"judge.most={self.most}: {self.measure} explains each image {self.samples} times "
-                f"again, which may take more forwards ({', '.join(dear)}); leave these methods "
-                "out, or set judge.most or judge.samples"
+                f"judge.most={self.most}: The measure {self.measure} explains each image "
+                f"{self.samples} more times, which may exceed this number of forward passes "
+                f"({', '.join(over_budget)}). Remove these methods, increase judge.most, or reduce "
+                "judge.samples."
             )
 
-    def judge(self, found: Attribution, objective: Objective, game: Game) -> Verdict:
-        """The largest change. Raises ValueError where no changed image has the same prediction."""
-        if found.method is None or game.view is None:
-            raise UsageError("judge: stability explains again, and needs the method and the image")
-        self.fits({"this method": found.method}, game.n_players)
-        place = (self, found.method, game.target)
-        changed = yield from play_once(game.view, place, partial(self._changed, found, game))
-        before_N = compute_player_importance(found, game.n_players)
-        if not before_N.any():
-            raise ValueError(f"{self.measure}: every player's importance is 0")
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Explain the perturbed images, and return the largest change as `value`."""
+        if attribution.method is None or game.view is None:
+            raise UsageError(
+                "judge: The stability metric explains the image again, so it needs the method and "
+                "the image. Pass a method instead of a finished heatmap, or choose another metric."
+            )
+        self.fits({"this method": attribution.method}, game.n_players)
+        cache_key = (self, attribution.method, game.target)
+        explain_again = partial(self._explain_perturbed_images, attribution, game)
+        perturbations = yield from play_once(game.view, cache_key, explain_again)
+
+        original_N = compute_player_importance(attribution, game.n_players)
+        if not original_N.any():
+            raise ValueError(
+                f"The {self.measure} is undefined, because every player's importance is 0. Check "
+                "that the method works with this model."
+            )
         ratios = []
-        for one in changed:
-            after_N = compute_player_importance(one.explanation[objective], game.n_players)
-            change = float((after_N - before_N).norm() / before_N.norm())
+        for distance, prediction, explanation in perturbations:
+            perturbed_N = compute_player_importance(explanation[objective], game.n_players)
+            change = float((perturbed_N - original_N).norm() / original_N.norm())
             if self.measure == "max_sensitivity":
                 ratios.append(change)
-            elif one.prediction == int(game.ends.prediction_C[1]):
-                ratios.append(change / one.distance)
+            elif prediction == _get_prediction(game):
+                ratios.append(change / distance)
         if not ratios:
-            raise ValueError("relative_stability: every changed image is predicted otherwise")
+            raise ValueError(
+                "The relative_stability is undefined, because the noise changed the prediction of "
+                "every perturbed image. Reduce judge.radius."
+            )
         return {"measure": self.measure, "value": max(ratios)}
 
-    def _changed(self, first: Attribution, game: Game) -> Generator[Query, Any, list[_Changed]]:
-        assert game.view is not None and first.method is not None
-        found, rng = [], game.rng(self.seed)
-        play = partial(_explained, first.method)
+    def _explain_perturbed_images(
+        self, attribution: Attribution, game: Game
+    ) -> Generator[Query, Any, list[_Perturbation]]:
+        """Run the attribution's method on `samples` noisy copies of the image."""
+        assert game.view is not None and attribution.method is not None
+        rng = game.rng(self.seed)
+        play = partial(_predict_and_explain, attribution.method)
+        image_norm = denormalize_image(game.view).norm()
+        perturbations = []
         for _ in range(self.samples):
-            noise_CHW = rng.uniform(-self.radius, self.radius, game.view.image_CHW.shape)
-            noise_CHW = torch.from_numpy(noise_CHW.astype(np.float32))
-            ask = VariantGameQuery(play, masking=first.masking, image=partial(add_noise, noise_CHW))
-            prediction, explanation = yield ask
-            distance = float(noise_CHW.norm() / denormalize_image(game.view).norm())
-            found.append(_Changed(distance, prediction, explanation))
-        return found
-
-
-def _explained(method: Method, game: Game) -> Generator[Query, Any, tuple[int, Explanation]]:
-    explanation = yield from method.explain(game)
-    return int(game.ends.prediction_C[1]), explanation
-
-
-def _std(view: View) -> Tensor:
-    return torch.tensor(view.preprocessing["std"])[:, None, None]
+            noise = rng.uniform(-self.radius, self.radius, game.view.image_CHW.shape)
+            noise_CHW = torch.from_numpy(noise.astype(np.float32))
+            prediction, explanation = yield VariantGameQuery(
+                play, masking=attribution.masking, image=partial(add_noise, noise_CHW)
+            )
+            distance = float(noise_CHW.norm() / image_norm)
+            perturbations.append(_Perturbation(distance, prediction, explanation))
+        return perturbations
 
 
 def add_noise(noise_CHW: Tensor, view: View) -> Tensor:
-    """The normalised image with noise in shares of white."""
-    return view.image_CHW + noise_CHW / _std(view)
+    """Add noise to a normalised image.
+
+    Args:
+        noise_CHW: The noise in pixel units, where 1 is the distance from black to white.
+        view: The image with its preprocessing.
+
+    Returns:
+        The noisy image of shape (C, H, W), still normalised.
+    """
+    return view.image_CHW + noise_CHW / _get_channel_values(view, "std")
 
 
 def denormalize_image(view: View) -> Tensor:
-    """Pixels of an image, 0 black, 1 white (C, H, W)."""
-    return view.image_CHW * _std(view) + torch.tensor(view.preprocessing["mean"])[:, None, None]
+    """Undo the normalisation of an image.
+
+    Args:
+        view: The image with its preprocessing.
+
+    Returns:
+        The pixels with shape (C, H, W), where 0 is black and 1 is white.
+    """
+    return view.image_CHW * _get_channel_values(view, "std") + _get_channel_values(view, "mean")
+
+
+def _predict_and_explain(
+    method: Method, game: Game
+) -> Generator[Query, Any, tuple[int, Explanation]]:
+    """Return the prediction for a game's image, and the method's explanation of that image."""
+    explanation = yield from method.explain(game)
+    return _get_prediction(game), explanation
+
+
+def _get_prediction(game: Game) -> int:
+    """Return the model's top-1 class for the unmasked image of a game."""
+    return int(game.ends.prediction_C[1])
+
+
+def _get_channel_values(view: View, name: str) -> Tensor:
+    """Return the `mean` or `std` of the preprocessing, with shape (C, 1, 1)."""
+    return torch.tensor(view.preprocessing[name])[:, None, None]
