@@ -4,18 +4,18 @@ defaults:
   - tracking: offline
   - _self_
 
-out: ???  # the run directory that `pixel-quorum evaluate` wrote
-subset: all  # all | correct: only images whose prediction is their label | wrong | <attribute>:<value>
-quantity: value  # compared: value, what the judge measures | auc_probability | auc_top1 | auc_normalised
-against: null  # the method that others are compared with, image by image; null: the best one
-margin: 0.0  # difference up to which methods are as good as equal, in the quantity's units
-cluster: null  # images that vary together: label | any column | json.<field> | key:<end of its prefix>
-by: null  # also the mean for each value of an attribute, named as for cluster
-cheap: null  # two-phase estimate: the method that ran on all images ...
-exact: null  # ... and the one that ran on a random choice of them
-grid: 101  # points of the mean curves
-resamples: 2000  # bootstrap resamples over images
-confidence: 0.95
-seed: 0
-gallery: 24  # photographs shown in the report
-plugins: []  # packages whose classes the rows' files may name: plugins=[mypkg]
+out: ???  # The run directory that `pixel-quorum evaluate` wrote.
+subset: all  # The images to include: all | correct (prediction equals label) | wrong | <attribute>:<value>
+quantity: value  # The column to compare methods by: value (the metric's result) | auc_probability | auc_top1 | auc_normalised
+against: null  # The reference method for the comparison image by image. null uses the best method.
+margin: 0.0  # The largest difference at which two methods count as equally good, in units of the quantity.
+cluster: null  # An attribute shared by images that are not independent: label | any column | json.<field> | key:<separator>
+by: null  # An attribute, in the same forms as for cluster. Means are also computed for each of its values.
+cheap: null  # For a two-phase estimate: the method that ran on all images.
+exact: null  # For a two-phase estimate: the method that ran on a random sample of the images.
+grid: 101  # The number of points of each mean curve.
+resamples: 2000  # The number of bootstrap resamples.
+confidence: 0.95  # The confidence level of all intervals and comparisons.
+seed: 0  # The seed of the bootstrap.
+gallery: 24  # The number of images in the report's gallery.
+plugins: []  # Packages whose classes the stored rows may refer to, such as plugins=[mypkg].

@@ -3,14 +3,14 @@ defaults:
   - decide_schema
   - _self_
 
-out: ???  # the run directory that `pixel-quorum evaluate` wrote
-method: ???  # is this method better ...
-against: ???  # ... than this one?
-objective: insertion  # insertion | deletion
-quantity: auc_probability  # auc_probability | auc_top1
-curve_masking: null  # of rows that were judged under this masking
-judge: null  # of rows of this judge
-margin: 0.0  # difference up to which both are as good as equal
-alpha: 0.05  # share of runs in which what is decided may be wrong
-seed: 0  # of the random order
-orders: 1  # also so many other random orders: on how many images each decides
+out: ???  # The run directory that `pixel-quorum evaluate` wrote.
+method: ???  # The method in question.
+against: ???  # The method to compare it with.
+objective: insertion  # The curve to compare: insertion | deletion
+quantity: auc_probability  # The AUC to compare: auc_probability | auc_top1
+curve_masking: null  # Use only the rows that were scored under this masking.
+judge: null  # Use only the rows of this metric.
+margin: 0.0  # The largest difference at which the two methods count as equally good.
+alpha: 0.05  # The accepted probability of a wrong decision.
+seed: 0  # The seed of the random order of the images.
+orders: 1  # If above 1, repeat the test for this many random orders, and report how many images each needed.

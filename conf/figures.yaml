@@ -3,10 +3,10 @@ defaults:
   - figures_schema
   - _self_
 
-out: ???  # a run directory that `pixel-quorum aggregate` has been through
-quantities: [probability, top1]  # of probability, top1 (accuracy), log_odds
-subset: all  # all | correct | wrong
-formats: [pdf, svg, png]
-single: 3.25  # inches of a column
-double: 6.75  # inches of two columns and what lies between
-dpi: 300  # of PNG
+out: ???  # A run directory that `pixel-quorum aggregate` has processed.
+quantities: [probability, top1]  # The y axes to draw: any of probability, top1 (accuracy) and log_odds.
+subset: all  # The images to average: all | correct | wrong
+formats: [pdf, svg, png]  # The file formats: any of pdf, svg and png.
+single: 3.25  # The width of a one-column figure, in inches.
+double: 6.75  # The width of a two-column figure, in inches, including the gap between the columns.
+dpi: 300  # The resolution of PNG files.

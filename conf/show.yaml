@@ -3,10 +3,10 @@ defaults:
   - show_schema
   - _self_
 
-out: ???  # a run directory: a path, or any fsspec URL (s3://bucket/run)
-key: ???  # of the image, as rows and the report have it
-shard: null  # where several shards hold the key
-only: []  # methods to draw, all where empty: only=[gradcam]
-file: null  # where to put the picture; null: <out>/shown/<key>.png
-dpi: 130
-plugins: []  # packages whose classes the rows' files may name: plugins=[mypkg]
+out: ???  # The run directory, as a path or an fsspec URL such as s3://bucket/run.
+key: ???  # The key of the image, as it appears in the rows and in the report.
+shard: null  # The shard of the image. It is only needed if several shards contain the key.
+only: []  # The methods to draw, such as only=[gradcam]. An empty list draws all methods.
+file: null  # The path of the PNG file. null uses <out>/shown/<key>.png.
+dpi: 130  # The resolution of the figure.
+plugins: []  # Packages whose classes the stored rows may refer to, such as plugins=[mypkg].

@@ -1,8 +1,9 @@
-"""Turn the rows of a run into summary.parquet, summary.csv, curves.parquet, tables/, a W&B run and
-a report.
+"""Compute the statistics of a run and write its report.
 
-Methods are compared image by image: comparisons.parquet, standings.parquet and others beside. Of a
-sweep also sweep.parquet and sweep.csv, a row a cell, and maps over two swept options.
+The command writes summary.parquet, summary.csv, curves.parquet, tables/ and the HTML report, and
+logs the results to the tracker. It also compares the methods image by image, and writes
+comparisons.parquet, standings.parquet and related files. For a sweep it adds sweep.parquet and
+sweep.csv with one row per cell, and heatmaps over two swept settings.
 
     pixel-quorum aggregate out=runs/pets tracking=online
     pixel-quorum aggregate out=runs/pets against=gradcam margin=0.01 cluster=label
@@ -15,19 +16,22 @@ from typing import TYPE_CHECKING, Any
 from omegaconf import MISSING
 
 from pipeline.components.limits import QUANTITIES, at_least, inside, one_of, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY, TrackingConfig
 
 if TYPE_CHECKING:
+    from pipeline.report import Section
     from pipeline.report.tables import Table
     from pipeline.storage import Storage
     from pipeline.studies import StudySummary
+    from pipeline.sweep import CellRecord
     from pipeline.sweep.comparison import CellScores
 
 
 @dataclass
 class AggregateConfig:
-    """Settings: see conf/aggregate.yaml."""
+    """The settings of `pixel-quorum aggregate`. conf/aggregate.yaml explains each of them."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     subset: str = "all"
@@ -49,61 +53,101 @@ class AggregateConfig:
 
 @entry_point("aggregate", AggregateConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Whatever a run is about: files first, W&B last; prints the tables."""
-    told, place, _ = aggregate_and_report(settings)
-    print(f"{told}\nreport: {place}")
+    """Aggregate a run, and print its tables and the path of its report.
+
+    Args:
+        settings: The validated settings, with the fields of `AggregateConfig`.
+    """
+    text, report_path, _ = aggregate_and_report(settings)
+    print(f"{text}\nreport: {report_path}")
 
 
 def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[StudySummary]]":
-    """Tables as text, where the report is, and what was found."""
+    """Summarise every study of a run, write the result files and the report, and track them.
+
+    Tracking comes last, so that all files exist even if the tracker fails.
+
+    Args:
+        settings: The validated settings, with the fields of `AggregateConfig`.
+
+    Returns:
+        The text for the terminal, the path of the report, and the summary of each study.
+
+    Raises:
+        UsageError: If the run has no matching rows, or if the tracker cannot be used.
+    """
     from pipeline import statistics, studies, tracking
     from pipeline.report import page
     from pipeline.storage import Storage
     from pipeline.sweep import comparison, load_cell_records
 
-    statistics.check(settings)
-    if tracked := settings["tracking"]["mode"] != "disabled":
-        tracking.check_tracker_available(settings)
-    run = Storage(settings["out"])
-    found = studies.summarize_run(settings)
-    swept = load_cell_records(run)
-    scores = [score for one in found for score in one.cell_scores]
-    lines = comparison.match_scores_to_cells(swept, scores) if swept else []
-    for one in found:
-        summary = comparison.add_sweep_columns(one.rows, swept) if swept else one.rows
-        statistics.save_summary(run, one.name, summary, one.optional_columns)
-        for name, rows in one.extra_files.items():
-            statistics.replace_table(run, name, rows)
-        for name, table in one.tables.items():
-            for extension, content in table.to_all_formats().items():
-                run.write(run.path(f"tables/{name}.{extension}"), content.encode())
-    told = [one.terminal_text for one in found]
-    if lines:
-        told.append(_save(run, lines).to_text())
-    notes = [note for one in found if (note := statistics.summarize_failures(one.run))]
-    sections = [comparison.build_sweep_section(lines)] if lines else []
-    linked = [image for one in found for image in one.linked_images if settings["gallery"]]
-    sections += [one.build_section(settings["gallery"], linked) for one in found]
-    place = page.write_report(run, sections, confidence=settings["confidence"], notes=notes)
-    if tracked:
-        tracking.log_aggregation(settings, found)
-        for line in lines:
-            tracking.log_sweep_cell(
-                settings, line.options, {t: s.value for t, s in line.scores.items()}
-            )
-    return "\n".join(["\n\n".join(told), *notes]), place, found
+    config = read_options(AggregateConfig, settings)
+    tracking.check_tracker_available(settings)
+    run = Storage(config.out)
+    summaries = studies.summarize_run(settings)
+    sweep_cells = load_cell_records(run)
+    for summary in summaries:
+        _save_study_files(run, summary, sweep_cells)
+    paragraphs = [summary.terminal_text for summary in summaries]
+    sections = _build_study_sections(summaries, config.gallery)
+
+    scores = [score for summary in summaries for score in summary.cell_scores]
+    scored_cells = comparison.match_scores_to_cells(sweep_cells, scores)
+    if scored_cells:
+        paragraphs.append(_save_sweep_table(run, scored_cells).to_text())
+        sections.insert(0, comparison.build_sweep_section(scored_cells))
+
+    failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
+    notes = [line for line in failure_lines if line]
+    report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
+
+    tracking.log_aggregation(settings, summaries)
+    for cell in scored_cells:
+        numbers = {title: score.value for title, score in cell.scores.items()}
+        tracking.log_sweep_cell(settings, cell.options, numbers)
+    return "\n".join(["\n\n".join(paragraphs), *notes]), report_path, summaries
 
 
-def _save(run: "Storage", lines: "Sequence[CellScores]") -> "Table":
-    """The cells of a sweep, side by side: sweep.parquet, sweep.csv and in tables/."""
+def _save_study_files(
+    run: "Storage", summary: "StudySummary", sweep_cells: "Sequence[CellRecord]"
+) -> None:
+    """Write a study's summary, with a column for each swept setting, and its other tables."""
     from pipeline import statistics
     from pipeline.sweep import comparison
 
-    table = comparison.build_sweep_table(lines)
+    rows = comparison.add_sweep_columns(summary.rows, sweep_cells)
+    statistics.save_summary(run, summary.name, rows, summary.optional_columns)
+    for name, arrow_table in summary.extra_files.items():
+        statistics.replace_table(run, name, arrow_table)
+    for name, table in summary.tables.items():
+        _save_table(run, name, table)
+
+
+def _save_sweep_table(run: "Storage", scored_cells: "Sequence[CellScores]") -> "Table":
+    """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/."""
+    from pipeline import statistics
+    from pipeline.sweep import comparison
+
+    table = comparison.build_sweep_table(scored_cells)
     statistics.save_summary(run, "sweep", table.records)
-    for extension, content in table.to_all_formats().items():
-        run.write(run.path(f"tables/sweep.{extension}"), content.encode())
+    _save_table(run, "sweep", table)
     return table
+
+
+def _save_table(run: "Storage", name: str, table: "Table") -> None:
+    """Write a table to `<out>/tables` in each of its file formats."""
+    for extension, content in table.to_all_formats().items():
+        run.write(run.path(f"tables/{name}.{extension}"), content.encode())
+
+
+def _build_study_sections(
+    summaries: "Sequence[StudySummary]", n_gallery_images: int
+) -> "list[Section]":
+    """Build each study's report section. A gallery includes all linked images."""
+    linked_images = []
+    if n_gallery_images:
+        linked_images = [image for summary in summaries for image in summary.linked_images]
+    return [summary.build_section(n_gallery_images, linked_images) for summary in summaries]
 
 
 if __name__ == "__main__":

@@ -1,14 +1,15 @@
-"""On how many images is it decided that one method is better than another, worse, or as good?
+"""Find out how many images it takes to decide whether one method is better than another.
 
-Takes a run's images in random order, and stops where a confidence sequence that may be looked at
-after every image excludes the margin, or lies within it; writes <out>/decision.json. Evaluation
-itself stops there with until=decided.
+The command goes through the images of a run in random order. It stops as soon as a sequential test
+shows that the method is better or worse by more than the margin, or equal within the margin. The
+result is written to <out>/decision.json. With until=decided, an evaluation stops at the same point.
 
     pixel-quorum decide out=runs/pets method=moxi_insertion against=gradcam
     pixel-quorum decide out=runs/pets method=moxi_insertion against=rise margin=0.02 orders=100
 """
 
 import json
+from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,13 +24,14 @@ from pipeline.components.limits import (
     one_of,
     setting,
 )
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
 class DecideConfig:
-    """Settings: see conf/decide.yaml."""
+    """The settings of `pixel-quorum decide`. conf/decide.yaml explains each of them."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     method: str = MISSING
@@ -46,44 +48,59 @@ class DecideConfig:
 
 @entry_point("decide", DecideConfig)
 def main(settings: dict[str, Any]) -> None:
-    """One line; with several orders another one, on how many images each took."""
-    import numpy as np
+    """Compare two methods of a run, print the decision, and write it to decision.json.
 
+    Args:
+        settings: The validated settings, with the fields of `DecideConfig`.
+    """
     from pipeline.evaluation.rows import CURVES
-    from pipeline.statistics.attributes import read_metric_directions
     from pipeline.statistics.decision import (
         DecisionQuestion,
         PairedResults,
         build_decision_record,
         shuffle_images,
     )
+    from pipeline.statistics.directions import read_metric_directions
     from pipeline.storage import RunDir
 
-    run, seed = RunDir(settings["out"], CURVES), settings["seed"]
-    names = [name for name in settings if name not in ("out", "seed", "orders")]
-    question = DecisionQuestion(**{name: settings[name] for name in names})
-    answers = PairedResults(
-        question=question, directions=read_metric_directions(run.read_all_metadata())
+    config = read_options(DecideConfig, settings)
+    question = read_options(DecisionQuestion, settings)
+    run = RunDir(config.out, CURVES)
+    directions = read_metric_directions(run.read_all_metadata())
+    results = PairedResults(question=question, directions=directions)
+    results.add_rows(run.read(question.columns))
+    images = results.list_common_images()
+
+    decision = results.decide(shuffle_images(images, config.seed))
+    comparison = f"{question.method} against {question.against}, {question.objective}"
+    print(f"{comparison}: {decision.format_text()}")
+    n_failed = results.count_failed(images)
+    record = dict(build_decision_record(question, config.seed, n_failed, decision))
+
+    if config.orders > 1:
+        decisions = [results.decide(shuffle_images(images, seed)) for seed in range(config.orders)]
+        image_counts = [repeat.n for repeat in decisions]
+        verdict_counts = Counter(repeat.verdict for repeat in decisions)
+        print(_format_repeats(image_counts, verdict_counts))
+        record["orders"] = {
+            "n": image_counts,
+            "verdicts": {str(verdict): count for verdict, count in verdict_counts.items()},
+        }
+    run.write(run.path("decision.json"), json.dumps(record, indent=1).encode())
+
+
+def _format_repeats(image_counts: list[int], verdict_counts: Counter[str | None]) -> str:
+    """Describe how the number of images and the verdict vary between random orders."""
+    import numpy as np
+
+    low, median, high = np.quantile(image_counts, [0.1, 0.5, 0.9]).tolist()
+    verdicts = ", ".join(
+        f"{verdict or 'not decided'} {count}" for verdict, count in verdict_counts.items()
     )
-    answers.add_rows(run.read(question.columns))
-    images = answers.list_common_images()
-    found = answers.decide(shuffle_images(images, seed))
-    said = dict(build_decision_record(question, seed, answers.count_failed(images), found))
-    print(
-        f"{question.method} against {question.against}, {question.objective}: {found.format_text()}"
+    return (
+        f"in {len(image_counts)} random orders: median {median:.0f} images (80% of the orders took "
+        f"{low:.0f} to {high:.0f}); verdicts: {verdicts}"
     )
-    if settings["orders"] > 1:
-        every = [answers.decide(shuffle_images(images, s)) for s in range(settings["orders"])]
-        taken = np.array([one.n for one in every])
-        low, middle, high = np.quantile(taken, [0.1, 0.5, 0.9]).tolist()
-        counts = {v: sum(one.verdict == v for one in every) for v in {one.verdict for one in every}}
-        said["orders"] = {"n": taken.tolist(), "verdicts": {str(v): c for v, c in counts.items()}}
-        verdicts = ", ".join(f"{v or 'not decided'} {c}" for v, c in counts.items())
-        print(
-            f"in {len(every)} random orders: {middle:.0f} images (80 % of orders {low:.0f} to "
-            f"{high:.0f}); {verdicts}"
-        )
-    run.write(run.path("decision.json"), json.dumps(said, indent=1).encode())
 
 
 if __name__ == "__main__":

@@ -1,23 +1,27 @@
-"""Figures for a paper from a run's curves.parquet: PDF, SVG and PNG in <out>/figures.
+"""Draw the mean curves of a run as figures for a paper, in PDF, SVG and PNG.
 
-Each objective is a column wide, both together two columns; tables are in <out>/tables.
+The command reads <out>/curves.parquet and writes to <out>/figures. Each objective gets a figure
+that is one column wide, and both objectives together get a figure that is two columns wide. The
+tables for a paper are in <out>/tables.
 
     pixel-quorum figures out=runs/mine
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
 
 from pipeline.components.limits import above, at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.errors import UsageError
 
 
 @dataclass
 class FiguresConfig:
-    """Settings: see conf/figures.yaml."""
+    """The settings of `pixel-quorum figures`. conf/figures.yaml explains each of them."""
 
     out: str = MISSING
     quantities: list[str] = field(default_factory=list)
@@ -30,37 +34,57 @@ class FiguresConfig:
 
 @entry_point("figures", FiguresConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Draws what there is of what is asked for."""
+    """Draw the requested quantities that the run has curves of, and print the path of each file.
+
+    Args:
+        settings: The validated settings, with the fields of `FiguresConfig`.
+
+    Raises:
+        UsageError: If a quantity or format is unknown, or the run has no curves of the subset.
+    """
     from pipeline.report import paper
     from pipeline.storage import Storage
 
-    check_choices("quantities", settings["quantities"], paper.SAID)
-    check_choices("formats", settings["formats"], paper.UNDATED)
-    run = Storage(settings["out"])
-    every = paper.load_mean_curves(run)
-    known = sorted({curve.subset for curve in every})
-    if settings["subset"] not in known:
-        raise UsageError(f"subset={settings['subset']}: the run has curves of {', '.join(known)}")
-    wanted = [
+    config = read_options(FiguresConfig, settings)
+    check_choices("quantities", config.quantities, paper.SAID)
+    check_choices("formats", config.formats, paper.UNDATED)
+    run = Storage(config.out)
+    all_curves = paper.load_mean_curves(run)
+    subsets = sorted({curve.subset for curve in all_curves})
+    if config.subset not in subsets:
+        raise UsageError(
+            f"subset={config.subset}: The run has no curves of this subset. Use one of "
+            f"{', '.join(subsets)}."
+        )
+    curves = [
         curve
-        for curve in every
-        if curve.subset == settings["subset"] and curve.quantity in settings["quantities"]
+        for curve in all_curves
+        if curve.subset == config.subset and curve.quantity in config.quantities
     ]
-    for name, figure in paper.draw_paper_figures(wanted, settings["single"], settings["double"]):
-        for extension, content in paper.render_figure_files(
-            figure, settings["formats"], settings["dpi"]
-        ):
-            run.write(run.path("figures", f"{name}.{extension}"), content)
-            print(run.path("figures", f"{name}.{extension}"))
+    for name, figure in paper.draw_paper_figures(curves, config.single, config.double):
+        for extension, content in paper.render_figure_files(figure, config.formats, config.dpi):
+            path = run.path("figures", f"{name}.{extension}")
+            run.write(path, content)
+            print(path)
 
 
-def check_choices(name: str, given: list[str], known: Any) -> None:
-    """Raise UsageError for what nobody can draw."""
-    for word in given:
-        if word not in known:
-            raise UsageError(f"{name}: {word} is none of {', '.join(known)}")
-    if not given:
-        raise UsageError(f"{name} is empty: give some of {', '.join(known)}")
+def check_choices(name: str, values: list[str], choices: Collection[str]) -> None:
+    """Check that a list setting has at least one value, and only valid values.
+
+    Args:
+        name: The name of the setting, for the error message.
+        values: The setting's values.
+        choices: The valid values.
+
+    Raises:
+        UsageError: If the list is empty or has an invalid value.
+    """
+    listed_choices = ", ".join(choices)
+    if not values:
+        raise UsageError(f"{name}: The list is empty. Choose at least one of {listed_choices}.")
+    for value in values:
+        if value not in choices:
+            raise UsageError(f"{name}: {value} is not supported. Choose among {listed_choices}.")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Draw one image's orders over its photograph, and their curves, as a PNG.
+"""Draw the orders of one image over that image, with their curves, and save the figure as a PNG.
 
 pixel-quorum show out=runs/mine key=n01440764_10026
 """
@@ -11,13 +11,15 @@ from typing import Any
 from omegaconf import MISSING
 
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.errors import UsageError
+from pipeline.system.error_messages import end_sentence
 
 
 @dataclass
 class ShowConfig:
-    """Settings: see conf/show.yaml."""
+    """The settings of `pixel-quorum show`. conf/show.yaml explains each of them."""
 
     out: str = MISSING
     key: str = MISSING
@@ -30,7 +32,14 @@ class ShowConfig:
 
 @entry_point("show", ShowConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Says where the picture is."""
+    """Draw the figure of one image, and print the path of the file.
+
+    Args:
+        settings: The validated settings, with the fields of `ShowConfig`.
+
+    Raises:
+        UsageError: If the run has no row of the image that can be drawn.
+    """
     from pipeline.evaluation.report.image_figure import build_panels, draw_image_figure
     from pipeline.evaluation.rows import CURVES
     from pipeline.report.gallery import Gallery, read_image_rows
@@ -38,26 +47,39 @@ def main(settings: dict[str, Any]) -> None:
     from pipeline.storage import RunDir, Storage
     from pipeline.studies.titles import build_group_names
 
-    run, key = RunDir(settings["out"], CURVES), settings["key"]
-    rows = read_image_rows(run, key, settings["shard"])
-    asked = settings["only"] or list(dict.fromkeys(row["method"] for row in rows))
-    if lacking := sorted(set(asked) - {row["method"] for row in rows}):
-        known = ", ".join(sorted({row["method"] for row in rows}))
-        raise UsageError(f"only: no row of {key} is of {', '.join(lacking)}; there are {known}")
-    mine = [row for row in rows if row["method"] in asked]
-    gallery = Gallery(run, build_group_names(mine, run.read_all_metadata()), settings["plugins"])
-    exhibit = gallery.build_entry(mine, build_panels)
-    if not any(view.items for view in exhibit.views):
-        raise UsageError(f"key={key}: nothing to draw: {'; '.join(exhibit.errors)}")
+    config = read_options(ShowConfig, settings)
+    run = RunDir(config.out, CURVES)
+    rows = _select_methods(read_image_rows(run, config.key, config.shard), config.only, config.key)
+    gallery = Gallery(run, build_group_names(rows, run.read_all_metadata()), config.plugins)
+    entry = gallery.build_entry(rows, build_panels)
+    if not any(view.items for view in entry.views):
+        causes = " ".join(end_sentence(error) for error in entry.errors)
+        raise UsageError(
+            f"key={config.key}: There is nothing to draw. {causes} Fix the cause, or choose "
+            "another image."
+        )
+
     buffer = io.BytesIO()
-    with warnings.catch_warnings():  # a letter that the font lacks is a box in the title
+    with warnings.catch_warnings():
+        # A character that the font lacks is drawn as a box, which needs no further warning.
         warnings.filterwarnings("ignore", "Glyph .* missing")
-        draw_image_figure(exhibit).savefig(buffer, format="png", dpi=settings["dpi"])
-    place = settings["file"] or run.path("shown", f"{key_to_file_name(key)}.png")
-    Storage(settings["out"]).write(place, buffer.getvalue())
-    for error in exhibit.errors:
+        draw_image_figure(entry).savefig(buffer, format="png", dpi=config.dpi)
+    path = config.file or run.path("shown", f"{key_to_file_name(config.key)}.png")
+    Storage(config.out).write(path, buffer.getvalue())
+    for error in entry.errors:
         print(error)
-    print(place)
+    print(path)
+
+
+def _select_methods(rows: list[Any], methods: list[str], key: str) -> list[Any]:
+    """Keep the rows of the given methods, or all rows if no method is given."""
+    available = {row["method"] for row in rows}
+    if missing := sorted(set(methods) - available):
+        raise UsageError(
+            f"only: The image {key} has no row of {', '.join(missing)}. Choose among "
+            f"{', '.join(sorted(available))}."
+        )
+    return [row for row in rows if not methods or row["method"] in methods]
 
 
 if __name__ == "__main__":

@@ -1,6 +1,12 @@
-"""Turn settings into the work of a curves run, with the addresses of its rows."""
+"""Build the work of the main evaluation from settings, and compute the fingerprints of its rows.
+
+There are two levels of fingerprints. The order fingerprint covers everything that determines an
+order: the model, the data, the players, the masking and the method. The row fingerprint adds the
+metric and the evaluation masking. A run with a new metric can therefore reuse stored orders.
+"""
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -11,6 +17,7 @@ from pipeline.components import (
     describe_component,
     get_component_name,
 )
+from pipeline.components.options import read_options
 from pipeline.errors import UsageError
 from pipeline.evaluation.stored_orders import resolve_stored_orders
 from pipeline.evaluation.transfer import (
@@ -20,104 +27,179 @@ from pipeline.evaluation.transfer import (
 )
 from pipeline.evaluation.work import CurvesWork
 from pipeline.models import Model
-from pipeline.studies.work import (
-    build_methods,
-    load_configured_model,
-    open_dataset_for_model,
-    resolve_target_setting,
-)
+from pipeline.studies.work import build_methods, load_configured_model, open_dataset_for_model
+
+NON_MODEL_IDENTITY_KEYS = ("dataset", "target", "answer")
+"""The keys of the shared identity that do not describe the model."""
+
+
+@dataclass(frozen=True)
+class _CurvesOptions:
+    """The settings that this module reads itself. Settings stored by older runs may lack some."""
+
+    methods: Mapping[str, Any]
+    answer: Mapping[str, Any] | None = None
+    orders: Any = None
+    published: Mapping[str, Any] | None = None
+    table: Mapping[str, Any] | None = None
 
 
 def build_curves_work(
     settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
 ) -> CurvesWork:
-    """Orders are addressed by what finds them, rows by their order and what judges it.
+    """Build the components of an evaluation and combine them into its work.
 
-    `orders` are another model's, looked up unless they were: this model is then what judges.
-    Raises UsageError for whatever does not fit together.
+    Args:
+        settings: The complete settings of `pixel-quorum evaluate`.
+        device: The device on which the model is loaded if `model` is None.
+        model: The model of these settings, if it is already loaded.
+
+    Returns:
+        A `CurvesWork`. If the setting `orders` names another run, it is a `TransferWork` that
+        scores the orders of that run on this model.
+
+    Raises:
+        UsageError: If the settings are invalid or do not fit each other.
     """
-    published, table, named = settings.get("published"), settings.get("table"), settings["methods"]
-    if published or table:  # workers never ask, and do without what a report imports
-        from pipeline.evaluation.analysis import paper_tables
-
-        paper_tables.check_published(published or {})
-        if table and paper_tables.has_row_for_methods(table, list(named)):
-            paper_tables.check_table(table, list(named))
+    options = read_options(_CurvesOptions, settings)
+    _check_paper_settings(options)
     model = model or load_configured_model(settings, device)
-    answer = build_from_settings(settings, "answer") if settings.get("answer") else None
+    answer = build_from_settings(settings, "answer") if options.answer else None
     check_answer_fits_model(answer, model)
-    data, classes, shared = open_dataset_for_model(settings, model)
+    data, classes, identity = open_dataset_for_model(settings, model)
     if answer is not None:
-        shared["answer"] = describe_component(answer)
-    players, masking, curve_masking, judge = (
-        build_from_settings(settings, role)
-        for role in ("players", "masking", "curve_masking", "judge")
+        identity["answer"] = describe_component(answer)
+
+    players = build_from_settings(settings, "players")
+    masking = build_from_settings(settings, "masking")
+    curve_masking = build_from_settings(settings, "curve_masking")
+    judge = build_from_settings(settings, "judge")
+    methods = build_methods(settings)
+    search_components = {"players": players, "masking": masking}
+    metric_components = {"judge": judge, "curve_masking": curve_masking}
+
+    order_fingerprints = compute_order_fingerprints(
+        identity, search_components, methods, partial(describe_component, model=model)
     )
-    chosen = build_methods(settings)
-    asked = ("dataset", "target", "answer")  # all else is of the model
-    judging = {name: what for name, what in shared.items() if name not in asked}
-    cut, judges = {"players": players, "masking": masking}, {"judge": judge}
-    judges["curve_masking"] = curve_masking
-    orders = compute_order_fingerprints(
-        shared, cut, chosen, partial(describe_component, model=model)
-    )
-    judged = {role: describe_component(one) for role, one in judges.items()}
-    names = {
-        "model": model.name,
-        "weights": model.weights_hash[:8],
-        **{role: get_component_name(one) for role, one in (cut | judges).items()},
-    }
-    source = settings.get("orders")
+    metric_identity = {role: describe_component(part) for role, part in metric_components.items()}
+    names = {"model": model.name, "weights": model.weights_hash[:8]}
+    for role, component in (search_components | metric_components).items():
+        names[role] = get_component_name(component)
+
+    source = options.orders
     if source and "fingerprints" not in source:
         source = resolve_stored_orders(settings)["orders"]
     if source:
         check_players_transferable(players, model, source["preprocessing"], source["run"])
-        if own := [n for n, order in orders.items() if order in source["fingerprints"].values()]:
-            raise UsageError(
-                f"orders={source['run']}: its orders of {', '.join(own)} are this model's own; "
-                "give another model, or leave orders out"
-            )
-        orders = source["fingerprints"]
-        judged["on"] = judging
+        _check_orders_are_from_other_model(order_fingerprints, source)
+        order_fingerprints = source["fingerprints"]
+        # The stored orders identify their own model, so the scoring model must be added.
+        metric_identity["on"] = {
+            key: value for key, value in identity.items() if key not in NON_MODEL_IDENTITY_KEYS
+        }
         names |= {"order_model": source["model"], "order_weights": source["weights"]}
-    prints = compute_row_fingerprints(judged, orders)
-    for name in prints:
-        if twin := next((n for n in prints if n != name and prints[n] == prints[name]), None):
-            raise UsageError(f"methods: {name} and {twin} are the same; leave one of them out")
-    kind = TransferWork if source else CurvesWork
-    return kind(
+        masking = curve_masking
+        methods = build_placeholder_methods(methods)
+
+    fingerprints = compute_row_fingerprints(metric_identity, order_fingerprints)
+    _check_methods_differ(fingerprints)
+    work_class = TransferWork if source else CurvesWork
+    return work_class(
         data=data,
         model=model,
         players=players,
-        masking=curve_masking if source else masking,
+        masking=masking,
         curve_masking=curve_masking,
         judge=judge,
-        methods=build_placeholder_methods(chosen) if source else chosen,
+        methods=methods,
         names=names,
-        fingerprints=prints,
-        order_fingerprints=orders,
-        target=resolve_target_setting(settings, classes.names),
+        fingerprints=fingerprints,
+        order_fingerprints=order_fingerprints,
+        target=identity["target"],
         classes=classes,
         answer=answer,
         source_run=source["run"] if source else "",
     )
 
 
+build = build_curves_work
+"""The name under which the registry of studies calls the builder of each study."""
+
+
 def compute_order_fingerprints(
-    shared: Mapping[str, Any],
-    cut: Mapping[str, Any],
+    identity: Mapping[str, Any],
+    search_components: Mapping[str, Any],
     methods: Mapping[str, Any],
-    content: Callable[[Any], Any] = describe_component,
+    describe: Callable[[Any], Any] = describe_component,
 ) -> dict[str, str]:
-    """Addresses of methods' orders. `cut`: players and masking; `content`: what a component is."""
-    common = {**shared, **{role: content(one) for role, one in cut.items()}}
+    """Hash everything that determines the orders of each method.
+
+    Args:
+        identity: The description of the model and the data.
+        search_components: The components `players` and `masking`, by those names.
+        methods: The methods, by name.
+        describe: Converts a component to the plain values that are hashed.
+
+    Returns:
+        The order fingerprint of each method.
+    """
+    shared = {**identity, **{role: describe(part) for role, part in search_components.items()}}
     return {
-        name: compute_fingerprint(common | {"method": content(m)}) for name, m in methods.items()
+        name: compute_fingerprint(shared | {"method": describe(method)})
+        for name, method in methods.items()
     }
 
 
 def compute_row_fingerprints(
-    judged: Mapping[str, Any], orders: Mapping[str, str]
+    metric_identity: Mapping[str, Any], order_fingerprints: Mapping[str, str]
 ) -> dict[str, str]:
-    """Addresses of rows, by what judges their orders."""
-    return {name: compute_fingerprint({**judged, "order": order}) for name, order in orders.items()}
+    """Hash each method's order fingerprint together with the way in which it is scored.
+
+    Args:
+        metric_identity: The description of the metric and the evaluation masking.
+        order_fingerprints: The order fingerprint of each method.
+
+    Returns:
+        The row fingerprint of each method.
+    """
+    return {
+        name: compute_fingerprint({**metric_identity, "order": order_fingerprint})
+        for name, order_fingerprint in order_fingerprints.items()
+    }
+
+
+def _check_paper_settings(options: _CurvesOptions) -> None:
+    """Validate the settings `published` and `table` before the run, not in its report."""
+    if not options.published and not options.table:
+        return
+    # This import loads the report's libraries, which most runs and their workers do not need.
+    from pipeline.evaluation.analysis import paper_tables
+
+    paper_tables.check_published(options.published or {})
+    method_names = list(options.methods)
+    if paper_tables.has_row_for_methods(options.table, method_names):
+        paper_tables.check_table(options.table, method_names)
+
+
+def _check_orders_are_from_other_model(
+    own_fingerprints: Mapping[str, str], source: Mapping[str, Any]
+) -> None:
+    """Raise UsageError if the stored orders were computed with the model that is to score them."""
+    stored_fingerprints = source["fingerprints"].values()
+    names = [name for name, value in own_fingerprints.items() if value in stored_fingerprints]
+    if names:
+        raise UsageError(
+            f"orders={source['run']}: The stored orders of {', '.join(names)} are this model's "
+            "own orders. Choose another model, or remove the setting orders."
+        )
+
+
+def _check_methods_differ(fingerprints: Mapping[str, str]) -> None:
+    """Raise UsageError if two methods have the same fingerprint, and so the same rows."""
+    name_by_fingerprint: dict[str, str] = {}
+    for name, fingerprint in fingerprints.items():
+        first_name = name_by_fingerprint.setdefault(fingerprint, name)
+        if first_name != name:
+            raise UsageError(
+                f"methods: The methods {first_name} and {name} are the same. Remove one of them."
+            )

@@ -1,7 +1,8 @@
-"""Try the settings on one made-up image, so that mistakes show before the first real one.
+"""Try the settings on one synthetic image, so that mistakes appear before the first real image.
 
-Maskings play two coalitions on the model; what a method asks of other programs (heatmaps) is
-computed, coalitions are answered at random; a few questions of each method and judge are enough.
+The dry run must be fast. Each masking runs the real model on two coalitions. Each method and the
+metric then get only a few requests answered. Heatmaps are really computed, but the outputs for
+coalitions are random numbers.
 """
 
 from collections import Counter
@@ -29,41 +30,54 @@ from pipeline.metrics import Judge
 from pipeline.models import Model
 from pipeline.models.layers import make_example_image
 from pipeline.players import View, compute_rank_scores
-from pipeline.system.error_messages import format_one_line
+from pipeline.system.error_messages import end_sentence, format_one_line
 
-QUESTIONS = 4
-"""What each method and judge may ask; nobody waits for the last answer."""
-T = TypeVar("T")
+MAX_REQUESTS = 4
+"""The number of requests after which a method or metric is abandoned."""
+MAX_CAUSE_LENGTH = 200
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, eq=False)
 class RandomOutputs(CoalitionProgram):
-    """Answers at random, without the model, for a target that never wins, so that no search stops
-    early. `asked`: how often so large a share of the players was visible."""
+    """Answers coalitions with random outputs instead of running the model.
 
-    rng: np.random.Generator  # one for all, else both ends of a game are the same
+    The target is class 0 and the prediction is always class 1, so that no search stops early.
+
+    Attributes:
+        rng: The generator for all requests. With a new generator per request, the two end points of
+            a game would get the same output.
+        visible_fractions: How many coalitions were requested for each fraction of visible players.
+    """
+
+    rng: np.random.Generator
     visible_fractions: Counter[float] = field(default_factory=Counter)
 
-    # equal programs would share a count
-    __eq__, __hash__ = object.__eq__, object.__hash__  # type: ignore[assignment]
+    # The engine merges the requests of equal programs, which would mix their counts.
+    __eq__ = object.__eq__  # type: ignore[assignment]
+    __hash__ = object.__hash__
 
     def lengths(self, model: Model, rows: CoalitionRows) -> int:
+        """Count every coalition as one token, because it costs nothing."""
         return 1
 
     def launch(
         self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter
     ) -> BatchReadout:
-        rows, wide = sum(map(len, pieces)), max(len(piece.readout.classes) for piece in pieces)
-        read_BR = self.rng.normal(size=(rows, 2 * wide + 2))
-        read_BR[:, -2] = 1  # the prediction; class 0 is explained
-        read_BR[:, -1] = self.rng.uniform(size=rows) if model.output == "softmax" else np.nan
+        """Draw random outputs in the layout of a real batch, and count the coalitions."""
+        n_rows = sum(map(len, pieces))
+        n_read_classes = max(len(piece.readout.classes) for piece in pieces)
+        # Each class has a logit and its log-odds. The last two columns describe the whole output.
+        outputs_BR = self.rng.normal(size=(n_rows, 2 * n_read_classes + 2))
+        outputs_BR[:, -2] = 1  # The prediction.
+        outputs_BR[:, -1] = self.rng.uniform(size=n_rows) if model.output == "softmax" else np.nan
         features_BD = None
         if any(piece.readout.features for piece in pieces):
-            features_BD = torch.from_numpy(self.rng.normal(size=(rows, model.n_features))).float()
+            features_BD = torch.from_numpy(self.rng.normal(size=(n_rows, model.n_features))).float()
         for piece in pieces:
             self.visible_fractions.update(piece.coalitions_CN.float().mean(1).tolist())
         n_classes = 1 if model.output == "scalar" else 3
-        return BatchReadout(torch.from_numpy(read_BR).float(), features_BD, n_classes)
+        return BatchReadout(torch.from_numpy(outputs_BR).float(), features_BD, n_classes)
 
 
 def run_dry_run(
@@ -76,68 +90,96 @@ def run_dry_run(
     target: str | int,
     prior: Any = None,
 ) -> None:
-    """Raise UsageError, which names the setting, for what would fail on every image.
+    """Try each component of an evaluation on a synthetic image.
 
-    `maskings` by the names of their settings; `prior`: the method whose heat cuts players.
+    Args:
+        model: The loaded model.
+        regions_HW: The players of the synthetic image.
+        maskings: The maskings, by the names of their settings. The methods use the first masking.
+        methods: The methods, by name.
+        judge: The metric.
+        target: The resolved setting `target`.
+        prior: The heatmap method from which the players are derived, if there is one.
+
+    Raises:
+        UsageError: If a component would fail on every image. The message starts with its setting.
     """
-    view = View(
-        make_example_image(model.preprocessing["input_size"])[0], model.preprocessing, blank=True
-    )
-    session, engine = ImageSession(model, view, regions_HW, ""), Engine(model)
-    for name, masking in maskings.items():
-        _, n_classes = _tried(name, engine, session.evaluate_full_image(masking, None))
-        _tried(name, engine, session.open_game(masking))
+    image_CHW = make_example_image(model.preprocessing["input_size"])[0]
+    session = ImageSession(model, View(image_CHW, model.preprocessing, blank=True), regions_HW, "")
+    engine = Engine(model)
+    for setting, masking in maskings.items():
+        _, n_classes = _run_for_setting(setting, engine, session.evaluate_full_image(masking, None))
+        _run_for_setting(setting, engine, session.open_game(masking))
         if isinstance(target, int) and target >= n_classes:
-            raise UsageError(f"target={target}: the model has classes 0 to {n_classes - 1}")
+            raise UsageError(
+                f"target={target}: The model has classes 0 to {n_classes - 1}. Use one of these."
+            )
+
     session.program_factory = partial(RandomOutputs, rng=np.random.default_rng(0))
-    (name, masking), *_ = maskings.items()
-    _tried(name, engine, session.evaluate_full_image(masking, 0))
-    game = _tried(name, engine, session.open_game(masking))
-    first = partial(_first_questions, session, masking)
+    setting, masking = next(iter(maskings.items()))
+    _run_for_setting(setting, engine, session.evaluate_full_image(masking, 0))
+    game = _run_for_setting(setting, engine, session.open_game(masking))
+    start = partial(_answer_first_requests, session, masking)
     if prior is not None:
-        _tried("players.prior", engine, first(prior.heat, view.image_CHW, 0))
+        _run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
     for name, method in methods.items():
-        _tried(f"methods.{name}", engine, first(method.explain, game))
-    if fits := getattr(judge, "fits", None):
-        fits(methods, game.n_players)
-    method, order = next(iter(methods.values())), list(range(game.n_players))
-    falling_N = torch.from_numpy(compute_rank_scores(order, game.n_players))
-    anything = Attribution(order=order, evaluations=0, scores_N=falling_N, method=method)
-    _tried("judge", engine, first(judge.judge, anything, next(iter(method.objectives)), game))
+        _run_for_setting(f"methods.{name}", engine, start(method.explain, game))
+
+    if check_methods_fit := getattr(judge, "fits", None):
+        check_methods_fit(methods, game.n_players)
+    first_method = next(iter(methods.values()))
+    attribution = _build_example_attribution(first_method, game.n_players)
+    objective = next(iter(first_method.objectives))
+    _run_for_setting("judge", engine, start(judge.judge, attribution, objective, game))
 
 
-def _first_questions(
+def _build_example_attribution(method: Method, n_players: int) -> Attribution:
+    """Return an attribution with scores that ranks the players by their index."""
+    order = list(range(n_players))
+    scores_N = torch.from_numpy(compute_rank_scores(order, n_players))
+    return Attribution(order=order, evaluations=0, scores_N=scores_N, method=method)
+
+
+def _answer_first_requests(
     session: ImageSession,
     masking: Masking,
-    play: Callable[..., Generator[Query, Any, Any]],
-    *of: Any,
+    create_coroutine: Callable[..., Generator[Query, Any, Any]],
+    *args: Any,
 ) -> EngineCoroutine[None]:
-    """Of a coroutine. A heatmap is computed, then replaced by one that ranks every pixel: noise may
-    have none."""
-    turn, reply = session.play(play(*of), masking), None
-    for _ in range(QUESTIONS):
+    """Start `create_coroutine(*args)`, and abandon it after `MAX_REQUESTS` requests."""
+    coroutine = session.play(create_coroutine(*args), masking)
+    reply: Any = None
+    for _ in range(MAX_REQUESTS):
         try:
-            request = turn.send(reply)  # type: ignore[arg-type]
+            request = coroutine.send(reply)
         except StopIteration:
             return
-        reply, program = (yield request), request.program
-        while isinstance(program, ProgramWrapper):
-            program = program.program
-        if isinstance(program, HeatmapProgram):
-            (heat_HW,) = reply.answer
-            ranked_HW = torch.arange(heat_HW.numel()).view(heat_HW.shape).float()
-            reply = reply._replace(answer=[ranked_HW])
+        reply = yield request
+        if _computes_heatmaps(request.program):
+            # The heatmap of a synthetic image may be constant, which a method would reject.
+            (heatmap_HW,) = reply.answer
+            ramp_HW = torch.arange(heatmap_HW.numel()).view(heatmap_HW.shape).float()
+            reply = reply._replace(answer=[ramp_HW])
 
 
-def _tried(setting: str, engine: Engine, turn: EngineCoroutine[T]) -> T:
-    """What is played. Raises UsageError, which says which setting it is that cannot work."""
+def _computes_heatmaps(program: Any) -> bool:
+    """Return whether a program of the engine, or the program that it wraps, computes heatmaps."""
+    while isinstance(program, ProgramWrapper):
+        program = program.program
+    return isinstance(program, HeatmapProgram)
+
+
+def _run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Result]) -> Result:
+    """Run a coroutine to its end, and turn any error into a UsageError that names the setting."""
     try:
-        (found,) = engine.run([turn], in_flight=1)
-        return found
+        (result,) = engine.run([coroutine], in_flight=1)
+        return result
     except UsageError as error:
-        said = format_one_line(error)
-        known = said.startswith((setting, setting.rpartition(".")[2], "model."))
-        raise UsageError(said if known else f"{setting}: {said}") from None
+        message = format_one_line(error)
+        names_setting = message.startswith((setting, setting.rpartition(".")[2], "model."))
+        raise UsageError(message if names_setting else f"{setting}: {message}") from None
     except Exception as error:
-        said = format_one_line(error)[:200] or type(error).__name__
-        raise UsageError(f"{setting}: it cannot work with this model: {said}") from error
+        cause = end_sentence(format_one_line(error)[:MAX_CAUSE_LENGTH])
+        raise UsageError(
+            f"{setting}: It cannot work with this model: {cause} Change this setting or the model."
+        ) from error

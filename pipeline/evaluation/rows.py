@@ -1,4 +1,4 @@
-"""Rows of curves: an order of players and its judgement; docs/columns.yaml says what each means."""
+"""The schema of the main result table. docs/columns.yaml explains each column."""
 
 import pyarrow as pa
 
@@ -42,9 +42,17 @@ SCHEMA = pa.schema(
     ]
 )
 CURVES = RowKind("curves", "results", SCHEMA, "objective", "pixel-quorum evaluate")
-"""Orders and their insertion and deletion curves."""
+"""The rows of the main evaluation. Each holds one order and the result of its metric."""
 ORDER_COLUMNS = (
-    *("n_players", "order", "scores", "interaction", "pairs", "details", "evaluations"),
-    *("tokens", "seconds", "heat"),
+    "n_players",
+    "order",
+    "scores",
+    "interaction",
+    "pairs",
+    "details",
+    "evaluations",
+    "tokens",
+    "seconds",
+    "heat",
 )
-"""Columns that hold an order; the others, its judgement."""
+"""The columns that come from the method. They are reused when another metric scores the order."""

@@ -1,11 +1,11 @@
-"""Find the stored orders of another run that the settings ask for.
+"""Find the stored orders of another run that the setting `orders` refers to.
 
-Data set, players, masking, target and methods are the same; the model, what judges and how it is
-computed may be others. Components are compared by what they are, not by what files call them.
+The dataset, the players, the masking, the target and the methods must be the same in both runs. The
+model, the metric and the engine settings may differ. Components are compared by their class and
+fields, not by the names that the settings give them.
 """
 
 import json
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import zip_longest
@@ -20,16 +20,30 @@ from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.evaluation.transfer import GEOMETRY_KEYS
 from pipeline.storage import RunDir
-from pipeline.studies.work import resolve_target_setting
+from pipeline.studies.work import resolve_target
 
-CHOICE = ("run", "model", "weights", "fingerprints")
-"""What says which orders are meant, where a run holds several."""
-FOUND = ("preprocessing",)
-COLUMNS = ("fingerprint", "order_fingerprint", "model", "weights", "order_model", "order_weights")
+SELECTOR_KEYS = ("run", "model", "weights", "fingerprints")
+"""The keys of `orders` with which a user chooses among the orders of a run."""
+RESOLVED_KEYS = (*SELECTOR_KEYS, "preprocessing")
+"""The keys of `orders` after `resolve_stored_orders`."""
+ORIGIN_COLUMNS = (
+    "fingerprint",
+    "order_fingerprint",
+    "model",
+    "weights",
+    "order_model",
+    "order_weights",
+)
 
 
 class SourceModel(NamedTuple):
-    """The model that orders are of; `geometry`: what it sees of an image, as JSON."""
+    """The model with which stored orders were computed.
+
+    Attributes:
+        model: The model's name.
+        weights: The start of the hash of its weights.
+        geometry: The `GEOMETRY_KEYS` of its preprocessing, as JSON so that the tuple is hashable.
+    """
 
     model: str
     weights: str
@@ -41,182 +55,291 @@ class SourceModel(NamedTuple):
 
 
 class StoredOrder(NamedTuple):
-    """The address of a method's orders, and whose they are."""
+    """The stored orders of one method for all images.
+
+    Attributes:
+        fingerprint: Their order fingerprint.
+        source_model: The model with which they were computed.
+    """
 
     fingerprint: str
-    origin: SourceModel
+    source_model: SourceModel
+
+
+class OrderSettings(NamedTuple):
+    """The settings that determine orders, apart from the model, as comparable plain values.
+
+    Attributes:
+        shared: The description of the dataset, the target, the players and the masking.
+        methods: The description of each method, by its name.
+    """
+
+    shared: dict[str, Any]
+    methods: dict[str, Any]
 
 
 class RunVariant(NamedTuple):
-    """One way that some parts were made, by their metadata; what its orders depend on besides the
-    model: in common, and by method."""
+    """The Parquet files of a run that have identical metadata.
 
-    made: Mapping[str, Any]
-    parts: list[str]
-    common: dict[str, Any]
-    methods: dict[str, Any]
+    Attributes:
+        metadata: The metadata of these files.
+        part_names: The names of the files.
+        order_settings: The settings in the metadata that determine orders.
+    """
 
-    @classmethod
-    def of(
-        cls, made: Mapping[str, Any], parts: list[str], data: Shards, plugins: Sequence[str]
-    ) -> "RunVariant":
-        """Classes are named, on `data`, as those of ours are."""
-        settings = made["config"]
-        asked = str(settings.get("target"))
-        with suppress(UsageError):
-            asked = resolve_target_setting({"target": asked}, data.names() or [])
-        common = {
-            "dataset": get_dataset_fingerprint_settings(settings["dataset"]),
-            "target": asked,
-            "players": _content(settings.get("players"), plugins),
-            "masking": _content(settings.get("masking"), plugins),
-        }
-        methods = settings.get("methods", {})
-        return cls(made, parts, common, {n: _content(methods[n], plugins) for n in methods})
+    metadata: Mapping[str, Any]
+    part_names: list[str]
+    order_settings: OrderSettings
 
 
 def resolve_stored_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Settings whose `orders`, a run directory, is a mapping of all that there is to know: the run,
-    the model that its orders are of, GEOMETRY of that, and the orders' addresses by method. Such a
-    mapping, or one of CHOICE, is looked up again.
+    """Replace the setting `orders` with the exact identity of the orders that it selects.
 
-    Raises UsageError where the run holds no order of a method, or several; says what differs.
+    Workers can then build their work without searching the other run.
+
+    Args:
+        settings: The complete settings. `orders` is empty, a run directory, or a mapping with some
+            of `SELECTOR_KEYS`. An already resolved mapping is looked up again.
+
+    Returns:
+        A copy of the settings. Unless `orders` was empty, it is now a mapping with the `run`, the
+        `model` and `weights` of the orders, that model's `preprocessing` geometry, and the order
+        `fingerprints` by method.
+
+    Raises:
+        UsageError: If the run has no matching orders for a method, or if the choice is ambiguous.
+            The message lists the differences or the candidates.
     """
-    given = settings.get("orders")
-    if not given or not settings["methods"]:
+    if not settings.get("orders") or not settings.get("methods"):
         return dict(settings)
-    asked = {"run": given} if isinstance(given, str) else dict(given)
-    if not asked.get("run") or set(asked) - {*CHOICE, *FOUND}:
-        raise UsageError(
-            f"orders={given}: give a run directory, or {{run: <directory>, model: <name>}} where "
-            "it holds orders of several models"
-        )
+    selector = _parse_selector(settings.get("orders"))
     plugins = settings.get("plugins", ())
-    data, run = build_dataset(settings), RunDir(asked["run"], CURVES)
-    mine, ways = RunVariant.of({"config": settings}, [], data, plugins), _ways(run, data, plugins)
-    orders = {name: _orders(name, mine, ways, run, asked) for name in settings["methods"]}
-    origins = {origin for found in orders.values() for _, origin in found}
-    if len(origins) > 1:
-        raise UsageError(
-            f"orders={run.out}: its orders are of several models, {_listed(origins)}; choose one: "
-            f"orders={{run: {run.out}, model: <name>, weights: <hash>}}"
-        )
-    for name, found in orders.items():
-        if len(found) > 1:
-            raise UsageError(
-                f"orders={run.out}: its orders of {name} were made with several precisions or "
-                f"releases, as order_fingerprint tells: {_listed({order for order, _ in found})}; "
-                f"choose: orders={{run: {run.out}, fingerprints: {{{name}: <one of these>}}}}"
-            )
-    (origin,) = origins
-    known = {
+    data = build_dataset(settings)
+    run = RunDir(selector["run"], CURVES)
+    wanted = _describe_order_settings(settings, data, plugins)
+    variants = _read_run_variants(run, data, plugins)
+
+    orders_by_method = {}
+    for name in wanted.methods:
+        candidates = _find_matching_orders(run, variants, wanted, name)
+        orders_by_method[name] = _apply_selector(candidates, selector, name)
+    source_model = _get_only_source_model(run, orders_by_method)
+    resolved = {
         "run": run.out,
-        "model": origin.model,
-        "weights": origin.weights,
-        "preprocessing": json.loads(origin.geometry),
-        "fingerprints": {name: found[0][0] for name, found in orders.items()},
+        "model": source_model.model,
+        "weights": source_model.weights,
+        "preprocessing": json.loads(source_model.geometry),
+        "fingerprints": {
+            name: _get_only_fingerprint(run, name, orders)
+            for name, orders in orders_by_method.items()
+        },
     }
-    return dict(settings) | {"orders": known}
+    return dict(settings) | {"orders": resolved}
 
 
-def _ways(run: RunDir, data: Shards, plugins: Sequence[str]) -> list[RunVariant]:
-    """How a run's parts were made, each way once. Reads footers."""
-    names = run.list_parts()
-    ways: dict[str, tuple[Mapping[str, Any], list[str]]] = {}
-    found = run.map_part_paths(run.read_part_metadata, names)
-    for name, made in zip(names, found, strict=True):
-        if made.get("config") and made.get("fingerprints"):
-            ways.setdefault(json.dumps(made, sort_keys=True), (made, []))[1].append(name)
-    if not ways:
-        raise UsageError(f"orders={run.out}: no results there; run {CURVES.job} first")
-    return [RunVariant.of(made, names, data, plugins) for made, names in ways.values()]
-
-
-def _orders(
-    name: str, mine: RunVariant, ways: Sequence[RunVariant], run: RunDir, asked: Mapping[str, Any]
-) -> list[StoredOrder]:
-    """A method's orders that fit, of the model that is asked for."""
-    fitting, differing, named = (
-        defaultdict[str, list[RunVariant]](list),
-        list[list[str]](),
-        set[str](),
-    )
-    for way in ways:
-        common = list(_differences("", way.common, mine.common))
-        for other, fingerprint in way.made["fingerprints"].items():
-            theirs = way.methods.get(other)
-            apart = common + list(_differences(f"methods.{name}", theirs, mine.methods[name]))
-            named.add(other)
-            if not apart:
-                fitting[fingerprint].append(way)
-            elif other == name:
-                differing.append(apart)
-    orders = {_order(run, made_so, fingerprint) for fingerprint, made_so in fitting.items()}
-    there = sorted(order for order in orders if order is not None)
-    if not there:
-        said = f"no orders of {name} there; it holds those of {', '.join(sorted(named))}"
-        if fitting:
-            said = f"its orders of {name} were made before they had addresses; compute them anew"
-        elif differing:
-            said = f"its orders of {name} do not fit: {'; '.join(min(differing, key=len))}"
-        raise UsageError(f"orders={run.out}: {said}")
-    print_ = asked.get("fingerprints", {}).get(name)
-    fits = [
-        order
-        for order in there
-        if print_ in (None, order.fingerprint)
-        and all(asked.get(k) in (None, getattr(order.origin, k)) for k in ("model", "weights"))
-    ]
-    if not fits:
-        choice = {key: asked[key] for key in CHOICE if asked.get(key)}
+def _parse_selector(orders: Any) -> dict[str, Any]:
+    """Validate the setting `orders`, and return it as a mapping with at least the key `run`."""
+    selector = {"run": orders} if isinstance(orders, str) else dict(orders)
+    if not selector.get("run") or set(selector) - set(RESOLVED_KEYS):
         raise UsageError(
-            f"orders={choice}: the orders of {name} there are of "
-            f"{_listed({order.origin for order in there})}"
+            f"orders={orders}: This value has no valid form. Give a run directory, or "
+            "{run: <directory>, model: <name>} if the run has orders of several models."
         )
-    return fits
+    return selector
 
 
-def _order(run: RunDir, ways: Sequence[RunVariant], fingerprint: str) -> StoredOrder | None:
-    """The order of rows with a fingerprint; None where they do not say. A way may name rows that
-    none of its parts holds, so parts of all are looked at in turn."""
-    for names in zip_longest(*(way.parts for way in ways)):
-        for way, name in zip(ways, names, strict=True):
-            if name is None:
-                continue
-            (table,) = run.map_part_tables(COLUMNS, lambda _, table: table, [name])
-            mine = table.filter(pc.equal(table["fingerprint"], fingerprint)).slice(0, 1)
-            for row in mine.to_pylist():
-                if row["order_fingerprint"] is None:
-                    return None
-                # rows that were judged on another model themselves say whose order it is
-                lent = way.made["config"].get("orders") or {}
-                seen = lent.get("preprocessing") or way.made["preprocessing"]
-                geometry = json.dumps({key: seen.get(key) for key in GEOMETRY_KEYS}, sort_keys=True)
-                model, weights = (str(row[f"order_{c}"] or row[c]) for c in ("model", "weights"))
-                return StoredOrder(row["order_fingerprint"], SourceModel(model, weights, geometry))
+def _describe_order_settings(
+    config: Mapping[str, Any], data: Shards, plugins: Sequence[str]
+) -> OrderSettings:
+    """Extract the settings that determine orders. A class name is resolved with `data`."""
+    target = str(config.get("target"))
+    with suppress(UsageError):  # A name that the dataset lacks is compared as text.
+        target = resolve_target(target, data.names() or [])
+    shared = {
+        "dataset": get_dataset_fingerprint_settings(config["dataset"]),
+        "target": target,
+        "players": _describe_if_buildable(config.get("players"), plugins),
+        "masking": _describe_if_buildable(config.get("masking"), plugins),
+    }
+    methods = {
+        name: _describe_if_buildable(method_settings, plugins)
+        for name, method_settings in config.get("methods", {}).items()
+    }
+    return OrderSettings(shared, methods)
+
+
+def _describe_if_buildable(component_settings: Any, plugins: Sequence[str]) -> Any:
+    """Return a component's description, or its raw settings if it can no longer be built."""
+    try:
+        return describe_component(build_component(component_settings, allowed=plugins))
+    except UsageError:
+        return component_settings
+
+
+def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> list[RunVariant]:
+    """Read the footer of every Parquet file of a run, and group the files by their metadata."""
+    part_names = run.list_parts()
+    all_metadata = run.map_part_paths(run.read_part_metadata, part_names)
+    variants: dict[str, RunVariant] = {}
+    for part_name, metadata in zip(part_names, all_metadata, strict=True):
+        if not metadata.get("config") or not metadata.get("fingerprints"):
+            continue
+        key = json.dumps(metadata, sort_keys=True)
+        if key not in variants:
+            order_settings = _describe_order_settings(metadata["config"], data, plugins)
+            variants[key] = RunVariant(metadata, [], order_settings)
+        variants[key].part_names.append(part_name)
+    if not variants:
+        raise UsageError(
+            f"orders={run.out}: This directory has no results. Run `{CURVES.job}` there first."
+        )
+    return list(variants.values())
+
+
+def _find_matching_orders(
+    run: RunDir, variants: Sequence[RunVariant], wanted: OrderSettings, method_name: str
+) -> list[StoredOrder]:
+    """Return the stored orders, of any model and under any name, that match a wanted method."""
+    variants_by_fingerprint: dict[str, list[RunVariant]] = {}
+    same_name_mismatches: list[list[str]] = []
+    stored_names: set[str] = set()
+    for variant in variants:
+        stored = variant.order_settings
+        shared_differences = list(_iter_differences("", stored.shared, wanted.shared))
+        for stored_name, fingerprint in variant.metadata["fingerprints"].items():
+            stored_names.add(stored_name)
+            method_differences = _iter_differences(
+                f"methods.{method_name}",
+                stored.methods.get(stored_name),
+                wanted.methods[method_name],
+            )
+            differences = [*shared_differences, *method_differences]
+            if not differences:
+                variants_by_fingerprint.setdefault(fingerprint, []).append(variant)
+            elif stored_name == method_name:
+                same_name_mismatches.append(differences)
+
+    orders = {
+        _read_stored_order(run, matching_variants, fingerprint)
+        for fingerprint, matching_variants in variants_by_fingerprint.items()
+    }
+    usable_orders = sorted(order for order in orders if order is not None)
+    if usable_orders:
+        return usable_orders
+    if variants_by_fingerprint:
+        raise UsageError(
+            f"orders={run.out}: The orders of {method_name} were stored before orders had "
+            "fingerprints. Compute them again in a new run directory."
+        )
+    if same_name_mismatches:
+        fewest_differences = "; ".join(min(same_name_mismatches, key=len))
+        raise UsageError(
+            f"orders={run.out}: The stored orders of {method_name} do not fit these settings: "
+            f"{fewest_differences}. Use the settings of that run."
+        )
+    raise UsageError(
+        f"orders={run.out}: This run has no orders of {method_name}. Choose among its methods: "
+        f"{_format_sorted(stored_names)}."
+    )
+
+
+def _apply_selector(
+    orders: Sequence[StoredOrder], selector: Mapping[str, Any], method_name: str
+) -> list[StoredOrder]:
+    """Keep the orders that have the model, weights and fingerprint that the user chose."""
+    wanted_fingerprint = selector.get("fingerprints", {}).get(method_name)
+    selected = [
+        order
+        for order in orders
+        if wanted_fingerprint in (None, order.fingerprint)
+        and selector.get("model") in (None, order.source_model.model)
+        and selector.get("weights") in (None, order.source_model.weights)
+    ]
+    if not selected:
+        choice = {key: selector[key] for key in SELECTOR_KEYS if selector.get(key)}
+        models = _format_sorted({order.source_model for order in orders})
+        raise UsageError(
+            f"orders={choice}: No orders of {method_name} match this choice. Choose among the "
+            f"stored orders, which are from {models}."
+        )
+    return selected
+
+
+def _get_only_source_model(
+    run: RunDir, orders_by_method: Mapping[str, Sequence[StoredOrder]]
+) -> SourceModel:
+    """Return the model of all selected orders, or raise UsageError if there are several."""
+    models = {order.source_model for orders in orders_by_method.values() for order in orders}
+    if len(models) > 1:
+        raise UsageError(
+            f"orders={run.out}: This run has orders of several models: {_format_sorted(models)}. "
+            f"Choose one with orders={{run: {run.out}, model: <name>, weights: <hash>}}."
+        )
+    return models.pop()
+
+
+def _get_only_fingerprint(run: RunDir, method_name: str, orders: Sequence[StoredOrder]) -> str:
+    """Return the fingerprint of a method's orders, or raise UsageError if there are several."""
+    if len(orders) > 1:
+        fingerprints = _format_sorted({order.fingerprint for order in orders})
+        raise UsageError(
+            f"orders={run.out}: The orders of {method_name} were computed with several precisions "
+            f"or releases, and have the order_fingerprint values {fingerprints}. Choose one with "
+            f"orders={{run: {run.out}, fingerprints: {{{method_name}: <fingerprint>}}}}."
+        )
+    return orders[0].fingerprint
+
+
+def _read_stored_order(
+    run: RunDir, variants: Sequence[RunVariant], fingerprint: str
+) -> StoredOrder | None:
+    """Identify the orders behind a row fingerprint, or return None if no row identifies them."""
+    for variant, part_name in _interleave_parts(variants):
+        (table,) = run.map_part_tables(ORIGIN_COLUMNS, lambda _, table: table, [part_name])
+        rows = table.filter(pc.equal(table["fingerprint"], fingerprint)).slice(0, 1).to_pylist()
+        if not rows:
+            continue
+        (row,) = rows
+        if row["order_fingerprint"] is None:
+            return None
+        return StoredOrder(row["order_fingerprint"], _get_source_model(row, variant.metadata))
     return None
 
 
-def _differences(name: str, there: Any, here: Any) -> Iterator[str]:
-    """What differs between two trees of plain values, by dotted name."""
-    if not (isinstance(there, Mapping) and isinstance(here, Mapping)):
-        if there != here:
-            yield f"{name} is {there} there, {here} here"
-    elif there.get("class") != here.get("class"):
-        kinds = (str(one.get("class")).rpartition(".")[2] for one in (there, here))
-        yield "{} is {} there, {} here".format(name, *kinds)
+def _interleave_parts(variants: Sequence[RunVariant]) -> Iterator[tuple[RunVariant, str]]:
+    """Yield the files of all variants in turn, because a variant may lack rows that it lists."""
+    for part_names in zip_longest(*(variant.part_names for variant in variants)):
+        for variant, part_name in zip(variants, part_names, strict=True):
+            if part_name is not None:
+                yield variant, part_name
+
+
+def _get_source_model(row: Mapping[str, Any], metadata: Mapping[str, Any]) -> SourceModel:
+    """Return the model that computed a row's order, even if another model scored it in that row."""
+    transferred_from = metadata["config"].get("orders") or {}
+    preprocessing = transferred_from.get("preprocessing") or metadata["preprocessing"]
+    return SourceModel(
+        model=str(row["order_model"] or row["model"]),
+        weights=str(row["order_weights"] or row["weights"]),
+        geometry=json.dumps({key: preprocessing.get(key) for key in GEOMETRY_KEYS}, sort_keys=True),
+    )
+
+
+def _iter_differences(name: str, stored: Any, wanted: Any) -> Iterator[str]:
+    """Yield a phrase for each difference between two nested descriptions, with its dotted name."""
+    if not (isinstance(stored, Mapping) and isinstance(wanted, Mapping)):
+        if stored != wanted:
+            yield f"{name} is {stored} there, {wanted} here"
+    elif stored.get("class") != wanted.get("class"):
+        stored_class = str(stored.get("class")).rpartition(".")[2]
+        wanted_class = str(wanted.get("class")).rpartition(".")[2]
+        yield f"{name} is {stored_class} there, {wanted_class} here"
     else:
-        for key in dict.fromkeys((*here, *there)):
-            yield from _differences(f"{name}.{key}" if name else key, there.get(key), here.get(key))
+        for key in dict.fromkeys((*wanted, *stored)):
+            child_name = f"{name}.{key}" if name else key
+            yield from _iter_differences(child_name, stored.get(key), wanted.get(key))
 
 
-def _content(node: Any, plugins: Sequence[str]) -> Any:
-    """What a component is; its settings where it can be built no more."""
-    try:
-        return describe_component(build_component(node, allowed=plugins))
-    except UsageError:
-        return node
-
-
-def _listed(found: Iterable[Any]) -> str:
-    return ", ".join(sorted(map(str, found)))
+def _format_sorted(values: Iterable[Any]) -> str:
+    """Join the texts of values with commas, in alphabetical order."""
+    return ", ".join(sorted(map(str, values)))

@@ -1,6 +1,6 @@
-"""STUDY of curves: what other packages use."""
+"""Aggregate the rows of the main evaluation. Other packages use this module through `STUDY`."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -11,6 +11,7 @@ from pipeline.components.limits import AUC_COLUMNS
 from pipeline.evaluation.analysis.aggregate import (
     OBJECTIVE_SPECIFIC_COLUMNS,
     CurvesAggregate,
+    GroupSummary,
     aggregate_curves,
 )
 from pipeline.evaluation.analysis.curve_sums import DEFAULT_MEASURE
@@ -20,139 +21,200 @@ from pipeline.evaluation.report.section import build_section
 from pipeline.evaluation.report.tables import build_all_tables, format_terminal_text
 from pipeline.evaluation.rows import CURVES
 from pipeline.game import OBJECTIVES
-from pipeline.metrics import direction as judged
+from pipeline.metrics.direction import (
+    get_declared_directions,
+    get_direction_sign,
+    get_measure_name,
+)
 from pipeline.statistics import LABEL_COLUMNS, build_typed_table
-from pipeline.statistics.attributes import read_metric_directions
 from pipeline.storage import RunDir
-from pipeline.studies import CellScore, Chart, Study, StudySummary
+from pipeline.studies import AggregationOptions, CellScore, Chart, Study, StudySummary
 from pipeline.studies.work import build_methods
 
-TOLD = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n")
-"""What mean curves say of their group."""
-KINDS = {"n": pa.int64(), "seeds": pa.int64()}
+GROUP_COLUMNS = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n", "seeds")
+"""The columns of curves.parquet that describe the group of a mean curve."""
+INTEGER_COLUMNS = ("n", "seeds")
+CHART_QUANTITIES = ("probability", "top1")
 
 
-def summarize_curves(run: RunDir, settings: Mapping[str, Any]) -> StudySummary:
-    """Mean curves and areas of every method."""
-    found = aggregate_curves(run, settings)
-    declared = read_metric_directions(run.read_all_metadata(), settings.get("plugins", ()))
-    numbers, aims, scores = dict[str, float](), dict[str, str](), list[CellScore]()
-    for group in found.groups:
-        summary, title = group.summary, group.name.title
-        fingerprint, objective, measure = (
-            summary[c] for c in ("fingerprint", "objective", "measure")
-        )
-        said = declared.get(fingerprint)
-        for name, column in ({measure: "value"} | {auc: auc for auc in AUC_COLUMNS}).items():
-            place = f"{objective}/{title}/{name}"
-            numbers |= {f"{place}{end}": summary[f"{column}{end}"] for end in ("", "_low", "_high")}
-            more = judged.get_direction_sign(measure, objective, said, column) > 0
-            aims[place] = "max" if more else "min"
-        scores.append(
-            CellScore(
-                fingerprint=fingerprint,
-                name=f"{objective} {'AUC' if measure == DEFAULT_MEASURE else measure}",
-                value=summary["value"],
-                n=summary["n"],
-                more_is_better=judged.get_direction_sign(measure, objective, said, "value") > 0,
-            )
-        )
-    tables = build_all_tables(found)
-    compared = {
-        n: build_typed_table(rows) if rows else None for n, rows in vars(found.comparisons).items()
-    }
+def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
+    """Compute the statistics of a run, and arrange them for files, the report and trackers.
+
+    Args:
+        run: The run directory.
+        options: The options of the aggregation.
+
+    Returns:
+        The mean results and curves of every method, and the comparisons between methods.
+
+    Raises:
+        UsageError: If no rows match the options, or if an option names an unknown method.
+    """
+    aggregate = aggregate_curves(run, options)
+    tables = build_all_tables(aggregate)
+    numbers, directions = _collect_tracked_numbers(aggregate)
+    extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
+    for name, rows in vars(aggregate.comparisons).items():
+        extra_files[name] = build_typed_table(rows) if rows else None
+    texts = {"answer": format_headline(aggregate)} if aggregate.sufficiency else {}
+    texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
     return StudySummary(
         run=run,
         name="summary",
-        rows=[group.summary for group in found.groups],
-        terminal_text=format_terminal_text(found, tables),
+        rows=[group.summary for group in aggregate.groups],
+        terminal_text=format_terminal_text(aggregate, tables),
         tables=tables,
-        build_section=partial(build_section, run, found, settings),
-        build_samples=partial(build_tracker_samples, run, found.names, settings.get("plugins", ())),
-        charts=build_charts(found),
+        build_section=partial(build_section, run, aggregate, options),
+        build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
+        charts=build_charts(aggregate),
         numbers=numbers,
-        extra_files={"curves": build_curves_table(found)} | compared,
-        directions=aims,
-        cell_scores=scores,
-        texts=({"answer": said} if (said := format_headline(found)) else {})
-        | {f"verdict/{one.context}": one.text for one in found.verdicts},
+        extra_files=extra_files,
+        directions=directions,
+        cell_scores=[_build_cell_score(aggregate, group) for group in aggregate.groups],
+        texts=texts,
         optional_columns=[*OBJECTIVE_SPECIFIC_COLUMNS, *PUBLISHED_COLUMNS],
     )
 
 
-def format_headline(found: CurvesAggregate) -> str:
-    """How few players decide, and how many each method needs; empty where no class is explained."""
-    if not found.sufficiency:
+def format_headline(aggregate: CurvesAggregate) -> str:
+    """State how many players are enough for the model's decision, and how many each method needs.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        One line. It is empty if the run has no insertion curves of the predicted class.
+    """
+    if not aggregate.sufficiency:
         return ""
-    first = found.sufficiency[0]
-    needed = ", ".join(f"{one.name} {one.players_needed:.1f}" for one in first.methods)
-    where = f"median of {first.n} images, in the order of {first.best.name}"
-    return f"{first.text} ({where}); on average {needed}"
+    result = aggregate.sufficiency[0]
+    basis = f"median of {result.n} images, in the order of {result.best.name}"
+    means = ", ".join(f"{method.name} {method.players_needed:.1f}" for method in result.methods)
+    return f"{result.text} ({basis}); on average {means}"
 
 
 def is_more_better(
     settings: Mapping[str, Any], column: str, objective: str | None, method: str | None
 ) -> bool | None:
-    """By the settings' judge; of seconds, which it does not judge, less is better."""
+    """Determine whether higher values of a column are better in the rows of an evaluation.
+
+    Args:
+        settings: The complete settings of the evaluation, from which the metric is built.
+        column: A numeric column. Less is better for all except `value` and the AUCs, as for costs.
+        objective: The objective of the rows. None means all objectives of the selected methods.
+        method: The name of the method. None means all methods.
+
+    Returns:
+        The direction, or None if it differs between the selected objectives.
+    """
     if column != "value" and not column.startswith("auc_"):
         return False
-    judge, known = build_from_settings(settings, "judge"), build_methods(settings)
-    played = {o for name, one in known.items() if method in (None, name) for o in one.objectives}
-    asked = played if objective is None else {str(objective)}
-    signs = {
-        judged.get_direction_sign(
-            judged.get_measure_name(judge), o, judged.get_declared_directions(judge), column
-        )
-        for o in asked
+    metric = build_from_settings(settings, "judge")
+    objectives = {
+        method_objective
+        for name, component in build_methods(settings).items()
+        if method in (None, name)
+        for method_objective in component.objectives
     }
+    if objective is not None:
+        objectives = {str(objective)}
+    measure = get_measure_name(metric)
+    directions = get_declared_directions(metric)
+    signs = {get_direction_sign(measure, name, directions, column) for name in objectives}
     return signs == {1} if len(signs) == 1 else None
 
 
-def build_curves_table(found: CurvesAggregate) -> pa.Table:
-    """A row for each group (those of pooled seeds too), subset, quantity and fraction; `seeds`: how
-    many of one control, 1 for each of them."""
+def build_curves_table(aggregate: CurvesAggregate) -> pa.Table:
+    """Build the content of curves.parquet.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        One row per group, subset, quantity and fraction, with the mean and its interval. Pooled
+        seeds are included as further groups. `seeds` is their number, 1 for each single seed of a
+        pool, and null for other methods.
+    """
     tables = []
-    pooled = {fingerprint for seeds in found.pools for fingerprint in seeds}
-    for group in [*found.groups, *(group for pool in found.pools.values() for group in pool)]:
-        summary = group.summary
-        labels = {name: summary.get(name) for name in (*TOLD, "seeds")}
-        if labels["seeds"] is None and summary["fingerprint"] in pooled:
+    pooled_fingerprints = aggregate.pooled_fingerprints
+    for group in [*aggregate.groups, *aggregate.pooled_groups]:
+        labels = {column: group.summary.get(column) for column in GROUP_COLUMNS}
+        if labels["seeds"] is None and labels["fingerprint"] in pooled_fingerprints:
             labels["seeds"] = 1
-        subsets = {summary["subset"]: group.curves, **group.subsets}
-        for subset, curves in subsets.items():
-            for quantity, band in curves.items():
-                said = labels | {"subset": subset, "quantity": quantity}
-                constant = {
-                    name: pa.repeat(
-                        pa.scalar(value, KINDS.get(name, pa.string())), len(band.mean_G)
-                    )
-                    for name, value in said.items()
-                }
-                sides = {"mean": band.mean_G, "low": band.low_G, "high": band.high_G}
-                tables.append(pa.table(constant | {"fraction": group.fraction_G} | sides))
+        tables.extend(_iter_curve_tables(group, labels))
     return pa.concat_tables(tables)
 
 
-def build_charts(found: CurvesAggregate) -> list[Chart]:
-    """Each objective's mean curves, of groups that have images."""
-    return [
-        Chart(
-            name=objective,
-            quantity=quantity,
-            axis="fraction",
-            x_G=found.groups[0].fraction_G,
-            lines={group.name.title: group.curves[quantity] for group in chosen},
-        )
-        for objective in OBJECTIVES
-        if (
-            chosen := [
-                group
-                for group in found.groups
-                if group.summary["objective"] == objective and group.summary["n"]
-            ]
-        )
-        for quantity in ("probability", "top1")
-    ]
+def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
+    """Build the charts of mean curves for a tracker.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        One chart per objective and quantity, with a line for each group that has images.
+    """
+    charts = []
+    for objective in OBJECTIVES:
+        groups = [
+            group
+            for group in aggregate.groups
+            if group.summary["objective"] == objective and group.summary["n"]
+        ]
+        if not groups:
+            continue
+        for quantity in CHART_QUANTITIES:
+            chart = Chart(
+                name=objective,
+                quantity=quantity,
+                axis="fraction",
+                x_G=groups[0].fraction_G,
+                lines={group.name.title: group.curves[quantity] for group in groups},
+            )
+            charts.append(chart)
+    return charts
+
+
+def _iter_curve_tables(group: GroupSummary, labels: Mapping[str, Any]) -> Iterator[pa.Table]:
+    """Yield the rows of curves.parquet for each subset and quantity of one group."""
+    curves_by_subset = {group.summary["subset"]: group.curves, **group.subsets}
+    for subset, curves in curves_by_subset.items():
+        for quantity, band in curves.items():
+            columns: dict[str, Any] = {}
+            for name, value in {**labels, "subset": subset, "quantity": quantity}.items():
+                column_type = pa.int64() if name in INTEGER_COLUMNS else pa.string()
+                columns[name] = pa.repeat(pa.scalar(value, column_type), len(band.mean_G))
+            columns["fraction"] = group.fraction_G
+            columns |= {"mean": band.mean_G, "low": band.low_G, "high": band.high_G}
+            yield pa.table(columns)
+
+
+def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, float], dict[str, str]]:
+    """Return each group's means and bounds by tracker name, and `max` or `min` for each mean."""
+    numbers: dict[str, float] = {}
+    directions: dict[str, str] = {}
+    for group in aggregate.groups:
+        summary = group.summary
+        column_by_name = {summary["measure"]: "value"} | {auc: auc for auc in AUC_COLUMNS}
+        for name, column in column_by_name.items():
+            tracker_name = f"{summary['objective']}/{group.name.title}/{name}"
+            for suffix in ("", "_low", "_high"):
+                numbers[tracker_name + suffix] = summary[column + suffix]
+            directions[tracker_name] = "max" if aggregate.get_sign(summary, column) > 0 else "min"
+    return numbers, directions
+
+
+def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellScore:
+    """Return the mean result of a group as a score for comparing the cells of a sweep."""
+    summary = group.summary
+    measure_name = "AUC" if summary["measure"] == DEFAULT_MEASURE else summary["measure"]
+    return CellScore(
+        fingerprint=summary["fingerprint"],
+        name=f"{summary['objective']} {measure_name}",
+        value=summary["value"],
+        n=summary["n"],
+        more_is_better=aggregate.get_sign(summary) > 0,
+    )
 
 
 STUDY = Study(kind=CURVES, aggregate=summarize_curves, is_more_better=is_more_better)

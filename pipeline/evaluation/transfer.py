@@ -1,7 +1,8 @@
-"""Judge the stored orders of one model on another, without searching again.
+"""Score the stored orders of one model on another model, without running the methods again.
 
-The class explained is the one that an order was found for, whatever this model predicts. Players
-are cut from the image as this model sees it.
+The explained class is the target that each order was computed for, whatever the scoring model
+predicts. The players are recomputed from the image as the scoring model sees it, unless the stored
+row contains them.
 """
 
 from collections.abc import Container, Mapping
@@ -11,7 +12,13 @@ from typing import Any
 from pipeline.engine import Task
 from pipeline.errors import UsageError
 from pipeline.evaluation.dry_run import run_dry_run
-from pipeline.evaluation.work import CurvesWork, PreparedImage
+from pipeline.evaluation.work import (
+    END_POINT_FORWARDS,
+    CurvesWork,
+    PreparedImage,
+    get_sample_columns,
+    must_store_regions,
+)
 from pipeline.game import Game, Objective
 from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.methods import (
@@ -25,41 +32,70 @@ from pipeline.models import Model
 from pipeline.players import Players
 from pipeline.studies.work import KnownRows, RequestedRows, Row
 
-GEOMETRY_KEYS = ("interpolation", "input_size", "crop_pct", "crop_mode")
-"""What of a model's preprocessing decides which part of an image it sees, and how finely."""
+CROP_KEYS = ("input_size", "crop_pct", "crop_mode")
+"""The preprocessing settings that determine which part of an image a model sees."""
+GEOMETRY_KEYS = ("interpolation", *CROP_KEYS)
+"""The preprocessing settings that determine a model's input before its normalisation."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class PlaceholderMethod(ScoringMethod):
-    """Stands for a method whose orders are there: any order, no forwards."""
+    """Takes the place of a method whose orders are already stored. It needs no forward pass.
+
+    Attributes:
+        objectives: The objectives of the real method.
+        scored: Whether the real method produces scores.
+    """
 
     forwards = 0
     objectives: tuple[Objective, ...]
     scored: bool = True
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Where what will be judged is tried, or timed."""
+        """Rank the players by index. Only the dry run and `pixel-quorum plan` call this."""
         yield from ()
-        found = Attribution(order=list(range(game.n_players)), evaluations=0)
-        return use_for_all_objectives(found, self.objectives)
+        attribution = Attribution(order=list(range(game.n_players)), evaluations=0)
+        return use_for_all_objectives(attribution, self.objectives)
 
 
 @dataclass(frozen=True, kw_only=True)
 class TransferWork(CurvesWork):
-    """Orders that `lender` holds, judged on `model`: `masking` is `curve_masking`, since nothing
-    else is played with, and `methods` are `Lent`."""
+    """Scores the orders that are stored in `source_run` on `model`.
 
-    def estimate_forwards(self, wanted: RequestedRows, known: Container[Any]) -> int:
-        """Those of end points and judgements; none for an image without an order."""
-        judged = sum(place in known for place in wanted)
-        return 2 + judged * self.judge.forwards(self.n_players) if judged else 0
+    No search runs, so `masking` equals `curve_masking`, and `methods` holds `PlaceholderMethod`s.
+    """
+
+    def compute_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Score each stored order for its own target. A missing or unfit order gives a failure."""
+        sample = image.sample
+        rows: list[Row] = []
+        requested_by_target: dict[int, list[tuple[str, Objective]]] = {}
+        for row_id in requested:
+            problem = self._find_problem(*row_id, known.get(row_id), image)
+            if problem:
+                rows += self.build_failed_rows(
+                    sample.shard, sample.key, [row_id], problem, **get_sample_columns(sample)
+                )
+            else:
+                requested_by_target.setdefault(known[row_id]["target"], []).append(row_id)
+
+        for target, row_ids in requested_by_target.items():
+            work = replace(self, target=target)
+            target_rows = yield from work._compute_target_rows(image, row_ids, known)
+            for row in target_rows:
+                if row["status"] == "ok":
+                    row["regions"] = known[row["method"], row["objective"]]["regions"]
+            rows += target_rows
+        return rows
 
     def check_settings(self) -> None:
-        """Without the players' prior, which cut them on the other model."""
-        if getattr(self.judge, "explains_again", False):
+        """Try the metric. The players' prior is skipped, because it ran on the other model."""
+        if self._metric_repeats:
             raise UsageError(
-                f"orders={self.source_run}: the judge explains images again, which only the model of "
-                "these orders can do; choose another judge"
+                f"orders={self.source_run}: This metric explains images again, which only the "
+                "model of these orders can do. Set judge to another metric."
             )
         run_dry_run(
             self.model,
@@ -70,78 +106,93 @@ class TransferWork(CurvesWork):
             target=self.target,
         )
 
-    def open_session(self, ready: PreparedImage) -> EngineCoroutine[ImageSession]:
-        """Players that heat has cut are those of the order; a plan, which has none, takes any."""
-        if ready.regions_HW is None:
-            ready = ready._replace(regions_HW=self.blank_regions_HW, masking_states={})
-        return (yield from super().open_session(ready))
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Add up the end points and the metric. An image without stored orders costs nothing."""
+        n_orders = sum(row_id in known for row_id in requested)
+        if not n_orders:
+            return 0
+        return END_POINT_FORWARDS + n_orders * self.judge.forwards(self.n_players)
 
-    def compute_rows(self, ready: PreparedImage, wanted: RequestedRows, known: KnownRows) -> Task:
-        sample, rows = ready.sample, list[Row]()
-        of_class: dict[int, list[tuple[str, Objective]]] = {}
-        for name, objective in wanted:
-            row = known.get((name, objective))
-            if problem := self._problem(name, objective, row, ready):
-                said = {"label": sample.label, "content": sample.content}
-                place = (sample.shard, sample.key)
-                rows += self.build_failed_rows(*place, [(name, objective)], problem, **said)
-            elif row is not None:
-                of_class.setdefault(row["target"], []).append((name, objective))
-        for target, mine in of_class.items():
-            found = yield from replace(self, target=target)._compute_target_rows(ready, mine, known)
-            for row in found:
-                held = known[row["method"], row["objective"]]
-                rows.append(row | ({"regions": held["regions"]} if row["status"] == "ok" else {}))
-        return rows
+    def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
+        """Open a session for timing. Players that only a stored row has are replaced by blanks."""
+        if image.regions_HW is None:
+            image = image._replace(regions_HW=self.blank_regions_HW, masking_states={})
+        return (yield from super().open_session(image))
 
-    def _problem(
-        self, name: str, objective: Objective, row: Row | None, ready: PreparedImage
+    def _find_problem(
+        self, method_name: str, objective: Objective, stored_row: Row | None, image: PreparedImage
     ) -> str:
-        """Why an order cannot be judged here, if so."""
-        if row is None:
-            return f"{self.source_run} holds no order of {name} for {objective} of this image"
-        if row["content"] and ready.sample.content not in ("", row["content"]):
+        """Return the reason why a stored order cannot be scored here, or an empty string."""
+        run = self.source_run
+        if stored_row is None:
             return (
-                f"{self.source_run} holds an order of {name} for another image or label of this key"
+                f"The run {run} has no order of {method_name} for {objective} of this image. "
+                "Evaluate the image in that run first."
             )
-        if ready.regions_HW is None:
-            return f"{self.source_run} does not keep the players that heat has cut for {name}"
-        n_players = int(ready.regions_HW.max()) + 1
-        if row["n_players"] != n_players:
+        if stored_row["content"] and image.sample.content not in ("", stored_row["content"]):
             return (
-                f"{name} ordered {row['n_players']} players in {self.source_run}, here the image is "
-                f"cut into {n_players}"
+                f"The run {run} has an order of {method_name} for another image or label with this "
+                "key. Use the same data as that run, or compute its orders again."
+            )
+        if image.regions_HW is None:
+            return (
+                f"The run {run} did not store the heatmap-based players of {method_name}. Compute "
+                "its orders again."
+            )
+        n_players = int(image.regions_HW.max()) + 1
+        if stored_row["n_players"] != n_players:
+            return (
+                f"The method {method_name} ordered {stored_row['n_players']} players in {run}, but "
+                f"here the image has {n_players}. Use the same players and preprocessing."
             )
         return ""
 
 
 def check_players_transferable(
-    players: Players, model: Model, made_for: Mapping[str, Any], lender: str
+    players: Players, model: Model, source_geometry: Mapping[str, Any], source_run: str
 ) -> None:
-    """Raise UsageError for players that are not the same ones on a model which sees images
-    otherwise than the order's; `made_for`: GEOMETRY of that."""
+    """Check that the players cover the same parts of an image for both models.
+
+    Args:
+        players: The players component. If it sets `alike`, as a grid does, any geometry is allowed.
+        model: The model that scores the orders.
+        source_geometry: The `GEOMETRY_KEYS` of the model that the orders were computed with.
+        source_run: The run directory with the orders, for the error message.
+
+    Raises:
+        UsageError: If the players depend on a preprocessing setting in which the models differ.
+    """
     if getattr(players, "alike", False):
         return
-    kept = getattr(players, "kept", False) or getattr(players, "prior", None) is not None
-    for name in GEOMETRY_KEYS[kept:]:  # what is cut anew sees the finest differences
-        there, here = _said(made_for[name]), _said(model.preprocessing[name])
-        if there != here:
+    # Stored players only need the same crop. Recomputed players even depend on the interpolation.
+    for key in CROP_KEYS if must_store_regions(players) else GEOMETRY_KEYS:
+        source_value = _format_setting_value(source_geometry[key])
+        current_value = _format_setting_value(model.preprocessing[key])
+        if source_value != current_value:
             raise UsageError(
-                f"orders={lender}: {name} is {there} there, {here} here, and these players are cut "
-                f"from what the model sees: give model.preprocessing.{name}={there}"
+                f"orders={source_run}: These players depend on the model's input, and {key} is "
+                f"{source_value} there, {current_value} here. "
+                f"Set model.preprocessing.{key}={source_value}."
             )
 
 
-def _said(value: Any) -> str:
-    """As one gives it; JSON makes lists of tuples."""
-    return f"[{','.join(map(str, value))}]" if isinstance(value, list | tuple) else str(value)
-
-
 def build_placeholder_methods(methods: Mapping[str, Method]) -> dict[str, PlaceholderMethod]:
-    """What stands for each."""
+    """Replace methods by placeholders, because their orders are read from another run.
+
+    Args:
+        methods: The real methods, by name.
+
+    Returns:
+        A placeholder with the same objectives for each name.
+    """
     return {
         name: PlaceholderMethod(
             objectives=tuple(method.objectives), scored=getattr(method, "scored", True)
         )
         for name, method in methods.items()
     }
+
+
+def _format_setting_value(value: Any) -> str:
+    """Format a value as on the command line, so that a tuple equals the list that JSON returns."""
+    return f"[{','.join(map(str, value))}]" if isinstance(value, list | tuple) else str(value)

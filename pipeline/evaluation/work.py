@@ -1,7 +1,20 @@
-"""One image, from its bytes to its rows: decoded, cut into players, played with, judged.
+"""The main evaluation of one image, from its bytes to its result rows.
 
-Every image goes through `Explainer`, whether a run asks for its rows, `explain` and `judge` for one
-answer in Python, or another model for a judgement of orders that are there.
+`CurvesWork` performs these steps for every image of a run:
+
+1. `prepare_image` decodes the image and divides it into players. It runs on a reader thread.
+2. `predict_and_select_target` runs the model on the whole image and chooses the class to explain.
+3. `explain_and_score` runs once per method. The method ranks the players, and the metric scores
+   that order, by default with the AUC of an insertion or deletion curve.
+4. `compute_rows`, which drives steps 2 and 3, returns one row per method and objective. An error
+   becomes a row with the status `failed`, so that one image never stops a run.
+
+The steps that need the model are coroutines. They never call the model themselves. They yield
+requests to the engine, which batches the requests of many images and sends the outputs back.
+
+Step 3 is defined in the base class `Explainer`, which needs no dataset. The Python functions
+`explain` and `judge` use it too, and so does `transfer`, which scores stored orders on another
+model.
 """
 
 import json
@@ -15,7 +28,6 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline import players
 from pipeline.answers import attach_question, request_question
 from pipeline.data import Sample, SampleRef
 from pipeline.engine import Engine, Task
@@ -27,17 +39,29 @@ from pipeline.masking import Masking
 from pipeline.masking.zero import Zero
 from pipeline.methods import Attribution, Method, compute_interactions
 from pipeline.metrics import Judge
+from pipeline.metrics.direction import get_declared_directions
 from pipeline.models import Model
 from pipeline.models.questions import YES_CLASS
-from pipeline.players import Players, View, build_blank_view
+from pipeline.players import Players, View, build_blank_view, decode_heatmap, encode_heatmap
 from pipeline.players.png import decode_regions, encode_regions
 from pipeline.storage import RowKind
 from pipeline.studies.work import KnownRows, RequestedRows, Row, Work
 
+END_POINT_FORWARDS = 2
+"""Every image takes one forward pass with all players visible and one with all players hidden."""
+
 
 class PreparedImage(NamedTuple):
-    """An image, cut unless its players need heat first, and what the maskings that will be played
-    with have made of it."""
+    """An image after all the work that needs no forward pass.
+
+    Attributes:
+        sample: The sample as it was read from its shard, with its key and label.
+        view: The preprocessed image.
+        regions_HW: The player of each pixel. It is None if the players are derived from a heatmap,
+            which needs the model.
+        masking_states: The maskings that this image needs, each with the data that it precomputed,
+            such as a blurred copy of the image. The data is None while `regions_HW` is None.
+    """
 
     sample: Sample
     view: View
@@ -46,23 +70,29 @@ class PreparedImage(NamedTuple):
 
 
 class OrderResult(NamedTuple):
-    """An order, and the columns of its row: those that hold it, and what a judge has said of it."""
+    """The order that a method produced for one objective.
+
+    Attributes:
+        attribution: The order and the scores, as the method returned them.
+        columns: The same data as columns of a row. Scoring adds the metric's columns.
+    """
 
     attribution: Attribution
     columns: Row
 
 
-def segment_by_heatmap(whole: ImageSession, players: Any) -> EngineCoroutine[ImageSession]:
-    """An image that has been met whole, in players that the heat of their prior cuts."""
-    heat = players.prior.heat(whole.view.image_CHW, whole.classes[0])
-    heat_HW, _ = yield from whole.play(heat, Zero())
-    return whole.with_players(players(whole.view, heat_HW))
-
-
 @dataclass(frozen=True, kw_only=True)
 class Explainer:
-    """How images are explained and judged: orders are found under `masking`, and judged under
-    `curve_masking`."""
+    """Runs an explanation method on an image and scores the result with a metric.
+
+    Attributes:
+        model: The model that is explained.
+        players: Divides an image into players.
+        masking: Hides players while a method searches for its order.
+        curve_masking: Hides players while the metric scores an order. A second masking shows
+            whether an order only exploits the masking that it was optimised for.
+        judge: The metric.
+    """
 
     model: Model
     players: Players
@@ -72,8 +102,13 @@ class Explainer:
 
     @property
     def prior(self) -> Any:
-        """The method whose heat players are cut by, if any."""
+        """The heatmap method from which the players are derived, or None for ordinary players."""
         return getattr(self.players, "prior", None)
+
+    @property
+    def uses_one_masking(self) -> bool:
+        """Whether orders are scored under the same masking under which they are searched."""
+        return self.curve_masking == self.masking
 
     def explain_and_score(
         self,
@@ -83,137 +118,320 @@ class Explainer:
         objectives: Sequence[Objective],
         known: Mapping[Objective, OrderResult] = MappingProxyType({}),
     ) -> EngineCoroutine[dict[Objective, OrderResult | Exception]]:
-        """Play a method's game and judge its orders for some objectives, of which the `known` ones
-        are not searched again. What fails is an error in its place."""
-        orders, judged = dict(known), dict[Objective, OrderResult | Exception]()
+        """Run one method on an image, and score its order for each objective.
+
+        Args:
+            session: The image, with its target class already selected.
+            games: The image's game under `curve_masking`, and under `masking` if the method runs.
+            method: The explanation method.
+            objectives: The objectives to score.
+            known: Orders from an earlier run. The method runs only if an objective has none.
+
+        Returns:
+            A coroutine that returns the scored order of each objective. If the method or the metric
+            raises an exception, that exception takes the place of the order.
+        """
+        results: dict[Objective, OrderResult | Exception] = {}
+        orders = dict(known)
         if len(orders) < len(objectives):
             try:
-                orders = (yield from self._found(session, games[self.masking], method)) | orders
+                new_orders = yield from self._run_method(session, games[self.masking], method)
+                orders = new_orders | orders
             except Exception as error:
-                judged |= dict.fromkeys(set(objectives) - orders.keys(), error)
-        for objective, order in orders.items():
-            if objective in objectives:
-                try:
-                    columns = yield from self._judged(session, games, method, objective, order)
-                    judged[objective] = OrderResult(order.attribution, columns)
-                except Exception as error:
-                    judged[objective] = error
-        return judged
+                results = {objective: error for objective in objectives if objective not in orders}
 
-    def _found(
+        for objective, order in orders.items():
+            if objective not in objectives:
+                continue
+            try:
+                results[objective] = yield from self._score_order(
+                    session, games, method, objective, order
+                )
+            except Exception as error:
+                results[objective] = error
+        return results
+
+    def _run_method(
         self, session: ImageSession, game: Game, method: Method
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
-        """A method's orders, with the columns that hold them, whoever judges them."""
+        """Run a method, and return its order for each of its objectives with the cost."""
         explanation, cost = yield from session.play(method.explain(game), self.masking)
-        orders, cutting = {}, self.prior.most_forwards(1) if self.prior else 0
-        for objective, found in explanation.items():
-            columns = {
+        prior_forwards = self.prior.most_forwards(1) if self.prior else 0
+        orders = {}
+        for objective, attribution in explanation.items():
+            columns = _encode_attribution(attribution) | {
                 "n_players": game.n_players,
-                "order": np.asarray(found.order, dtype=np.uint16),
-                "scores": None if found.scores_N is None else found.scores_N.float().numpy(),
-                "interaction": None,
-                "pairs": None if found.pairs is None else found.pairs.float().numpy(),
-                "details": None if found.details is None else json.dumps(found.details),
-                "heat": None if found.heat_hw is None else players.encode_heatmap(found.heat_hw),
-                "evaluations": found.evaluations + cutting,
+                "evaluations": attribution.evaluations + prior_forwards,
                 "tokens": cost.tokens,
                 "seconds": cost.seconds,
             }
-            orders[objective] = OrderResult(found, columns)
+            orders[objective] = OrderResult(attribution, columns)
         return orders
 
-    def _judged(
+    def _score_order(
         self,
         session: ImageSession,
         games: Mapping[Masking, Game],
         method: Method,
         objective: Objective,
         order: OrderResult,
-    ) -> EngineCoroutine[Row]:
-        """All columns of an order and its judgement."""
-        own, found = self.curve_masking == self.masking, order.attribution
-        path = found.path if own else None
-        again = None if hasattr(method, "heat_HW") else method  # a map that is given explains once
-        along = replace(found, path=path, method=again, masking=self.masking)
-        judgement = self.judge.judge(along, objective, games[self.curve_masking])
-        said, _ = yield from session.play(judgement, self.curve_masking)
-        row = order.columns | said
-        path_C = None if found.path is None else found.path.value_C
-        if path_C is None and own and "log_odds" in said:
-            path_C = torch.as_tensor(said["log_odds"])[1:]
-        if found.singles_N is not None and path_C is not None and found.order:
-            path_C = path_C[: len(found.order)]
+    ) -> EngineCoroutine[OrderResult]:
+        """Run the metric on an order, and return the order with the metric's columns added."""
+        attribution = order.attribution
+        is_fixed_heatmap = hasattr(method, "heat_HW")
+        metric_input = replace(
+            attribution,
+            # The outputs that the search saw along its order are only valid under its own masking.
+            path=attribution.path if self.uses_one_masking else None,
+            # Some metrics run the method again, which is not possible for a user's fixed heatmap.
+            method=None if is_fixed_heatmap else method,
+            masking=self.masking,
+        )
+        scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
+        metric_columns, _ = yield from session.play(scoring, self.curve_masking)
+        columns = order.columns | metric_columns
+
+        # MoXI's interactions need each player's value alone and the values along the order.
+        path_values_C = self._get_path_values(attribution, metric_columns)
+        if attribution.order and attribution.singles_N is not None and path_values_C is not None:
             ends = games[self.masking].ends
-            along_order = compute_interactions(
-                found.order, objective, path_C, found.singles_N, ends
-            )
-            row["interaction"] = along_order.numpy()
-        return row
+            columns["interaction"] = compute_interactions(
+                attribution.order, objective, path_values_C, attribution.singles_N, ends
+            ).numpy()
+        return OrderResult(attribution, columns)
+
+    def _get_path_values(self, attribution: Attribution, metric_columns: Row) -> Tensor | None:
+        """Return the game's value after each step of an order, if the search or metric saw it."""
+        n_steps = len(attribution.order)
+        if attribution.path is not None:
+            return attribution.path.value_C[:n_steps]
+        if self.uses_one_masking and "log_odds" in metric_columns:
+            return torch.as_tensor(metric_columns["log_odds"])[1 : 1 + n_steps]
+        return None
 
 
 @dataclass(frozen=True, kw_only=True)
 class CurvesWork(Explainer, Work):
-    """Methods and how they are judged; facets are objectives.
+    """Computes the rows of the main evaluation, one per image, method and objective.
 
-    `names`: what the rows call model, weights, players, masking, curve_masking and judge.
+    Attributes:
+        methods: The explanation methods, by their names in the settings.
+        names: The columns that are the same in all rows: the names of the model, the weights, the
+            players, the two maskings and the metric.
     """
 
     kind: ClassVar[RowKind] = CURVES
     methods: Mapping[str, Method]
     names: Mapping[str, str]
 
+    # The steps for one image, in the order in which they run.
+
+    def read_sample(self, ref: SampleRef) -> Sample:
+        """Read a sample with the additional files that the players, answer and metric need."""
+        order_members = _get_members(self.players)
+        if self.target == "label":
+            order_members += _get_members(self.answer)
+        # The metric's files are passed separately because an order does not depend on them. A
+        # corrected bounding box thus does not make a stored order invalid.
+        return super().read_sample(ref, order_members, _get_members(self.judge))
+
+    def prepare_image(
+        self, ref: SampleRef, requested: RequestedRows, known: KnownRows
+    ) -> PreparedImage:
+        """Decode an image, divide it into players, and let the maskings precompute their data."""
+        sample, image_CHW = self.load_image(ref)
+        view = View(image_CHW, self.model.preprocessing, sample)
+        needs_search = any(row_id not in known for row_id in requested)
+        maskings = [self.masking, self.curve_masking] if needs_search else [self.curve_masking]
+        masking_states: dict[Masking, Any] = dict.fromkeys(maskings)
+
+        regions_HW = self._segment_without_model(view, known)
+        if regions_HW is not None:
+            for masking in masking_states:
+                masking_states[masking] = masking.begin(self.model, image_CHW, regions_HW)
+        return PreparedImage(sample, view, regions_HW, masking_states)
+
+    def compute_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Explain a class or another kind of answer with each method, and score the orders."""
+        if self.answer is None:
+            return (yield from self._compute_target_rows(image, requested, known))
+
+        # An answer such as a box or a phrase is first turned into a yes/no question about the
+        # image. From then on, the model acts as a classifier whose class "yes" is explained.
+        sample = image.sample
+        try:
+            question = yield from request_question(
+                self.answer, image.view.image_CHW, sample, self.target
+            )
+        except Exception as error:
+            sample_columns = get_sample_columns(sample)
+            return self.build_failed_rows(
+                sample.shard, sample.key, requested, error, **sample_columns
+            )
+        computation = self._compute_target_rows(image, requested, known)
+        rows = yield from attach_question(question, computation)
+        return [row | question.columns for row in rows]
+
+    def _compute_target_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Select the target, open one game per masking, and compute the rows of every method."""
+        sample = image.sample
+        image_columns = get_sample_columns(sample)
+        try:
+            session = yield from self.predict_and_select_target(image, image_columns)
+            if must_store_regions(self.players):
+                image_columns["regions"] = encode_regions(session.regions_HW)
+            games: dict[Masking, Game] = {}
+            for masking in image.masking_states:
+                games[masking] = yield from session.open_game(masking)
+        except Exception as error:
+            return self.build_failed_rows(
+                sample.shard, sample.key, requested, error, **image_columns
+            )
+
+        rows: list[Row] = []
+        for method_name, objectives in _group_by_method(requested).items():
+            known_orders: dict[Objective, OrderResult] = {
+                objective: restore_order(known[method_name, objective])
+                for objective in objectives
+                if (method_name, objective) in known
+            }
+            results = yield from self.explain_and_score(
+                session, games, self.methods[method_name], objectives, known_orders
+            )
+            rows += [
+                self._build_result_row(sample, method_name, objective, results.get(objective))
+                for objective in objectives
+            ]
+        return [row | image_columns for row in rows]
+
+    def predict_and_select_target(
+        self, image: PreparedImage, row: Row
+    ) -> EngineCoroutine[ImageSession]:
+        """Run the model on the whole image, and store its prediction and the target class in `row`.
+
+        Args:
+            image: The result of `prepare_image`.
+            row: The columns that all rows of the image share. They are updated in place, so that a
+                failed row still has the prediction. For an `answer` they stay unchanged.
+
+        Returns:
+            A coroutine that returns the image's session, divided into its final players.
+
+        Raises:
+            ValueError: If the requested class is missing, ambiguous or not a class of the model.
+        """
+        has_players = image.regions_HW is not None
+        masking_states = image.masking_states if has_players else {}
+        session = ImageSession(
+            self.model, image.view, image.regions_HW, image.sample.key, masking_states
+        )
+        # Nothing is hidden in this forward pass, so any masking gives the same result.
+        masking = next(iter(masking_states), Zero())
+        if self.answer is None:
+            yield from self._classify(session, masking, image.sample, row)
+        else:
+            yield from session.evaluate_full_image(masking, YES_CLASS)
+        if not has_players:
+            session = yield from segment_by_heatmap(session, self.players)
+        return session
+
+    def _classify(
+        self, session: ImageSession, masking: Masking, sample: Sample, row: Row
+    ) -> EngineCoroutine[None]:
+        """Classify the whole image, and write `prediction`, `label` and `target` to `row`."""
+        requested_class = None
+        label_error = None
+        try:
+            requested_class = self.get_requested_class(sample)
+        except ValueError as error:
+            label_error = error  # It is raised below, after the prediction has been stored.
+        prediction, n_classes = yield from session.evaluate_full_image(masking, requested_class)
+        row["prediction"] = prediction
+        row["label"] = sample.resolve_label(prediction)
+        if label_error is not None:
+            raise label_error
+        row["target"] = self.select_target(requested_class, prediction, n_classes)
+
+    def _segment_without_model(self, view: View, known: KnownRows) -> Tensor | None:
+        """Return the player of each pixel, or None if the players need a heatmap first."""
+        for row in known.values():
+            if row.get("regions"):  # A stored order is only valid for the players that it ranked.
+                return decode_regions(row["regions"])
+        return self.players(view) if self.prior is None else None
+
+    def _build_result_row(
+        self,
+        sample: Sample,
+        method_name: str,
+        objective: Objective,
+        result: OrderResult | Exception | None,
+    ) -> Row:
+        """Turn one result of `explain_and_score` into a row with the status `ok` or `failed`."""
+        if isinstance(result, OrderResult):
+            row = self.build_row(sample.shard, sample.key, method_name, objective)
+            return row | result.columns | {"status": "ok"}
+        if result is None:
+            result = ValueError(
+                f"The method {method_name} returned no order for {objective}. Its `explain` must "
+                "return an order for each of its `objectives`."
+            )
+        (row,) = self.build_failed_rows(
+            sample.shard, sample.key, [(method_name, objective)], result
+        )
+        return row
+
+    def build_row(self, shard: str, key: str, method_name: str, facet: Objective) -> Row:
+        """Build the identifying columns of a row. The facet is the objective."""
+        return {
+            "dataset": self.data.name,
+            "shard": shard,
+            "key": key,
+            **self.names,
+            "method": method_name,
+            "objective": facet,
+            "fingerprint": self.fingerprints[method_name],
+            "order_fingerprint": self.order_fingerprints[method_name],
+        }
+
+    # Checks and estimates, which are used before the first image and by `pixel-quorum plan`.
+
     @cached_property
     def expected_rows(self) -> list[tuple[str, Objective]]:
-        """Every (method, objective): the rows of one image."""
-        return [(name, o) for name, method in self.methods.items() for o in method.objectives]
-
-    @cached_property
-    def blank_regions_HW(self) -> Tensor:
-        """The players that a blank image is cut into."""
-        view, (height, width) = build_blank_view(self.model.preprocessing), self.model.input_hw
-        if self.prior is None:  # such players need not take heat
-            return self.players(view)
-        return self.players(view, torch.arange(height * width).view(height, width).float())
-
-    @cached_property
-    def n_players(self) -> int:
-        """How many these are."""
-        return int(self.blank_regions_HW.max()) + 1
-
-    def estimate_forwards(self, wanted: RequestedRows, known: Container[Any]) -> int:
-        """Those of searches, judgements, end points and the players' prior, whose cut known rows
-        keep."""
-        own = self.masking == self.curve_masking
-        new = [(name, o) for name, o in wanted if (name, o) not in known]
-        total = 2 + (1 if new and not own else 0)
-        if self.prior is not None and len(new) == len(wanted):
-            total += self.prior.most_forwards(1)
-        for name in dict.fromkeys(name for name, _ in new):
-            method = self.methods[name]
-            total += getattr(method, "usual_forwards", method.most_forwards)(self.n_players)
-        if getattr(self.judge, "explains_again", 0):
-            return total + sum(
-                self.estimate_metric_forwards(name) for name in {name for name, _ in wanted}
-            )
-        free = sum(own and self.methods[name].searches for name, _ in new)
-        return total + (len(wanted) - free) * self.judge.forwards(self.n_players)
-
-    def estimate_metric_forwards(self, name: str) -> int:
-        """Forwards of judging a method's orders whose curves nobody has seen."""
-        method, n = self.methods[name], self.n_players
-        if again := getattr(self.judge, "explains_again", 0):  # once for all objectives
-            return self.judge.forwards(n) + again * method.most_forwards(n)
-        return len(method.objectives) * self.judge.forwards(n)
+        """Every pair of a method's name and one of its objectives."""
+        return [
+            (name, objective)
+            for name, method in self.methods.items()
+            for objective in method.objectives
+        ]
 
     @property
     def metric_directions(self) -> dict[str, bool]:
-        """The directions that the metric declares."""
-        return dict(getattr(self.judge, "more_is_better", {}))
+        """The metric's declaration `more_is_better`."""
+        return get_declared_directions(self.judge)
+
+    @cached_property
+    def blank_regions_HW(self) -> Tensor:
+        """The players of a blank image, which stand in for the players of a real image."""
+        view = build_blank_view(self.model.preprocessing)
+        if self.prior is None:  # The players of a plugin need not accept a heatmap argument.
+            return self.players(view)
+        height, width = self.model.input_hw
+        ramp_HW = torch.arange(height * width).view(height, width).float()
+        return self.players(view, ramp_HW)
+
+    @cached_property
+    def n_players(self) -> int:
+        """The number of players of a blank image. For superpixels, real images differ from it."""
+        return int(self.blank_regions_HW.max()) + 1
 
     def check_settings(self) -> None:
-        """Cut a blank image and rehearse; raises UsageError where settings do not fit."""
+        """Try the maskings, the methods and the metric on a synthetic image."""
         maskings = {"masking": self.masking}
-        if self.curve_masking != self.masking:
+        if not self.uses_one_masking:
             maskings["curve_masking"] = self.curve_masking
         run_dry_run(
             self.model,
@@ -226,140 +444,153 @@ class CurvesWork(Explainer, Work):
         )
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """A search's first step shows one player; half the players remain on average."""
-        session = ImageSession(
-            self.model, build_blank_view(self.model.preprocessing), self.blank_regions_HW, ""
-        )
-        one_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
-        (tokens,) = Engine(self.model).run(
-            [session.count_max_tokens(self.masking, one_CN)], in_flight=1
-        )
-        return max(1, self.n_players // 2), tokens
+        """Measure a greedy step, which on average tries half of the players, with one visible."""
+        view = build_blank_view(self.model.preprocessing)
+        session = ImageSession(self.model, view, self.blank_regions_HW, "")
+        first_player_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
+        counting = session.count_max_tokens(self.masking, first_player_CN)
+        (n_tokens,) = Engine(self.model).run([counting], in_flight=1)
+        return max(1, self.n_players // 2), n_tokens
 
-    def read_sample(self, ref: SampleRef) -> Sample:
-        """With the members that players are cut by or questions made of, and those that the judge
-        looks into, of which no order knows."""
-        asked = self.answer if self.target == "label" else None
-        cut_by, asked_by, judged_by = (
-            tuple(getattr(part, "members", ())) for part in (self.players, asked, self.judge)
-        )
-        return super().read_sample(ref, (*cut_by, *asked_by), judged_by)
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Add up the forward passes of the end points, the prior, the methods and the metric."""
+        to_search = [row_id for row_id in requested if row_id not in known]
+        total = END_POINT_FORWARDS
+        if to_search and not self.uses_one_masking:
+            total += 1  # Each masking has its own fully hidden image.
+        if self.prior is not None and len(to_search) == len(requested):
+            total += self.prior.most_forwards(1)  # A known row would have supplied the players.
+        for name in _group_by_method(to_search):
+            method = self.methods[name]
+            count_forwards = getattr(method, "usual_forwards", method.most_forwards)
+            total += count_forwards(self.n_players)
 
-    def prepare_image(
-        self, ref: SampleRef, wanted: RequestedRows, known: KnownRows
-    ) -> PreparedImage:
-        """Decode, cut, and begin the maskings that will be played with: the methods' own only where
-        an order is still to be found."""
-        sample, image_CHW = self.load_image(ref)
-        view = View(image_CHW, self.model.preprocessing, sample)
-        maskings: dict[Masking, Any] = {self.curve_masking: None}
-        if any(place not in known for place in wanted):
-            maskings = {self.masking: None} | maskings
-        kept = next((row["regions"] for row in known.values() if row.get("regions")), None)
-        if kept is None and self.prior is not None:
-            return PreparedImage(sample, view, None, maskings)
-        regions_HW = self.players(view) if kept is None else decode_regions(kept)
-        begun = {one: one.begin(self.model, image_CHW, regions_HW) for one in maskings}
-        return PreparedImage(sample, view, regions_HW, begun)
+        if self._metric_repeats:
+            return total + sum(map(self.estimate_metric_forwards, _group_by_method(requested)))
+        n_curves = len(requested)
+        if self.uses_one_masking:  # A search has already seen the curve of its own order.
+            n_curves -= sum(self.methods[name].searches for name, _ in to_search)
+        return total + n_curves * self.judge.forwards(self.n_players)
 
-    def compute_rows(self, ready: PreparedImage, wanted: RequestedRows, known: KnownRows) -> Task:
-        """Predict, play every method's game, judge each order."""
-        if self.answer is None:
-            return (yield from self._compute_target_rows(ready, wanted, known))
-        sample, image_CHW = ready.sample, ready.view.image_CHW
-        try:
-            question = yield from request_question(self.answer, image_CHW, sample, self.target)
-        except Exception as error:
-            said = {"label": sample.label, "content": sample.content}
-            return self.build_failed_rows(sample.shard, sample.key, wanted, error, **said)
-        rows = yield from attach_question(question, self._compute_target_rows(ready, wanted, known))
-        return [row | question.columns for row in rows]
+    def estimate_metric_forwards(self, method_name: str) -> int:
+        """Estimate the cost of scoring all orders of one method, if no curve can be reused.
 
-    def _compute_target_rows(
-        self, ready: PreparedImage, wanted: RequestedRows, known: KnownRows
-    ) -> Task:
-        sample = ready.sample
-        place = (sample.shard, sample.key)
-        said: Row = {"label": sample.label, "content": sample.content}
-        try:
-            session = yield from self.predict_and_select_target(ready, said)
-            if self.prior is not None or getattr(self.players, "kept", False):
-                said["regions"] = encode_regions(session.regions_HW)
-            games: dict[Masking, Game] = {}
-            for masking in ready.masking_states:
-                games[masking] = yield from session.open_game(masking)
-        except Exception as error:
-            return self.build_failed_rows(*place, wanted, error, **said)
-        rows: list[Row] = []
-        for name in dict.fromkeys(name for name, _ in wanted):
-            mine: list[Objective] = [o for n, o in wanted if n == name]
-            held: dict[Objective, OrderResult] = {
-                o: restore_order(known[name, o]) for o in mine if (name, o) in known
-            }
-            orders = yield from self.explain_and_score(
-                session, games, self.methods[name], mine, held
-            )
-            for objective in mine:
-                order = orders.get(objective, ValueError(f"{name} found no order for {objective}"))
-                if isinstance(order, Exception):
-                    rows += self.build_failed_rows(*place, [(name, objective)], order)
-                else:
-                    row = self.build_row(*place, name, objective) | order.columns
-                    rows.append(row | {"status": "ok"})
-        return [row | said for row in rows]
+        Args:
+            method_name: A key of `methods`.
 
-    def predict_and_select_target(
-        self, ready: PreparedImage, said: Row
-    ) -> EngineCoroutine[ImageSession]:
-        """The image in its players; `said` is told the prediction and the class to explain."""
-        sample, regions_HW = ready.sample, ready.regions_HW
-        begun = {} if regions_HW is None else ready.masking_states
-        masking = next(iter(begun), Zero())
-        session = ImageSession(self.model, ready.view, regions_HW, sample.key, begun)
-        if self.answer is not None:  # the question has said what `target` means
-            yield from session.evaluate_full_image(masking, YES_CLASS)
-        else:
-            asked, problem = None, None
-            try:
-                asked = self.get_requested_class(sample)
-            except ValueError as error:
-                problem = error
-            prediction, n_classes = yield from session.evaluate_full_image(masking, asked)
-            said |= {"prediction": prediction, "label": sample.resolve_label(prediction)}
-            if problem is not None:
-                raise problem
-            said["target"] = self.select_target(asked, prediction, n_classes)
-        if regions_HW is None:
-            session = yield from segment_by_heatmap(session, self.players)
-        return session
+        Returns:
+            The number of forward passes per image.
+        """
+        method = self.methods[method_name]
+        metric_forwards = self.judge.forwards(self.n_players)
+        if self._metric_repeats:  # The repeated explanations serve all objectives at once.
+            return metric_forwards + self._metric_repeats * method.most_forwards(self.n_players)
+        return len(method.objectives) * metric_forwards
 
-    def open_session(self, ready: PreparedImage) -> EngineCoroutine[ImageSession]:
-        """Where an image can be played with, cut by heat if need be."""
-        if ready.regions_HW is None:
-            return (yield from self.predict_and_select_target(ready, {}))
+    @property
+    def _metric_repeats(self) -> int:
+        """The number of additional times that the metric runs a method for each image."""
+        return getattr(self.judge, "explains_again", 0)
+
+    def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
+        """Open a session for timing an image, and run the model only if the players need it.
+
+        Args:
+            image: The result of `prepare_image`.
+
+        Returns:
+            A coroutine that returns the image's session, divided into its final players.
+        """
+        if image.regions_HW is None:
+            return (yield from self.predict_and_select_target(image, {}))
         return ImageSession(
-            self.model, ready.view, ready.regions_HW, ready.sample.key, ready.masking_states
+            self.model, image.view, image.regions_HW, image.sample.key, image.masking_states
         )
 
-    def build_row(self, shard: str, key: str, name: str, facet: Objective) -> Row:
-        return {
-            "dataset": self.data.name,
-            "shard": shard,
-            "key": key,
-            **self.names,
-            "method": name,
-            "objective": facet,
-            "fingerprint": self.fingerprints[name],
-            "order_fingerprint": self.order_fingerprints[name],
-        }
+
+def segment_by_heatmap(session: ImageSession, players: Any) -> EngineCoroutine[ImageSession]:
+    """Compute the prior heatmap of an image, and derive the image's players from it.
+
+    Args:
+        session: A session without players, whose target class is already selected.
+        players: Players that have a heatmap method as their attribute `prior`.
+
+    Returns:
+        A coroutine that returns a session of the same image and target with the new players.
+    """
+    target = session.classes[0]
+    heatmap_request = players.prior.heat(session.view.image_CHW, target)
+    heatmap_HW, _ = yield from session.play(heatmap_request, Zero())
+    return session.with_players(players(session.view, heatmap_HW))
+
+
+def must_store_regions(players: Players) -> bool:
+    """Check whether rows must store their players, because the image alone cannot recreate them.
+
+    Args:
+        players: The players component.
+
+    Returns:
+        True if the players are derived from a heatmap, or if the component sets `kept`.
+    """
+    return getattr(players, "prior", None) is not None or getattr(players, "kept", False)
+
+
+def get_sample_columns(sample: Sample) -> Row:
+    """Return the columns that are known as soon as a sample has been read.
+
+    Args:
+        sample: The sample.
+
+    Returns:
+        Its `label`, and the hash of its bytes as `content`.
+    """
+    return {"label": sample.label, "content": sample.content}
 
 
 def restore_order(row: Row) -> OrderResult:
-    """An order of an earlier row."""
-    found = Attribution(
+    """Rebuild an order from a stored row, so that it can be scored without running its method.
+
+    Args:
+        row: A row with `ORDER_COLUMNS`.
+
+    Returns:
+        The order, without the columns of the metric that scored it before.
+    """
+    attribution = Attribution(
         order=list(row["order"]),
         evaluations=row["evaluations"],
         scores_N=None if row["scores"] is None else torch.tensor(row["scores"]),
-        heat_hw=None if row["heat"] is None else players.decode_heatmap(row["heat"]),
+        heat_hw=None if row["heat"] is None else decode_heatmap(row["heat"]),
     )
-    return OrderResult(found, {name: row[name] for name in ORDER_COLUMNS})
+    return OrderResult(attribution, {name: row[name] for name in ORDER_COLUMNS})
+
+
+def _encode_attribution(attribution: Attribution) -> Row:
+    """Convert an attribution to the types in which a row stores it."""
+    return {
+        "order": np.asarray(attribution.order, dtype=np.uint16),
+        "scores": _to_float32_array(attribution.scores_N),
+        "interaction": None,  # This is filled in after scoring, which may supply the needed curve.
+        "pairs": _to_float32_array(attribution.pairs),
+        "details": None if attribution.details is None else json.dumps(attribution.details),
+        "heat": None if attribution.heat_hw is None else encode_heatmap(attribution.heat_hw),
+    }
+
+
+def _to_float32_array(values: Tensor | None) -> np.ndarray | None:
+    """Convert a tensor to a float32 array, and leave None unchanged."""
+    return None if values is None else values.float().numpy()
+
+
+def _group_by_method(requested: RequestedRows) -> dict[str, list[Objective]]:
+    """Return the requested objectives of each method, in the order of the request."""
+    objectives_by_method: dict[str, list[Objective]] = {}
+    for method_name, objective in requested:
+        objectives_by_method.setdefault(method_name, []).append(objective)
+    return objectives_by_method
+
+
+def _get_members(component: Any) -> tuple[str, ...]:
+    """Return the extensions of the sample's files that a component reads besides the image."""
+    return tuple(getattr(component, "members", ()))

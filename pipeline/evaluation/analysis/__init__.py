@@ -1,1 +1,14 @@
-"""Rows to statistics: mean curves, intervals, comparisons of methods."""
+"""Compute statistics from the stored rows of the main evaluation.
+
+Modules:
+    aggregate: The entry point. It summarises each group of rows and calls the other modules.
+    curve_readout: Reads values off many stored curves at once.
+    curve_sums: Accumulates bootstrap sums of all curves in constant memory.
+    seed_pools: Finds methods that differ only in their seed.
+    comparison_groups: Arranges comparable methods as a matrix of images and methods.
+    comparisons: Compares the methods of each group image by image.
+    agreement: Measures whether images and metrics agree on the ranking of methods.
+    best_method: States which method is the best, and how certain that is.
+    sufficiency: States how many players are enough for the model's decision.
+    paper_tables: Puts published numbers beside our results.
+"""

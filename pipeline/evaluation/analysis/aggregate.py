@@ -1,7 +1,10 @@
-"""Rows to statistics: each group's summary and mean curves, with bootstrap intervals over images or
-clusters, and what comparing methods gives.
+"""Compute all statistics of a run: means and mean curves per group, and comparisons of methods.
+
+A group is the set of rows with one fingerprint and one objective. All intervals come from a
+bootstrap over images, or over clusters of images.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -11,14 +14,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pipeline.components.limits import AUC_COLUMNS, NORMALISED_AUC
-from pipeline.evaluation.analysis import paper_tables
-from pipeline.evaluation.analysis.best_method import (
-    BestMethod,
-    Sufficiency,
-    find_best_methods,
-    measure_sufficiency,
-)
-from pipeline.evaluation.analysis.comparison_groups import PooledSeeds, ScoredRows, find_seed_pools
+from pipeline.evaluation.analysis.best_method import BestMethod, find_best_methods
+from pipeline.evaluation.analysis.comparison_groups import ScoredRows
 from pipeline.evaluation.analysis.comparisons import Comparisons, compare_methods
 from pipeline.evaluation.analysis.curve_sums import (
     CORRECTNESS_NAMES,
@@ -26,48 +23,61 @@ from pipeline.evaluation.analysis.curve_sums import (
     DEFAULT_MEASURE,
     HIGHEST_COLUMNS,
     MEAN_COLUMNS,
-    PARTIAL_COLUMNS,
     REMOVAL_COLUMNS,
+    RESULT_COLUMNS,
     SCALAR_COLUMNS,
     GroupSums,
     accumulate_sums,
 )
 from pipeline.evaluation.analysis.paper_tables import (
+    build_paper_tables,
     build_published_columns,
     collect_published_entries,
 )
+from pipeline.evaluation.analysis.seed_pools import PooledSeeds, find_seed_pools
+from pipeline.evaluation.analysis.sufficiency import Sufficiency, measure_sufficiency
+from pipeline.metrics.direction import Directions, get_direction_sign
 from pipeline.report import GroupName
 from pipeline.report.tables import Table
-from pipeline.statistics import DEFAULTS, Band, attributes, group_rows
-from pipeline.statistics.attributes import get_value_range
-from pipeline.statistics.bootstrap import hash_units
+from pipeline.statistics import Band, group_rows
+from pipeline.statistics.attributes import read_attribute, select_subset
+from pipeline.statistics.bootstrap import BootstrapSums, hash_units
+from pipeline.statistics.directions import read_metric_directions
 from pipeline.statistics.stored_rows import StoredRows
+from pipeline.statistics.value_ranges import get_value_range
 from pipeline.storage import RunDir
-from pipeline.studies.titles import build_group_names
+from pipeline.studies import AggregationOptions
+from pipeline.studies.titles import GroupKey, build_group_names
 
-SHARES = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
-"""What lies between 0 and 1, and so do its intervals."""
-EVERY = (0, 1, -1)
-"""Of PARTS."""
-MISSED = tuple(name.replace("highest", "missed") for name in HIGHEST_COLUMNS)
+UNIT_RANGE_COLUMNS = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
+"""The quantities that lie between 0 and 1. Their intervals are clipped to that range."""
+ANY_CORRECTNESS = tuple(CORRECTNESS_NAMES)
+CORRECT_AND_WRONG = (1, 0)
+MISSED_COLUMNS = tuple(name.replace("highest", "missed") for name in HIGHEST_COLUMNS)
 OBJECTIVE_SPECIFIC_COLUMNS = (
     *(
-        f"{name}{end}"
+        name + suffix
         for name in (*HIGHEST_COLUMNS, *REMOVAL_COLUMNS)
-        for end in ("", "_low", "_high")
+        for suffix in ("", "_low", "_high")
     ),
-    *(*MISSED, "n_removed"),
+    *MISSED_COLUMNS,
+    "n_removed",
 )
-"""Columns of one objective alone."""
+"""The summary columns that exist only for insertion or only for deletion."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class GroupSummary:
-    """Statistics of one fingerprint and objective, or of the seeds of one control together.
+    """The statistics of one group, or of several groups that differ only in their seed.
 
-    `summary` is its row of summary.parquet; `curves` holds the mean of each of CURVES, `subsets`
-    the same of the images that the model gets right (`correct`) and wrong, where labels are known,
-    `counts` how many these are.
+    Attributes:
+        summary: The group's row of summary.parquet.
+        name: The group's display name.
+        fraction_G: The x values of the mean curves.
+        curves: The mean curve of each of `CURVE_COLUMNS`.
+        subsets: The same curves for the `correct` and for the `wrong` predictions. A subset without
+            images is left out.
+        counts: The number of images with a `correct` and with a `wrong` prediction.
     """
 
     summary: dict[str, Any]
@@ -78,150 +88,25 @@ class GroupSummary:
     counts: Mapping[str, int] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
-class GroupSummarizer:
-    """What the tallies of groups say; `group_N`, `unit_N`: the group and the unit of each row."""
-
-    scan: StoredRows
-    group_N: np.ndarray
-    unit_N: np.ndarray
-    tallies: Mapping[int, GroupSums]
-    settings: Mapping[str, Any]
-
-    def _rows(self, groups: Sequence[int], of: Sequence[int] = EVERY) -> np.ndarray:
-        """Which rows of groups are ok and of so many PARTS."""
-        mine_N = np.isin(self.group_N, groups) & self.scan.ok_N
-        return mine_N & np.isin(self.scan.correct_N, of)
-
-    def _band(self, groups: Sequence[int], of: Sequence[int] = EVERY) -> Band | None:
-        """Of all columns; of seeds of one control together."""
-        tallies = [self.tallies[i] for i in groups if i in self.tallies]
-        parts = [tally.parts[part] for tally in tallies for part in of if part in tally.parts]
-        if not parts:
-            return None
-        units = len(np.unique(self.unit_N[self._rows(groups, of)]))
-        return sum(parts[1:], parts[0]).compute_band(units, self.settings["confidence"])
-
-    def summary(self, i: int, key: Mapping[str, Any], title: str) -> dict[str, Any]:
-        """A row of summary.parquet, without what is printed."""
-        every, good_N, tally = self.group_N == i, self._rows([i]), self.tallies.get(i)
-        measures = self.scan.rows["measure"].filter(pa.array(good_N)).drop_null()
-        if not len(measures):  # of what failed: as of others by the same judge
-            alike = pc.equal(self.scan.rows["judge"].cast(pa.string()), key["judge"])
-            measures = self.scan.rows["measure"].filter(pc.fill_null(alike, False)).drop_null()
-        summary = {"title": title} | dict(key)
-        summary |= {
-            "subset": self.settings["subset"],
-            "n": int(good_N.sum()),
-            "failed": int(every.sum() - good_N.sum()),
-            "measure": measures[0].as_py() if len(measures) else DEFAULT_MEASURE,
-        }
-        whole = tally is not None and tally.whole and key["objective"] == "insertion"
-        if whole and tally is not None:
-            summary |= dict(zip(MISSED, tally.missed.tolist(), strict=True))
-        summary |= self._means(
-            [i], [name for name in SCALAR_COLUMNS if whole or name not in HIGHEST_COLUMNS]
-        )
-        summary |= {
-            column: tally.mean(column) if tally else float("nan") for column in MEAN_COLUMNS
-        }
-        least, most = get_value_range(summary["measure"])
-        summary["value_low"] = max(summary["value_low"], least)
-        summary["value_high"] = min(summary["value_high"], most)
-        right = self.scan.correct_N[good_N]
-        right = right[right >= 0]
-        return summary | {"accuracy": float(right.mean()) if len(right) else float("nan")}
-
-    def _means(self, groups: Sequence[int], names: Sequence[str]) -> dict[str, float]:
-        """Columns of SCALARS with their bounds, the normalised area, and of deletion what changes
-        the answer, with how many rows have these."""
-        band = self._band(groups) or Band.build_empty(len(SCALAR_COLUMNS))
-        means: dict[str, float] = {}
-        for name in names:
-            means |= _bounded(name, band, SCALAR_COLUMNS.index(name))
-        tallies = [self.tallies[i] for i in groups if i in self.tallies]
-        for name in PARTIAL_COLUMNS:
-            sums = [tally.partial[name] for tally in tallies if name in tally.partial]
-            sums = [part for part in sums if part.n]
-            n, band = sum(part.n for part in sums), Band.build_empty(1)
-            if sums:
-                units = min(n, len(np.unique(self.unit_N[self._rows(groups)])))
-                band = sum(sums[1:], sums[0]).compute_band(units, self.settings["confidence"])
-            if name == NORMALISED_AUC:
-                means |= {"n_normalised": n} | _bounded(name, band, 0)
-            elif n:
-                means |= _bounded(name, band, 0) | {"n_removed": n}
-        return means
-
-    def group(
-        self, summary: dict[str, Any], name: GroupName, groups: Sequence[int]
-    ) -> GroupSummary:
-        """With its curves."""
-        grid_G = np.linspace(0, 1, self.settings["grid"])
-        subsets = {CORRECTNESS_NAMES[part]: self._curves(groups, [part]) for part in (1, 0)}
-        return GroupSummary(
-            summary=summary,
-            name=name,
-            fraction_G=grid_G,
-            curves=self._curves(groups)
-            or dict.fromkeys(CURVE_COLUMNS, Band.build_empty(len(grid_G))),
-            subsets={part: curves for part, curves in subsets.items() if curves},
-            counts={
-                CORRECTNESS_NAMES[part]: len(
-                    np.unique(self.scan.image_N[self._rows(groups, [part])])
-                )
-                for part in (1, 0)
-            },
-        )
-
-    def _curves(self, groups: Sequence[int], of: Sequence[int] = EVERY) -> dict[str, Band]:
-        """Nothing of no images."""
-        band, points, curves = self._band(groups, of), self.settings["grid"], {}
-        for j, name in enumerate(CURVE_COLUMNS if band else ()):
-            first = len(SCALAR_COLUMNS) + j * points
-            sides = {side: y_K[first : first + points] for side, y_K in vars(band).items()}
-            if name in SHARES:
-                sides = {side: y_G.clip(0, 1) for side, y_G in sides.items()}
-            curves[name] = Band(**sides)
-        return curves
-
-    def pool(self, pool: PooledSeeds, keys: Sequence[Mapping[str, Any]]) -> list[GroupSummary]:
-        """A group for each objective of the seeds of one control."""
-        by_objective: dict[str, list[int]] = {key["objective"]: [] for key in keys}
-        for i, key in enumerate(keys):
-            if key["fingerprint"] in pool.fingerprints:
-                by_objective[key["objective"]].append(i)
-        pooled = []
-        for groups in filter(None, by_objective.values()):
-            summary = {"title": pool.name.title} | dict(keys[groups[0]])
-            summary |= {
-                "method": pool.name.method,
-                "subset": self.settings["subset"],
-                "seeds": len(groups),
-                "n": len(np.unique(self.scan.image_N[self._rows(groups)])),
-            }
-            summary |= self._means(groups, [*AUC_COLUMNS, "value"])
-            pooled.append(self.group(summary, pool.name, groups))
-        return pooled
-
-
-def _bounded(name: str, band: Band, place: int) -> dict[str, float]:
-    """A mean of a band, with its interval."""
-    mean, low, high = (float(y_G[place]) for y_G in (band.mean_G, band.low_G, band.high_G))
-    if name in SHARES:
-        low, high = max(low, 0.0), min(high, 1.0)
-    return {name: mean, f"{name}_low": low, f"{name}_high": high}
-
-
 @dataclass(frozen=True, kw_only=True)
 class CurvesAggregate:
-    """All groups of a run, in order of labels and objective, and the rows that they stand on;
-    `names` by fingerprint; `papers`: tables as papers print them; `pools`: groups of the seeds of
-    one control together, by the fingerprints that they hold; `compared`: methods against each
-    other, and `verdicts`: who wins; `enough`: how few players decide."""
+    """All statistics of the main evaluation in one run directory.
+
+    Attributes:
+        groups: The summary of each group, sorted by labels and objective.
+        names: The display name of each fingerprint.
+        directions: The metric's declaration `more_is_better` for each fingerprint.
+        stored_rows: The index of the rows that were aggregated.
+        paper_tables: The tables that the setting `table` describes.
+        pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
+        comparisons: The results of comparing methods image by image.
+        verdicts: The best method of each set of comparable methods.
+        sufficiency: How many players are enough, for each set of comparable methods.
+    """
 
     groups: list[GroupSummary]
     names: Mapping[str, GroupName]
+    directions: Mapping[str, Directions]
     stored_rows: StoredRows
     paper_tables: list[Table]
     pools: Mapping[tuple[str, ...], list[GroupSummary]]
@@ -229,78 +114,343 @@ class CurvesAggregate:
     verdicts: list[BestMethod]
     sufficiency: list[Sufficiency]
 
+    @property
+    def pooled_groups(self) -> list[GroupSummary]:
+        """The summaries of all pools of seeds."""
+        return [group for pool in self.pools.values() for group in pool]
 
-def aggregate_curves(run: RunDir, settings: Mapping[str, Any]) -> CurvesAggregate:
-    """Group the rows of a run and compute each group's statistics.
+    @property
+    def pooled_fingerprints(self) -> set[str]:
+        """The fingerprints of the groups that are part of a pool of seeds."""
+        return {fingerprint for fingerprints in self.pools for fingerprint in fingerprints}
 
-    Raises UsageError for a run without rows to stand on.
+    def get_sign(self, summary: Mapping[str, Any], quantity: str = "value") -> int:
+        """Return the direction of a column in a group's summary.
+
+        Args:
+            summary: The group's row of summary.parquet.
+            quantity: `value` or the name of an AUC.
+
+        Returns:
+            +1 if more is better, and -1 if less is better.
+        """
+        directions = self.directions.get(summary["fingerprint"])
+        return get_direction_sign(summary["measure"], summary["objective"], directions, quantity)
+
+
+def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregate:
+    """Group the rows of a run, summarise each group, and compare the methods.
+
+    Args:
+        run: The run directory.
+        options: The options of the aggregation.
+
+    Returns:
+        All statistics of the run.
+
+    Raises:
+        UsageError: If no rows match the options, or if an option names an unknown method.
     """
-    settings = DEFAULTS | dict(settings)
-    scan = StoredRows.read(run)
-    scan = scan.select(
-        attributes.select_subset(run, scan.rows, settings["subset"], settings["plugins"])
-    )
-    cluster_N, unit_N = _units(scan, settings)
-    keys, group_N = group_rows(scan.rows, "objective")
-    labels = [tuple(map(str, key.values())) for key in keys]
-    order = sorted(range(len(keys)), key=labels.__getitem__)
-    keys, group_N = [keys[i] for i in order], np.argsort(order)[group_N]
+    stored_rows = StoredRows.read(run)
+    in_subset_N = select_subset(run, stored_rows.rows, options.subset, options.plugins)
+    stored_rows = stored_rows.select(in_subset_N)
+    cluster_N, unit_N = _assign_clusters(stored_rows, options)
+    keys, group_N = _group_and_sort(stored_rows)
     provenance = run.read_all_metadata()
-    named = build_group_names(keys, provenance)
-    objectives = {i: key["objective"] for i, key in enumerate(keys)}
-    tallies, values_N = accumulate_sums(scan, group_N, unit_N, objectives, settings)
-    summaries = GroupSummarizer(scan, group_N, unit_N, tallies, settings)
-    printed = collect_published_entries(provenance)
+    names = build_group_names(keys, provenance)
+
+    objective_by_group = {index: key["objective"] for index, key in enumerate(keys)}
+    sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, objective_by_group, options)
+    summarizer = GroupSummarizer(stored_rows, keys, group_N, unit_N, sums, options)
+    published_entries = collect_published_entries(provenance)
     groups: dict[tuple[str, str], GroupSummary] = {}
-    for i, key in enumerate(keys):
+    for index, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
-        summary = summaries.summary(i, key, named[fingerprint].title)
-        summary |= build_published_columns(printed.get(fingerprint, {}), objective)
-        groups[fingerprint, objective] = summaries.group(summary, named[fingerprint], [i])
-    judged = ScoredRows(
-        scan=scan,
+        published = build_published_columns(published_entries.get(fingerprint, {}), objective)
+        group = summarizer.summarize_group(index, names[fingerprint], published)
+        groups[fingerprint, objective] = group
+
+    scored_rows = ScoredRows(
+        stored_rows=stored_rows,
         keys=keys,
-        names=named,
+        names=names,
         measures=[group.summary["measure"] for group in groups.values()],
         group_N=group_N,
-        value_N=values_N,
+        value_N=quantity_N,
         cluster_N=cluster_N,
         unit_N=unit_N,
-        pools=find_seed_pools(keys, named, provenance),
-        quantity=settings["quantity"],
+        pools=find_seed_pools(keys, names, provenance),
+        directions=read_metric_directions(provenance, options.plugins),
+        quantity=options.quantity,
         provenance=provenance,
-        plugins=settings["plugins"],
+        plugins=options.plugins,
     )
-    compared = compare_methods(judged, settings)
-    forwards = {f: g.summary["evaluations"] for (f, o), g in groups.items() if o == "insertion"}
+    comparisons = compare_methods(scored_rows, options)
+    mean_forwards = {
+        fingerprint: group.summary["evaluations"]
+        for (fingerprint, objective), group in groups.items()
+        if objective == "insertion"
+    }
     return CurvesAggregate(
         groups=list(groups.values()),
-        names=named,
-        stored_rows=scan,
-        paper_tables=paper_tables.build_paper_tables(groups, provenance),
-        pools={pool.fingerprints: summaries.pool(pool, keys) for pool in judged.pools},
-        comparisons=compared,
-        verdicts=find_best_methods(compared, settings["confidence"]),
-        sufficiency=measure_sufficiency(judged, forwards),
+        names=names,
+        directions=scored_rows.directions,
+        stored_rows=stored_rows,
+        paper_tables=build_paper_tables(groups, provenance),
+        pools={pool.fingerprints: summarizer.summarize_pool(pool) for pool in scored_rows.pools},
+        comparisons=comparisons,
+        verdicts=find_best_methods(comparisons, options.confidence),
+        sufficiency=measure_sufficiency(scored_rows, mean_forwards),
     )
 
 
-def _units(scan: StoredRows, settings: Mapping[str, Any]) -> tuple[np.ndarray, np.ndarray]:
-    """Cluster of each row by a code (its image, unless images are clustered), and its unit."""
-    if settings["cluster"] is None:
-        images, place_N = np.unique(scan.image_N, return_inverse=True)
-        return scan.image_N, hash_units(scan.get_image_names(images))[place_N]
-    values = attributes.read_attribute(
-        scan.run, scan.rows, settings["cluster"], "cluster", settings["plugins"]
+@dataclass(frozen=True)
+class GroupSummarizer:
+    """Turns the accumulated sums of groups into means with intervals.
+
+    Attributes:
+        stored_rows: The index of the N rows.
+        keys: The labels, objective and fingerprint of each group.
+        group_N: The group index of each row.
+        unit_N: The bootstrap unit of each row.
+        sums: The accumulated sums, by group index.
+        options: The options of the aggregation.
+    """
+
+    stored_rows: StoredRows
+    keys: Sequence[GroupKey]
+    group_N: np.ndarray
+    unit_N: np.ndarray
+    sums: Mapping[int, GroupSums]
+    options: AggregationOptions
+
+    def summarize_group(
+        self, group: int, name: GroupName, extra_columns: Mapping[str, Any]
+    ) -> GroupSummary:
+        """Compute the summary row and the mean curves of one group.
+
+        Args:
+            group: The group's index in `keys`.
+            name: The group's display name.
+            extra_columns: Columns to append to the summary row, such as published results.
+
+        Returns:
+            The group's statistics. The means are NaN if all its rows failed.
+        """
+        key = self.keys[group]
+        sums = self.sums[group]
+        ok_N = self._select_ok_rows([group])
+        summary = {
+            "title": name.title,
+            **key,
+            "subset": self.options.subset,
+            "n": int(ok_N.sum()),
+            "failed": int((self.group_N == group).sum() - ok_N.sum()),
+            "measure": self._find_measure(ok_N, key["judge"]),
+        }
+        if key["objective"] == "insertion" and sums.all_have_curves:
+            summary |= dict(zip(MISSED_COLUMNS, sums.missed_B.tolist(), strict=True))
+            summary |= self._compute_means([group], SCALAR_COLUMNS)
+        else:
+            summary |= self._compute_means([group], RESULT_COLUMNS)
+        summary |= {column: sums.compute_mean(column) for column in MEAN_COLUMNS}
+        lowest, highest = get_value_range(summary["measure"])
+        summary["value_low"] = max(summary["value_low"], lowest)
+        summary["value_high"] = min(summary["value_high"], highest)
+        summary["accuracy"] = self._compute_accuracy(ok_N)
+        return self._add_curves({**summary, **extra_columns}, name, [group])
+
+    def summarize_pool(self, pool: PooledSeeds) -> list[GroupSummary]:
+        """Average the groups of a method that ran with several seeds.
+
+        Args:
+            pool: The fingerprints of the seeds.
+
+        Returns:
+            One summary for each objective of the method.
+        """
+        summaries = []
+        for objective in dict.fromkeys(key["objective"] for key in self.keys):
+            groups = [
+                index
+                for index, key in enumerate(self.keys)
+                if key["objective"] == objective and key["fingerprint"] in pool.fingerprints
+            ]
+            if not groups:
+                continue
+            summary = {
+                "title": pool.name.title,
+                **self.keys[groups[0]],
+                "method": pool.name.method,
+                "subset": self.options.subset,
+                "seeds": len(groups),
+                "n": self._count_images(groups),
+                **self._compute_means(groups, RESULT_COLUMNS),
+            }
+            summaries.append(self._add_curves(summary, pool.name, groups))
+        return summaries
+
+    def _select_ok_rows(
+        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+    ) -> np.ndarray:
+        """Mark the successful rows of these groups whose `correct_N` has one of these values."""
+        in_groups_N = np.isin(self.group_N, groups) & self.stored_rows.ok_N
+        return in_groups_N & np.isin(self.stored_rows.correct_N, correctness)
+
+    def _count_images(
+        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+    ) -> int:
+        """Count the distinct images among the successful rows of these groups."""
+        return len(np.unique(self.stored_rows.image_N[self._select_ok_rows(groups, correctness)]))
+
+    def _count_units(
+        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+    ) -> int:
+        """Count the independent images or clusters among the successful rows of these groups."""
+        return len(np.unique(self.unit_N[self._select_ok_rows(groups, correctness)]))
+
+    def _find_measure(self, ok_N: np.ndarray, metric_name: str | None) -> str:
+        """Return the measure of these rows. If all failed, use other rows of the same metric."""
+        rows = self.stored_rows.rows
+        measures = rows["measure"].filter(pa.array(ok_N)).drop_null()
+        if not len(measures):
+            has_same_metric = pc.equal(rows["judge"].cast(pa.string()), metric_name)
+            measures = rows["measure"].filter(pc.fill_null(has_same_metric, False)).drop_null()
+        return measures[0].as_py() if len(measures) else DEFAULT_MEASURE
+
+    def _compute_accuracy(self, ok_N: np.ndarray) -> float:
+        """Return the model's top-1 accuracy on these rows, or NaN if they have no labels."""
+        correct = self.stored_rows.correct_N[ok_N]
+        labelled = correct[correct >= 0]
+        return float(labelled.mean()) if len(labelled) else math.nan
+
+    def _compute_band(
+        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+    ) -> Band | None:
+        """Return the means and intervals of all K values, or None if there are no such rows."""
+        all_sums = [
+            self.sums[group].by_correctness[value]
+            for group in groups
+            for value in correctness
+            if value in self.sums[group].by_correctness
+        ]
+        if not all_sums:
+            return None
+        n_units = self._count_units(groups, correctness)
+        return _add_sums(all_sums).compute_band(n_units, self.options.confidence)
+
+    def _compute_partial_band(self, groups: Sequence[int], column: str) -> tuple[Band, int]:
+        """Return the mean of a value that only some rows have, and the number of those rows."""
+        candidates = [self.sums[group].partial.get(column) for group in groups]
+        all_sums = [sums for sums in candidates if sums is not None and sums.n]
+        if not all_sums:
+            return Band.build_empty(1), 0
+        total = _add_sums(all_sums)
+        n_units = min(total.n, self._count_units(groups))
+        return total.compute_band(n_units, self.options.confidence), total.n
+
+    def _compute_means(self, groups: Sequence[int], columns: Sequence[str]) -> dict[str, float]:
+        """Return the means and bounds of scalar columns, the normalised AUC and the removals."""
+        means: dict[str, float] = {}
+        band = self._compute_band(groups) or Band.build_empty(len(SCALAR_COLUMNS))
+        for column in columns:
+            means |= _get_mean_columns(column, band, SCALAR_COLUMNS.index(column))
+
+        band, n_rows = self._compute_partial_band(groups, NORMALISED_AUC)
+        means["n_normalised"] = n_rows
+        means |= _get_mean_columns(NORMALISED_AUC, band, 0)
+        for column in REMOVAL_COLUMNS:
+            band, n_rows = self._compute_partial_band(groups, column)
+            if n_rows:
+                means |= _get_mean_columns(column, band, 0)
+                means["n_removed"] = n_rows
+        return means
+
+    def _compute_curves(
+        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+    ) -> dict[str, Band]:
+        """Return the mean curve of each of `CURVE_COLUMNS`, or no curves if there are no rows."""
+        band = self._compute_band(groups, correctness)
+        if band is None:
+            return {}
+        curves = {}
+        for index, column in enumerate(CURVE_COLUMNS):
+            start = len(SCALAR_COLUMNS) + index * self.options.grid
+            points = slice(start, start + self.options.grid)
+            arrays = {name: values_K[points] for name, values_K in vars(band).items()}
+            if column in UNIT_RANGE_COLUMNS:
+                arrays = {name: values_G.clip(0, 1) for name, values_G in arrays.items()}
+            curves[column] = Band(**arrays)
+        return curves
+
+    def _add_curves(
+        self, summary: dict[str, Any], name: GroupName, groups: Sequence[int]
+    ) -> GroupSummary:
+        """Combine a summary row with the mean curves of all, correct and wrong predictions."""
+        subsets = {}
+        counts = {}
+        for correctness in CORRECT_AND_WRONG:
+            subset = CORRECTNESS_NAMES[correctness]
+            counts[subset] = self._count_images(groups, [correctness])
+            if subset_curves := self._compute_curves(groups, [correctness]):
+                subsets[subset] = subset_curves
+        empty_curves = dict.fromkeys(CURVE_COLUMNS, Band.build_empty(self.options.grid))
+        return GroupSummary(
+            summary=summary,
+            name=name,
+            fraction_G=np.linspace(0, 1, self.options.grid),
+            curves=self._compute_curves(groups) or empty_curves,
+            subsets=subsets,
+            counts=counts,
+        )
+
+
+def _add_sums(all_sums: Sequence[BootstrapSums]) -> BootstrapSums:
+    """Return the total of one or more sums."""
+    return sum(all_sums[1:], all_sums[0])
+
+
+def _get_mean_columns(column: str, band: Band, index: int) -> dict[str, float]:
+    """Return one point of a band as the columns `<column>`, `<column>_low` and `<column>_high`."""
+    low = float(band.low_G[index])
+    high = float(band.high_G[index])
+    if column in UNIT_RANGE_COLUMNS:
+        low, high = max(low, 0.0), min(high, 1.0)
+    return {column: float(band.mean_G[index]), f"{column}_low": low, f"{column}_high": high}
+
+
+def _group_and_sort(stored_rows: StoredRows) -> tuple[list[dict[str, Any]], np.ndarray]:
+    """Return the key of each group, sorted by labels, and the group index of each row."""
+    keys, group_N = group_rows(stored_rows.rows, "objective")
+    order = sorted(range(len(keys)), key=lambda index: tuple(map(str, keys[index].values())))
+    return [keys[index] for index in order], np.argsort(order)[group_N]
+
+
+def _assign_clusters(
+    stored_rows: StoredRows, options: AggregationOptions
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return a cluster code and a bootstrap unit ID for each row.
+
+    An image without a value of the attribute `options.cluster` is a cluster of its own. The unit ID
+    is a hash of the cluster's name, so it is the same in every run.
+    """
+    image_N = stored_rows.image_N
+    if options.cluster is None:
+        images, image_index_N = np.unique(image_N, return_inverse=True)
+        return image_N, hash_units(stored_rows.get_image_names(images))[image_index_N]
+
+    values = read_attribute(
+        stored_rows.run, stored_rows.rows, options.cluster, "cluster", options.plugins
     )
-    # an image that belongs to no cluster is one of its own
-    code = {value: i for i, value in enumerate(dict.fromkeys(values)) if value is not None}
-    code_N = np.array([code.get(value, -1) for value in values])
-    cluster_N = np.where(code_N < 0, code_N.max() + 1 + scan.image_N, code_N)
-    _, first, place_N = np.unique(cluster_N, return_index=True, return_inverse=True)
-    images = scan.get_image_names(scan.image_N[first])
-    clusters = [
-        (settings["cluster"], values[row]) if values[row] is not None else image
-        for row, image in zip(first.tolist(), images, strict=True)
+    code_by_value = {
+        value: code for code, value in enumerate(dict.fromkeys(values)) if value is not None
+    }
+    code_N = np.array([code_by_value.get(value, -1) for value in values])
+    cluster_N = np.where(code_N < 0, code_N.max() + 1 + image_N, code_N)
+    _, first_rows, cluster_index_N = np.unique(cluster_N, return_index=True, return_inverse=True)
+    first_images = stored_rows.get_image_names(image_N[first_rows])
+    cluster_names = [
+        image if values[row] is None else (options.cluster, values[row])
+        for row, image in zip(first_rows.tolist(), first_images, strict=True)
     ]
-    return cluster_N, hash_units(clusters)[place_N]
+    return cluster_N, hash_units(cluster_names)[cluster_index_N]

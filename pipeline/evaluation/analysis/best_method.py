@@ -1,41 +1,38 @@
-"""What a report says first: which method is the best, by how much, on how many images, and whether
-further images would say so (made of rows of comparisons.parquet, as tables are); and how few
-players are enough for the model's decision, and what each method takes to find them.
+"""State which method is the best, by how much, and whether that would hold on further images.
+
+The statements are built from the rows of comparisons.parquet, so they always agree with the tables.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
-
-from pipeline.evaluation.analysis.comparison_groups import (
-    GROUP_LABELS,
-    ComparisonGroup,
-    ScoredRows,
-    build_comparison_groups,
-)
+from pipeline.evaluation.analysis.comparison_groups import GROUP_LABELS
 from pipeline.evaluation.analysis.comparisons import TOO_FEW_IMAGES, Comparisons
-from pipeline.evaluation.analysis.curve_sums import to_float_array
-from pipeline.metrics.direction import is_most_important_first
 from pipeline.report.tables import choose_number_format, format_interval, format_number
-from pipeline.statistics.attributes import read_metric_directions
 from pipeline.statistics.certainty import get_min_sample_size
-from pipeline.statistics.stored_rows import StoredRows
 from pipeline.studies.titles import LABEL_HEADINGS, shorten_title
 
 Row = Mapping[str, Any]
-NAMED = 3
-"""Methods that a sentence names; of more it says how many."""
+MAX_NAMED_METHODS = 3
+"""A sentence names up to this many beaten methods. For more methods it gives only their number."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Rival:
-    """Another method: how far the best is ahead of it, on average, and on how many of n images;
-    `low` and `high` are NaN of too few; `tied`: it may be as good, and about so many `more` images
-    would probably tell (None: nobody knows)."""
+    """The comparison of the best method with one other method.
+
+    Attributes:
+        title: The other method's title.
+        difference: The best method's mean lead. It is positive for either direction of the metric.
+        low: The lower bound of the lead, or NaN if there are too few images.
+        high: The upper bound of the lead.
+        n_worse: The number of images on which the other method is worse.
+        n: The number of images on which both methods have a value.
+        tied: True if the lead is not significant.
+        more_images: The estimated number of further images that would make the lead significant, or
+            None if it cannot be estimated.
+    """
 
     title: str
     difference: float
@@ -48,17 +45,30 @@ class Rival:
 
     @property
     def difference_text(self) -> str:
-        """The difference with its interval."""
-        bounds = {"by": self.difference, "by_low": self.low, "by_high": self.high}
-        return format_interval(bounds, "by")
+        """The lead with its interval, such as `0.042 [0.007, 0.077]`."""
+        columns = {"lead": self.difference, "lead_low": self.low, "lead_high": self.high}
+        return format_interval(columns, "lead")
 
 
 @dataclass(frozen=True, kw_only=True)
 class BestMethod:
-    """The best of a group for one objective; `measure`: what it is the best by, `rivals`, nearest
-    first; `sure`: the probability that it is the best, which agrees with `tied`; `few`: what is too
-    little to say anything of further images, empty where it is enough; `marks`: "best" or "tie" by
-    fingerprint."""
+    """The method with the best mean in one comparison group.
+
+    Attributes:
+        group_label: The labels that distinguish this group from others, or an empty string.
+        objective: `insertion` or `deletion`.
+        measure: The name of the quantity by which the methods are compared.
+        more_is_better: The direction of that quantity.
+        title: The best method's title.
+        mean: The best method's mean.
+        n: The number of images on which all methods have a value.
+        probability_best: The probability that it is also the best on further images. This agrees
+            with `Rival.tied`.
+        too_few_note: A phrase that explains that the sample is too small for any conclusion, or an
+            empty string if it is large enough.
+        rivals: The other methods, with the closest first.
+        marks: `best` for the best method's fingerprint, and `tie` for each tied rival's.
+    """
 
     group_label: str
     objective: str
@@ -74,129 +84,157 @@ class BestMethod:
 
     @property
     def tied_rivals(self) -> Sequence[Rival]:
-        """Those that cannot be told apart from it."""
+        """The methods that are not significantly worse."""
         return [rival for rival in self.rivals if rival.tied]
 
     @property
     def equal_rivals_text(self) -> str:
-        """Those whose mean on these images is the same."""
+        """The titles of the methods with exactly the same mean, or an empty string."""
         return ", ".join(rival.title for rival in self.rivals if rival.difference == 0)
 
     @property
     def outcome(self) -> str:
-        """What is said of the method that is ahead, in words that follow its name."""
+        """The conclusion as a phrase that follows the title, such as `is better than gradcam`."""
         if self.equal_rivals_text:
-            also = ", ".join(rival.title for rival in self.tied_rivals if rival.difference)
-            more = self.too_few_note or (also and f"nor can it be told apart from {also}")
-            return (
-                f"is no better than {self.equal_rivals_text} on these images{more and f'; {more}'}"
-            )
+            return self._describe_equal_means()
         if self.too_few_note:
-            return f"is ahead on these images alone; {self.too_few_note}"
-        behind = [rival.title for rival in self.rivals if not rival.tied]
-        if not self.tied_rivals:
-            few = len(behind) <= NAMED
-            return f"is better than {_listed(behind) if few else f'all {len(behind)} others'}"
-        better = f"is better than {_listed(behind)}" if behind else "is ahead on these images"
-        ties = _listed([rival.title for rival in self.tied_rivals])
-        return f"{better}, but cannot be told apart from {ties} yet"
+            return f"is ahead on these images only; {self.too_few_note}"
+        beaten = [rival.title for rival in self.rivals if not rival.tied]
+        if not self.tied_rivals and len(beaten) > MAX_NAMED_METHODS:
+            return f"is better than all {len(beaten)} others"
+        outcome = f"is better than {_join_names(beaten)}" if beaten else "is ahead on these images"
+        if self.tied_rivals:
+            tied_names = _join_names([rival.title for rival in self.tied_rivals])
+            outcome += f", but cannot be told apart from {tied_names} yet"
+        return outcome
 
     @property
     def more_images_text(self) -> str:
-        """What would probably tell it from the next best, where that is open."""
-        next = self.rivals[0]
-        if not (next.tied and next.difference and next.more_images):
+        """A sentence on how many more images would separate the top two, or an empty string."""
+        runner_up = self.rivals[0]
+        if not (runner_up.tied and runner_up.difference and runner_up.more_images):
             return ""
-        return f"About {round_to_two_digits(next.more_images):,} more images would settle it."
+        return f"About {round_to_two_digits(runner_up.more_images):,} more images would settle it."
 
     @property
     def lead_text(self) -> str:
-        """How far it is ahead of the next best, if it is."""
-        next = self.rivals[0]
-        return (
-            ""
-            if self.equal_rivals_text
-            else f"ahead of {next.title}, the next best, by {next.difference_text}"
-        )
+        """A phrase with the lead over the next best method, or an empty string without a lead."""
+        if self.equal_rivals_text:
+            return ""
+        runner_up = self.rivals[0]
+        return f"ahead of {runner_up.title}, the next best, by {runner_up.difference_text}"
 
     @property
     def mean_text(self) -> str:
-        """What it reaches."""
+        """The mean with three decimals, or with more if it is very small."""
         return format_number(self.mean, choose_number_format([self.mean], ".3f"))
 
     @property
     def context(self) -> str:
-        """Where it is the best."""
+        """The objective, the measure unless it is the default, and the group's label."""
         measure = "" if self.measure == "auc_probability" else self.measure
         return ", ".join(filter(None, (self.objective, measure, self.group_label)))
 
     @property
     def text(self) -> str:
-        """All of it in a line."""
-        sentence = "; ".join(filter(None, (self.outcome, self.lead_text)))
-        said = f"{self.context}, {self.rivals[0].n} images: {self.title} {sentence}"
-        return f"{said}. {self.more_images_text}" if self.more_images_text else said
+        """The whole conclusion as one line for the terminal."""
+        line = f"{self.context}, {self.rivals[0].n} images: {self.title} {self.outcome}"
+        if self.lead_text:
+            line += f"; {self.lead_text}"
+        if self.more_images_text:
+            line += f". {self.more_images_text}"
+        return line
+
+    def _describe_equal_means(self) -> str:
+        """Return the outcome for the case that other methods have exactly the same mean."""
+        outcome = f"is no better than {self.equal_rivals_text} on these images"
+        if self.too_few_note:
+            return f"{outcome}; {self.too_few_note}"
+        other_ties = ", ".join(rival.title for rival in self.tied_rivals if rival.difference)
+        return f"{outcome}; nor can it be told apart from {other_ties}" if other_ties else outcome
 
 
-def find_best_methods(compared: Comparisons, confidence: float = 0.95) -> list[BestMethod]:
-    """Of each group of several methods, and each objective, insertion first."""
-    groups: dict[tuple[Any, ...], list[Row]] = {}
-    for row in compared.comparisons:
+def find_best_methods(comparisons: Comparisons, confidence: float = 0.95) -> list[BestMethod]:
+    """Describe the best method of every comparison group that has several methods.
+
+    Args:
+        comparisons: The results of `compare_methods`.
+        confidence: The confidence level with which those results were computed.
+
+    Returns:
+        One entry per group, with the insertion groups first.
+    """
+    rows_by_group: dict[tuple[Any, ...], list[Row]] = {}
+    for row in comparisons.comparisons:
         if row["chosen"]:
-            groups.setdefault(tuple(row[c] for c in GROUP_LABELS), []).append(row)
-    varying = [
-        i
-        for i, c in enumerate(GROUP_LABELS)
-        if c in LABEL_HEADINGS and len({group[i] for group in groups}) > 1
+            rows_by_group.setdefault(_get_group_labels(row), []).append(row)
+    varying_labels = [
+        label
+        for label in GROUP_LABELS
+        if label in LABEL_HEADINGS and len({rows[0][label] for rows in rows_by_group.values()}) > 1
     ]
-    stands = {
-        (*(row[c] for c in GROUP_LABELS), row["fingerprint"]): row for row in compared.standings
-    }
+    standings = {(_get_group_labels(row), row["fingerprint"]): row for row in comparisons.standings}
     best_methods = []
-    for group, rows in groups.items():
-        where = ", ".join(f"{LABEL_HEADINGS[GROUP_LABELS[i]]} {group[i]}" for i in varying)
-        best = stands[*group, rows[0]["against_fingerprint"]]
-        varied = [str(group[i]) for i in varying]
-        named = [
-            dict(row) | {"method": shorten_title(row["method"], varied)} for row in (best, *rows)
-        ]
-        best_methods.append(_verdict(where, named[0], named[1:], get_min_sample_size(confidence)))
-    return sorted(best_methods, key=lambda verdict: verdict.objective != "insertion")
+    for group_labels, rows in rows_by_group.items():
+        standing = standings[group_labels, rows[0]["against_fingerprint"]]
+        best_methods.append(_build_best_method(standing, rows, varying_labels, confidence))
+    return sorted(best_methods, key=lambda best: best.objective != "insertion")
 
 
-def _verdict(where: str, best: Row, rows: Sequence[Row], least: int) -> BestMethod:
-    rivals = sorted(((_rival(row), row) for row in rows), key=lambda pair: pair[0].difference)
-    ties = {row["fingerprint"]: "tie" for rival, row in rivals if rival.tied}
+def round_to_two_digits(count: int) -> int:
+    """Round an estimated count so that it does not look more precise than it is.
+
+    Args:
+        count: A non-negative integer.
+
+    Returns:
+        The count with two significant digits, such as 1700 for 1743.
+    """
+    return round(count, 2 - len(str(count))) if count >= 100 else count
+
+
+def _get_group_labels(row: Row) -> tuple[Any, ...]:
+    """Return the values that identify the comparison group of a result row."""
+    return tuple(row[label] for label in GROUP_LABELS)
+
+
+def _build_best_method(
+    standing: Row, comparison_rows: Sequence[Row], varying_labels: Sequence[str], confidence: float
+) -> BestMethod:
+    """Combine the best method's row of the standings with the other methods' comparisons to it."""
+    label_values = [str(standing[label]) for label in varying_labels]
+    rivals = []
+    marks = {standing["fingerprint"]: "best"}
+    for row in comparison_rows:
+        rival = _build_rival(row, shorten_title(row["method"], label_values))
+        rivals.append(rival)
+        if rival.tied:
+            marks[row["fingerprint"]] = "tie"
     return BestMethod(
-        group_label=where,
-        objective=best["objective"],
-        measure=best["measure"] if best["quantity"] == "value" else best["quantity"],
-        more_is_better=best["more_is_better"],
-        title=best["method"],
-        mean=best["mean"],
-        n=best["n"],
-        probability_best=best["probability_best"],
-        too_few_note=_few(rows, least)
-        if all(row["verdict"] == TOO_FEW_IMAGES for row in rows)
-        else "",
-        rivals=[rival for rival, _ in rivals],
-        marks={best["fingerprint"]: "best"} | ties,
+        group_label=", ".join(
+            f"{LABEL_HEADINGS[label]} {standing[label]}" for label in varying_labels
+        ),
+        objective=standing["objective"],
+        measure=standing["measure"] if standing["quantity"] == "value" else standing["quantity"],
+        more_is_better=standing["more_is_better"],
+        title=shorten_title(standing["method"], label_values),
+        mean=standing["mean"],
+        n=standing["n"],
+        probability_best=standing["probability_best"],
+        too_few_note=_format_too_few_note(comparison_rows, confidence),
+        rivals=sorted(rivals, key=lambda rival: rival.difference),
+        marks=marks,
     )
 
 
-def _few(rows: Sequence[Row], least: int) -> str:
-    n, clusters = (max(row[name] for row in rows) for name in ("n", "clusters"))
-    units = f"{n} are" if clusters == n else f"{clusters} clusters of unequal or few images are"
-    return f"{units} too few to speak of further ones, {least} is the least"
-
-
-def _rival(row: Row) -> Rival:
-    ends = (row["difference_low"], row["difference_high"])
-    low, high = (-ends[1], -ends[0]) if row["more_is_better"] else ends
-    difference = -row["difference"] if row["more_is_better"] else row["difference"]
+def _build_rival(row: Row, title: str) -> Rival:
+    """Convert a row with `method - best` into the best method's lead over that method."""
+    lead, low, high = row["difference"], row["difference_low"], row["difference_high"]
+    if row["more_is_better"]:
+        lead, low, high = -lead, -high, -low
     return Rival(
-        title=row["method"],
-        difference=difference,
+        title=title,
+        difference=lead,
         low=low,
         high=high,
         n_worse=row["worse"],
@@ -206,126 +244,21 @@ def _rival(row: Row) -> Rival:
     )
 
 
-def _listed(names: Sequence[str]) -> str:
-    """In a sentence."""
-    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+def _format_too_few_note(rows: Sequence[Row], confidence: float) -> str:
+    """Explain that all comparisons have too few images, or return an empty string if not."""
+    if any(row["verdict"] != TOO_FEW_IMAGES for row in rows):
+        return ""
+    n_images = max(row["n"] for row in rows)
+    n_clusters = max(row["clusters"] for row in rows)
+    minimum = get_min_sample_size(confidence)
+    if n_clusters == n_images:
+        return f"{n_images} images are too few for a conclusion, which needs at least {minimum}"
+    return (
+        f"{n_clusters} clusters are too few or too unequal for a conclusion, which needs at least "
+        f"{minimum} of equal size"
+    )
 
 
-def round_to_two_digits(count: int) -> int:
-    """To two digits."""
-    return round(count, 2 - len(str(count))) if count >= 100 else count
-
-
-@dataclass(frozen=True, kw_only=True)
-class MethodCost:
-    """A method, or the seeds of one: players that it needs and forwards that it takes, means over
-    images; a `control` asks the model nothing; `name`: its title less what its place tells."""
-
-    title: str
-    name: str
-    fingerprints: Sequence[str]
-    players_needed: float
-    forwards: float
-    is_control: bool
-
-
-@dataclass(frozen=True, kw_only=True)
-class Sufficiency:
-    """Of methods judged alike, those that need the fewest players first, by the `common` images
-    that all of them saw; the `best` of them needs the fewest and knows the model, if one does.
-
-    With `needed` of `of` players, in the order of the `best`, half of its n images or more are
-    decided as they are with all; `where` tells this from what else is judged, `answer` is what the
-    model gives.
-    """
-
-    group_label: str
-    answer_noun: str
-    players_noun: str
-    players_needed: int
-    n_players: int
-    n: int
-    n_common: int
-    methods: Sequence[MethodCost]
-    best: MethodCost
-
-    @property
-    def text(self) -> str:
-        """In a line."""
-        said = f"{self.players_needed} of {self.n_players} {self.players_noun} {'is' if self.players_needed == 1 else 'are'}"
-        return f"{said if self.players_needed else 'An empty picture is'} enough for the model's {self.answer_noun}"
-
-
-def measure_sufficiency(judged: ScoredRows, forwards: Mapping[str, float]) -> list[Sufficiency]:
-    """Wherever players appear in a method's order until the prediction is there; `forwards`: of an
-    image, by fingerprint."""
-    needed_N, players_N = _needed(judged.scan)
-    declared, groups = read_metric_directions(judged.provenance, judged.plugins), []
-    for group in build_comparison_groups(replace(judged, value_N=needed_N)):
-        said, measure = declared.get(group.members[0].fingerprints[0]), str(group.labels["measure"])
-        # judges that take a step a player, most important first
-        steps = not str(group.labels["judge"] or "").startswith("pixel_steps")
-        if group.complete_n.any() and steps and is_most_important_first(measure, "insertion", said):
-            groups.append(group)
-    varying = [
-        c for c in GROUP_LABELS if c in LABEL_HEADINGS and len({g.labels[c] for g in groups}) > 1
-    ]
-    answers = any(made["config"].get("answer") for made in judged.provenance)
-    found = []
-    for group in groups:
-        told = {c: str(group.labels[c]) for c in varying}
-        finders = _finders(group, forwards, list(told.values()))
-        # the one that needs the fewest and knows the model, if one does
-        prices = [(one.is_control, one.players_needed, one.forwards) for one in finders]
-        place = prices.index(min(prices))
-        value_n = np.sort(group.value_nM[:, place])
-        value_n = value_n[np.isfinite(value_n)]
-        made_by = group.members[place].fingerprints
-        mine = [i for i, key in enumerate(judged.keys) if key["fingerprint"] in made_by]
-        grid = str(group.labels["players"]).startswith(("grid", "patch"))
-        one = Sufficiency(
-            group_label=", ".join(f"{LABEL_HEADINGS[c]} {value}" for c, value in told.items()),
-            answer_noun="answer" if answers else "decision",
-            players_noun="patches" if grid else "regions",
-            players_needed=int(value_n[len(value_n) // 2]),
-            n_players=int(np.nanmedian(players_N[np.isin(judged.group_N, mine)])),
-            n=len(value_n),
-            n_common=int(group.complete_n.sum()),
-            methods=sorted(finders, key=lambda one: (one.players_needed, one.forwards)),
-            best=finders[place],
-        )
-        found.append(one)
-    return sorted(found, key=lambda one: -len(one.methods))
-
-
-def _needed(scan: StoredRows) -> tuple[np.ndarray, np.ndarray]:
-    """Of each row the players with which the prediction is there, NaN of other rows, and how many
-    there are; where a search stopped early, the last step shows all that it left."""
-    rows, needed_N = scan.rows, np.full(len(scan), np.nan)
-    other = pc.fill_null(pc.not_equal(rows["target"], rows["prediction"]), False)
-    inserted = pc.equal(rows["objective"].cast(pa.string()), "insertion")
-    mine_N = scan.ok_N & np.asarray(pc.and_not(inserted, other))
-    players_N, numbers = needed_N.copy(), np.flatnonzero(mine_N)
-    for places, table in scan.select(mine_N).read_batches(("flip", "n_players", "order")):
-        flip_n, players_n = to_float_array(table["flip"]), to_float_array(table["n_players"])
-        beyond_n = flip_n > to_float_array(pc.list_value_length(table["order"]))
-        needed_N[numbers[places]] = np.where(beyond_n, players_n, flip_n)
-        players_N[numbers[places]] = players_n
-    return needed_N, players_N
-
-
-def _finders(
-    group: ComparisonGroup, forwards: Mapping[str, float], told: Sequence[str]
-) -> list[MethodCost]:
-    """In the order of the group's methods."""
-    return [
-        MethodCost(
-            title=member.name.title,
-            name=shorten_title(member.name.title, told),
-            fingerprints=member.fingerprints,
-            players_needed=float(group.value_nM[group.complete_n, i].mean()),
-            forwards=float(np.mean([forwards[f] for f in member.fingerprints])),
-            is_control=member.is_control,
-        )
-        for i, member in enumerate(group.members)
-    ]
+def _join_names(names: Sequence[str]) -> str:
+    """Join one or more names as in `a, b and c`."""
+    return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}"

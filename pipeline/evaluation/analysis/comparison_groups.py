@@ -1,9 +1,10 @@
-"""Methods that were judged alike, as a matrix of images and methods, those that differ only in a
-seed as one.
+"""Arrange methods that were evaluated in the same way as a matrix of images and methods.
+
+Only methods that agree in all `GROUP_LABELS` can be compared image by image. A method that ran with
+several seeds takes one column, which holds the mean of its seeds.
 """
 
-import json
-import re
+import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -14,9 +15,9 @@ import numpy as np
 
 from pipeline.components import build_component
 from pipeline.errors import UsageError
+from pipeline.evaluation.analysis.seed_pools import PooledSeeds
 from pipeline.metrics.direction import Directions, get_direction_sign
 from pipeline.report import GroupName
-from pipeline.statistics.attributes import read_metric_directions
 from pipeline.statistics.stored_rows import StoredRows
 from pipeline.studies.titles import GroupKey
 
@@ -30,63 +31,59 @@ GROUP_LABELS = (
     "objective",
     "measure",
 )
-"""Labels in which methods of a group agree."""
+"""The labels in which all methods of a comparison group agree."""
+
+_KeysByMethod = dict[tuple[str, ...], list[int]]
+"""Indices into `ScoredRows.keys`, by the fingerprints of a method. There is one for each seed."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class PooledSeeds:
-    """Fingerprints of the seeds, in the order of groups, and the name of them together."""
+class ScoredRows:
+    """The N rows of a run, each with the value by which methods are compared.
 
-    fingerprints: tuple[str, ...]
-    name: GroupName
+    Attributes:
+        stored_rows: The index of the rows.
+        keys: The labels, objective and fingerprint of each group of rows.
+        names: The display name of each fingerprint.
+        measures: The measure of each group in `keys`.
+        group_N: The index in `keys` of each row.
+        value_N: The value of each row, or NaN.
+        cluster_N: A code for the cluster of each row. Without clusters, it is the image's number.
+        unit_N: The bootstrap unit of each row.
+        pools: The methods that ran with several seeds.
+        directions: The metric's declaration `more_is_better` for each fingerprint.
+        quantity: The name of the column that `value_N` comes from.
+        provenance: The metadata of the run's Parquet files.
+        plugins: The packages whose classes may be imported.
+    """
 
-
-def find_seed_pools(
-    keys: Sequence[GroupKey],
-    named: Mapping[str, GroupName],
-    provenance: Sequence[Mapping[str, Any]],
-) -> list[PooledSeeds]:
-    """Of all groups; `named` and `provenance` as of `studies.names`."""
-    made = {
-        f: entry["config"]["methods"][method]
-        for entry in provenance
-        for method, f in entry.get("fingerprints", {}).items()
-        if method in entry.get("config", {}).get("methods", {})
-    }
-    alike: dict[str, dict[str, Any]] = {}
-    for key in keys:
-        fingerprint = key["fingerprint"]
-        node = made.get(fingerprint)
-        if not isinstance(node, Mapping) or "seed" not in node:
-            continue
-        others = {name: value for name, value in node.items() if name != "seed"}
-        labels = {c: key.get(c) for c in key if c not in ("method", "objective", "fingerprint")}
-        without_seed = json.dumps([others, labels, _variant(named[fingerprint])], sort_keys=True)
-        alike.setdefault(without_seed, {})[fingerprint] = node["seed"]
-    return [
-        PooledSeeds(fingerprints=tuple(seeds), name=_name([named[f] for f in seeds]))
-        for seeds in alike.values()
-        if len(set(seeds.values())) > 1
-    ]
-
-
-def _variant(name: GroupName) -> str:
-    return ", ".join(p for p in name.variant.split(", ") if p and not p.startswith("seed="))
-
-
-def _name(names: Sequence[GroupName]) -> GroupName:
-    stems = dict.fromkeys(re.sub(r"_?\d+$", "", name.method) for name in names)
-    return GroupName(
-        method=f"{' and '.join(stems)} ({len(names)} seeds)",
-        variant=_variant(names[0]),
-        model=names[0].model,
-    )
+    stored_rows: StoredRows
+    keys: Sequence[GroupKey]
+    names: Mapping[str, GroupName]
+    measures: Sequence[str]
+    group_N: np.ndarray
+    value_N: np.ndarray
+    cluster_N: np.ndarray
+    unit_N: np.ndarray
+    pools: Sequence[PooledSeeds]
+    directions: Mapping[str, Directions]
+    quantity: str
+    provenance: Sequence[Mapping[str, Any]]
+    plugins: Sequence[str]
 
 
 @dataclass(frozen=True, kw_only=True)
 class ComparedMethod:
-    """A method of a group, or the seeds of one: `label` is alike wherever the method is judged;
-    `own`: it searched under the masking that judges it now; a `control` asks the model nothing."""
+    """One method in a comparison group.
+
+    Attributes:
+        name: The display name.
+        label: A short name that identifies the same method in other comparison groups.
+        fingerprints: The fingerprint of the method's rows, or one for each of its seeds.
+        own_masking: Whether the method searched under the masking with which it is scored here,
+            which gives it an advantage.
+        is_control: Whether the method does not use the model, as a random order does not.
+    """
 
     name: GroupName
     label: str
@@ -97,9 +94,19 @@ class ComparedMethod:
 
 @dataclass(frozen=True, kw_only=True)
 class ComparisonGroup:
-    """M methods judged alike on n images: the quantity of each (NaN where there is none), where
-    `sign` +1 says that more is better, -1 that less is; `seeds_sd`: the standard deviation of the
-    means of a method's seeds, NaN of one alone."""
+    """The values of M comparable methods on n images.
+
+    Attributes:
+        labels: The values of `GROUP_LABELS`.
+        members: The methods.
+        value_nM: The value of each method on each image. It is NaN if the row failed or is missing.
+        image_n: The number of each image, in ascending order.
+        cluster_n: The cluster code of each image.
+        unit_n: The bootstrap unit of each image.
+        seeds_sd: For each method, the standard deviation of the means of its seeds. It is NaN for a
+            method with one seed.
+        sign: +1 if higher values are better, and -1 if lower values are better.
+    """
 
     labels: Mapping[str, Any]
     members: Sequence[ComparedMethod]
@@ -112,113 +119,165 @@ class ComparisonGroup:
 
     @cached_property
     def complete_n(self) -> np.ndarray:
-        """Images of which every method has a value."""
+        """Whether every method has a value, for each image."""
         return np.asarray(np.isfinite(self.value_nM).all(1))
 
-    def find_method(self, method: str) -> int | None:
-        """Of a method by its title or label."""
-        names = [(m.name.title, m.name.method, m.label) for m in self.members]
-        return next((i for i, name in enumerate(names) if method in name), None)
+    def find_method(self, method: str | None) -> int | None:
+        """Look up a method that the user named.
+
+        Args:
+            method: A title, method name or label, or None.
+
+        Returns:
+            The index of the first matching member, or None if there is none.
+        """
+        for index, member in enumerate(self.members):
+            if method in (member.name.title, member.name.method, member.label):
+                return index
+        return None
 
 
-@dataclass(frozen=True, kw_only=True)
-class ScoredRows:
-    """What these are made of: groups' keys, names by fingerprint, measures; of each of N rows its
-    group, quantity, cluster (its image, unless images are clustered) and unit (see `bootstrap`);
-    `provenance`: how the run's parts say that they were made, by classes of ours or `plugins`."""
+def build_comparison_groups(scored_rows: ScoredRows) -> list[ComparisonGroup]:
+    """Divide the methods of a run into groups that can be compared image by image.
 
-    scan: StoredRows
-    keys: Sequence[GroupKey]
-    names: Mapping[str, GroupName]
-    measures: Sequence[str]
-    group_N: np.ndarray
-    value_N: np.ndarray
-    cluster_N: np.ndarray
-    unit_N: np.ndarray
-    pools: Sequence[PooledSeeds]
-    quantity: str
-    provenance: Sequence[Mapping[str, Any]]
-    plugins: Sequence[str]
+    Args:
+        scored_rows: The rows with their values.
 
-
-def build_comparison_groups(judged: ScoredRows) -> list[ComparisonGroup]:
-    """All of them, in the order in which methods come."""
-    seeds_of = {f: pool.fingerprints for pool in judged.pools for f in pool.fingerprints}
-    declared = read_metric_directions(judged.provenance, judged.plugins)
-    groups: dict[tuple[Any, ...], dict[tuple[str, ...], list[int]]] = {}
-    for i, key in enumerate(judged.keys):
-        labels = dict(key) | {"measure": judged.measures[i]}
-        prints = seeds_of.get(key["fingerprint"], (key["fingerprint"],))
-        members = groups.setdefault(tuple(labels.get(c) for c in GROUP_LABELS), {})
-        members.setdefault(prints, []).append(i)
+    Returns:
+        The comparison groups, in the order in which their first methods occur in the keys.
+    """
+    pool_by_fingerprint = {
+        fingerprint: pool.fingerprints
+        for pool in scored_rows.pools
+        for fingerprint in pool.fingerprints
+    }
+    methods_by_labels: dict[tuple[Any, ...], _KeysByMethod] = {}
+    for index, key in enumerate(scored_rows.keys):
+        all_labels = {**key, "measure": scored_rows.measures[index]}
+        labels = tuple(all_labels.get(column) for column in GROUP_LABELS)
+        fingerprints = pool_by_fingerprint.get(key["fingerprint"], (key["fingerprint"],))
+        methods_by_labels.setdefault(labels, {}).setdefault(fingerprints, []).append(index)
     return [
-        _group(dict(zip(GROUP_LABELS, labels, strict=True)), members, judged, declared)
-        for labels, members in groups.items()
+        _build_group(scored_rows, dict(zip(GROUP_LABELS, labels, strict=True)), keys_by_method)
+        for labels, keys_by_method in methods_by_labels.items()
     ]
 
 
-def _group(
-    labels: Mapping[str, Any],
-    groups: Mapping[tuple[str, ...], list[int]],
-    judged: ScoredRows,
-    declared: Mapping[str, Directions],
+def _build_group(
+    scored_rows: ScoredRows, labels: Mapping[str, Any], keys_by_method: _KeysByMethod
 ) -> ComparisonGroup:
-    scan, pools = judged.scan, {pool.fingerprints: pool.name for pool in judged.pools}
-    said = declared.get(next(iter(groups))[0])
-    valued = set(judged.group_N[scan.ok_N & np.isfinite(judged.value_N)].tolist())
-    # one that failed on every image would leave no image on which all can be compared
-    groups = {prints: mine for prints, mine in groups.items() if valued & {*mine}} or groups
-    mine_N = np.isin(judged.group_N, [i for every in groups.values() for i in every])
-    image_n, first = np.unique(scan.image_N[mine_N], return_index=True)
-    members, columns, spreads = [], [], []
-    for prints, every in groups.items():
-        key = judged.keys[every[0]]
-        searches, control = _kind(key["fingerprint"], judged)
-        members.append(
-            ComparedMethod(
-                name=pools.get(prints, judged.names[key["fingerprint"]]),
-                label=str(pools[prints].method if prints in pools else key["method"]),
-                fingerprints=prints,
-                own_masking=searches and key.get("masking") == labels["curve_masking"],
-                is_control=control,
-            )
-        )
-        seeds = []
-        for i in every:  # the quantity by image, NaN where it failed
-            good_N, value_n = (judged.group_N == i) & scan.ok_N, np.full(len(image_n), np.nan)
-            value_n[np.searchsorted(image_n, scan.image_N[good_N])] = judged.value_N[good_N]
-            seeds.append(value_n)
-        columns.append(np.mean(seeds, axis=0))
-        means = [float(np.nanmean(seed)) if np.isfinite(seed).any() else np.nan for seed in seeds]
-        spreads.append(float(np.std(means, ddof=1)) if len(means) > 1 else float("nan"))
-    known = [m.label for m in members]
-    members = [m if known.count(m.label) == 1 else replace(m, label=m.name.title) for m in members]
+    """Build the matrix of values for the methods that share these labels."""
+    first_fingerprint = next(iter(keys_by_method))[0]
+    directions = scored_rows.directions.get(first_fingerprint)
+    keys_by_method = _drop_methods_without_values(scored_rows, keys_by_method)
+    all_key_indices = [index for indices in keys_by_method.values() for index in indices]
+    in_group_N = np.isin(scored_rows.group_N, all_key_indices)
+    image_n, first_rows = np.unique(scored_rows.stored_rows.image_N[in_group_N], return_index=True)
+
+    members = []
+    value_columns = []
+    seeds_sd = []
+    for fingerprints, key_indices in keys_by_method.items():
+        members.append(_build_member(scored_rows, fingerprints, scored_rows.keys[key_indices[0]]))
+        values_by_seed = [_get_image_values(scored_rows, index, image_n) for index in key_indices]
+        value_columns.append(np.mean(values_by_seed, axis=0))
+        seeds_sd.append(_compute_seed_deviation(values_by_seed))
     return ComparisonGroup(
         labels=labels,
-        members=members,
-        value_nM=np.stack(columns, 1),
+        members=_make_labels_unique(members),
+        value_nM=np.stack(value_columns, 1),
         image_n=image_n,
-        cluster_n=judged.cluster_N[mine_N][first],
-        unit_n=judged.unit_N[mine_N][first],
-        seeds_sd=spreads,
+        cluster_n=scored_rows.cluster_N[in_group_N][first_rows],
+        unit_n=scored_rows.unit_N[in_group_N][first_rows],
+        seeds_sd=seeds_sd,
         sign=get_direction_sign(
-            str(labels["measure"]), str(labels["objective"]), said, judged.quantity
+            str(labels["measure"]), str(labels["objective"]), directions, scored_rows.quantity
         ),
     )
 
 
-def _kind(fingerprint: str, judged: ScoredRows) -> tuple[bool, bool]:
-    """Whether the method that made rows searches, and whether it asks the model nothing, whatever
-    the players."""
-    entry: Mapping[str, Any] = {}
-    for made in judged.provenance:
-        entry = made if fingerprint in made.get("fingerprints", {}).values() else entry
-    prints, searches, nothing = entry.get("fingerprints", {}), False, False
-    name = next((method for method, print_ in prints.items() if print_ == fingerprint), None)
-    with suppress(UsageError, AttributeError):  # of a class that is there no more
-        method = build_component(
-            entry.get("config", {}).get("methods", {}).get(name), allowed=judged.plugins
-        )
+def _drop_methods_without_values(
+    scored_rows: ScoredRows, keys_by_method: _KeysByMethod
+) -> _KeysByMethod:
+    """Drop the methods that failed on every image, unless all methods did.
+
+    Such a method would leave no image on which all methods can be compared.
+    """
+    has_value_N = scored_rows.stored_rows.ok_N & np.isfinite(scored_rows.value_N)
+    keys_with_values = set(scored_rows.group_N[has_value_N].tolist())
+    remaining = {
+        fingerprints: key_indices
+        for fingerprints, key_indices in keys_by_method.items()
+        if not keys_with_values.isdisjoint(key_indices)
+    }
+    return remaining or keys_by_method
+
+
+def _build_member(
+    scored_rows: ScoredRows, fingerprints: tuple[str, ...], key: GroupKey
+) -> ComparedMethod:
+    """Describe a method or a pool of seeds. `key` belongs to its first seed."""
+    name = scored_rows.names[key["fingerprint"]]
+    label = key["method"]
+    for pool in scored_rows.pools:
+        if pool.fingerprints == fingerprints:
+            name = pool.name
+            label = pool.name.method
+    searches, is_control = _inspect_method(scored_rows, key["fingerprint"])
+    return ComparedMethod(
+        name=name,
+        label=str(label),
+        fingerprints=fingerprints,
+        own_masking=searches and key.get("masking") == key.get("curve_masking"),
+        is_control=is_control,
+    )
+
+
+def _inspect_method(scored_rows: ScoredRows, fingerprint: str) -> tuple[bool, bool]:
+    """Return whether the method behind a fingerprint is a search, and whether it is a control."""
+    searches = False
+    is_control = False
+    with suppress(UsageError, AttributeError):  # The method's class may no longer exist.
+        method_settings = _find_method_settings(scored_rows.provenance, fingerprint)
+        method = build_component(method_settings, allowed=scored_rows.plugins)
         searches = bool(getattr(method, "searches", False))
-        nothing = method.most_forwards(2) == 0
-    return searches, nothing
+        is_control = method.most_forwards(2) == 0
+    return searches, is_control
+
+
+def _find_method_settings(provenance: Sequence[Mapping[str, Any]], fingerprint: str) -> Any:
+    """Return the method settings from the last metadata with this fingerprint, or None."""
+    for metadata in reversed(provenance):
+        for name, method_fingerprint in metadata.get("fingerprints", {}).items():
+            if method_fingerprint == fingerprint:
+                return metadata.get("config", {}).get("methods", {}).get(name)
+    return None
+
+
+def _get_image_values(scored_rows: ScoredRows, key_index: int, image_n: np.ndarray) -> np.ndarray:
+    """Return one group's value on each of these images, or NaN where it has no successful row."""
+    stored_rows = scored_rows.stored_rows
+    ok_N = (scored_rows.group_N == key_index) & stored_rows.ok_N
+    value_n = np.full(len(image_n), np.nan)
+    value_n[np.searchsorted(image_n, stored_rows.image_N[ok_N])] = scored_rows.value_N[ok_N]
+    return value_n
+
+
+def _compute_seed_deviation(values_by_seed: Sequence[np.ndarray]) -> float:
+    """Return the standard deviation of the seeds' means over images, or NaN for a single seed."""
+    if len(values_by_seed) < 2:
+        return math.nan
+    means = [
+        float(np.nanmean(value_n)) if np.isfinite(value_n).any() else math.nan
+        for value_n in values_by_seed
+    ]
+    return float(np.std(means, ddof=1))
+
+
+def _make_labels_unique(members: Sequence[ComparedMethod]) -> list[ComparedMethod]:
+    """Use the full title as the label of members whose short labels are equal."""
+    labels = [member.label for member in members]
+    return [
+        member if labels.count(member.label) == 1 else replace(member, label=member.name.title)
+        for member in members
+    ]

@@ -1,4 +1,4 @@
-"""Compare methods image by image: differences, ranks, agreement of judges."""
+"""Compare methods image by image. docs/statistics.md explains the columns of the results."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -9,41 +9,50 @@ import numpy as np
 
 from pipeline.components import suggest_names
 from pipeline.errors import UsageError
+from pipeline.evaluation.analysis.agreement import iter_agreement_rows
 from pipeline.evaluation.analysis.comparison_groups import (
-    GROUP_LABELS,
+    ComparedMethod,
     ComparisonGroup,
     ScoredRows,
     build_comparison_groups,
 )
-from pipeline.statistics import attributes
-from pipeline.statistics.attributes import get_difference_range, get_value_range
+from pipeline.statistics.attributes import read_attribute
 from pipeline.statistics.certainty import (
     Conclusion,
+    Estimate,
     compute_probability_above,
     draw_conclusions,
     estimate_mean,
 )
-from pipeline.statistics.paired import compare_paired, estimate_more_images, estimate_two_phase_mean
-from pipeline.statistics.standings import (
-    Standings,
-    compute_kendall_tau,
-    compute_krippendorff_alpha,
-    compute_performance_profile,
-    compute_standings,
-    rank_methods,
-)
+from pipeline.statistics.paired import compare_paired, estimate_more_images
+from pipeline.statistics.standings import Standings, compute_performance_profile, compute_standings
+from pipeline.statistics.two_phase import estimate_two_phase_mean
+from pipeline.statistics.value_ranges import get_difference_range, get_value_range
+from pipeline.studies import AggregationOptions
 
 Row = dict[str, Any]
-THRESHOLDS = 41
-LEAST = 3
-"""Images from which two methods are compared."""
-NOT_TOLD_APART, TOO_FEW_IMAGES = "not told apart", "too few images"
-"""What is said of two methods besides that one is better, or worse."""
+
+PROFILE_THRESHOLDS = 41
+MIN_COMMON_IMAGES = 3
+"""Two methods are only compared if both have a value on at least this many images."""
+NOT_TOLD_APART = "not told apart"
+TOO_FEW_IMAGES = "too few images"
+"""The column `verdict` holds `better`, `worse`, `NOT_TOLD_APART` or `TOO_FEW_IMAGES`."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Comparisons:
-    """Rows of <out>/<name>.parquet by name; docs/statistics.md explains their columns."""
+    """The results of comparing methods. Each field holds the rows of `<out>/<field>.parquet`.
+
+    Attributes:
+        comparisons: Each method against the best method, and against the option `against`.
+        standings: Each method's mean, expected rank and probability of being the best.
+        ranks: The probability of each rank for each method.
+        profiles: The fraction of images above each threshold for each method.
+        agreement: The agreement of images and of metrics on the ranking of the methods.
+        two_phase: The estimates for the options `cheap` and `exact`.
+        by_attribute: Each method's mean for each value of the attribute `by`.
+    """
 
     comparisons: list[Row] = field(default_factory=list)
     standings: list[Row] = field(default_factory=list)
@@ -54,289 +63,307 @@ class Comparisons:
     by_attribute: list[Row] = field(default_factory=list)
 
 
-def compare_methods(judged: ScoredRows, settings: Mapping[str, Any]) -> Comparisons:
-    """Within every group. Raises UsageError for a method that none has."""
-    groups, tables = build_comparison_groups(judged), Comparisons()
-    for name in ("against", "cheap", "exact"):
-        method = settings[name]
-        if method is not None and all(group.find_method(method) is None for group in groups):
-            known = [m.label for group in groups for m in group.members]
-            raise UsageError(f"{name}={method}: no such method; {suggest_names(method, known)}")
+def compare_methods(scored_rows: ScoredRows, options: AggregationOptions) -> Comparisons:
+    """Compare the methods within every comparison group of a run.
+
+    Args:
+        scored_rows: The rows with the values to compare.
+        options: The options of the aggregation.
+
+    Returns:
+        The results of all groups together.
+
+    Raises:
+        UsageError: If `against`, `cheap` or `exact` names a method that the run does not have.
+    """
+    groups = build_comparison_groups(scored_rows)
+    _check_method_exists("against", options.against, groups)
+    _check_method_exists("cheap", options.cheap, groups)
+    _check_method_exists("exact", options.exact, groups)
+    results = Comparisons()
     for group in groups:
-        for name, rows in vars(compare_within_group(group, settings)).items():
-            getattr(tables, name).extend(rows)
-    tables.agreement.extend(_agreement(groups))
-    if settings["by"] is not None:
-        tables.by_attribute.extend(_by_attribute(judged, settings["by"], settings["confidence"]))
-    return tables
+        for name, rows in vars(compare_within_group(group, options)).items():
+            getattr(results, name).extend(rows)
+    results.agreement.extend(iter_agreement_rows(groups))
+    if options.by is not None:
+        rows = _iter_attribute_rows(scored_rows, options.by, options.confidence)
+        results.by_attribute.extend(rows)
+    return results
 
 
-def compare_within_group(group: ComparisonGroup, settings: Mapping[str, Any]) -> Comparisons:
-    """All that is said within one group."""
-    tables, whole_n, stand = Comparisons(), group.complete_n, None
-    labels = dict(group.labels) | {"subset": settings["subset"], "quantity": settings["quantity"]}
-    if whole_n.any():
-        stand = compute_standings(
-            group.sign * group.value_nM[whole_n],
-            group.unit_n[whole_n],
-            resamples=settings["resamples"],
-            seed=settings["seed"],
+def compare_within_group(group: ComparisonGroup, options: AggregationOptions) -> Comparisons:
+    """Rank the methods of one group, and test their differences.
+
+    Args:
+        group: The values of the comparable methods.
+        options: The options of the aggregation.
+
+    Returns:
+        The group's results. The fields `agreement` and `by_attribute` stay empty.
+    """
+    results = Comparisons()
+    labels = {**group.labels, "subset": options.subset, "quantity": options.quantity}
+    best = None
+    if group.complete_n.any():
+        standings = compute_standings(
+            group.sign * group.value_nM[group.complete_n],
+            group.unit_n[group.complete_n],
+            resamples=options.resamples,
+            seed=options.seed,
         )
-        _stand(tables, labels, group, stand)
-    best = None if stand is None else int(stand.mean_M.argmax())
-    verdicts = _pairs(group, best, settings)
-    asked = group.find_method(settings["against"] or "")
-    for reference, chosen in ((best, True), (asked, False)):
-        if reference is not None and len(group.members) > 1:
-            rows = _versus(labels, group, verdicts, reference, settings, chosen=chosen)
-            tables.comparisons.extend(rows)
-    tables.profiles.extend(_profiles(labels, group))
-    tables.two_phase.extend(_two_phase(labels, group, settings))
-    return tables
+        best = int(standings.mean_M.argmax())
+        _add_standings(results, labels, group, standings)
 
-
-def _pairs(
-    group: ComparisonGroup, best: int | None, settings: Mapping[str, Any]
-) -> dict[tuple[int, int], Conclusion]:
-    """What is said of the first of two methods less the second, of every pair that has images."""
-    within = get_difference_range(
-        get_value_range(str(group.labels["measure"]), settings["quantity"])
-    )
-    differences = {}
-    for i, j in combinations(range(len(group.members)), 2):
-        difference_n = group.value_nM[:, i] - group.value_nM[:, j]
-        both_n = np.isfinite(difference_n)
-        if both_n.sum() >= LEAST:
-            differences[i, j] = estimate_mean(
-                difference_n[both_n], group.cluster_n[both_n], within=within
+    conclusions = _test_all_pairs(group, best, options)
+    for reference, is_best in ((best, True), (group.find_method(options.against), False)):
+        for method in range(len(group.members)):
+            if reference is None or (method, reference) not in conclusions:
+                continue
+            row = _compare_with_reference(
+                group, method, reference, conclusions[method, reference], options, is_best=is_best
             )
-    of_best = [place for place, pair in enumerate(differences) if best in pair]
-    of_best = of_best if len(of_best) == len(group.members) - 1 else []
-    known = [member.is_control for member in group.members]
-    verdicts = draw_conclusions(
+            results.comparisons.append(labels | row)
+
+    results.profiles.extend(labels | row for row in _iter_profile_rows(group))
+    if two_phase_row := _estimate_two_phase(group, options):
+        results.two_phase.append(labels | two_phase_row)
+    return results
+
+
+def _check_method_exists(
+    setting: str, method: str | None, groups: Sequence[ComparisonGroup]
+) -> None:
+    """Raise UsageError if a setting names a method that is in no comparison group."""
+    if method is None or any(group.find_method(method) is not None for group in groups):
+        return
+    labels = [member.label for group in groups for member in group.members]
+    raise UsageError(
+        f"{setting}={method}: The run has no such method. {suggest_names(method, labels)}"
+    )
+
+
+def _get_differences(
+    group: ComparisonGroup, first: int, second: int
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return `first` minus `second` on the images that both have, and those images' clusters."""
+    difference_n = group.value_nM[:, first] - group.value_nM[:, second]
+    is_common_n = np.isfinite(difference_n)
+    return difference_n[is_common_n], group.cluster_n[is_common_n]
+
+
+def _test_all_pairs(
+    group: ComparisonGroup, best: int | None, options: AggregationOptions
+) -> dict[tuple[int, int], Conclusion]:
+    """Test method i minus method j, for every pair (i, j) with enough images in common."""
+    value_range = get_value_range(str(group.labels["measure"]), options.quantity)
+    within = get_difference_range(value_range)
+    differences = {}
+    for pair in combinations(range(len(group.members)), 2):
+        difference_n, cluster_n = _get_differences(group, *pair)
+        if len(difference_n) >= MIN_COMMON_IMAGES:
+            differences[pair] = estimate_mean(difference_n, cluster_n, within=within)
+
+    best_pairs = [index for index, pair in enumerate(differences) if best in pair]
+    if len(best_pairs) != len(group.members) - 1:
+        best_pairs = []  # The leader can only be called the best if it meets every other method.
+    control_pairs = [
+        index
+        for index, (first, second) in enumerate(differences)
+        if group.members[first].is_control != group.members[second].is_control
+    ]
+    conclusions = draw_conclusions(
         list(differences.values()),
-        confidence=settings["confidence"],
-        best=of_best,
-        controls=[place for place, (i, j) in enumerate(differences) if known[i] != known[j]],
+        confidence=options.confidence,
+        best=best_pairs,
+        controls=control_pairs,
     )
-    by_pair = dict(zip(differences, verdicts, strict=True))
-    return by_pair | {(j, i): verdict.reverse() for (i, j), verdict in by_pair.items()}
+    by_pair = {}
+    for (first, second), conclusion in zip(differences, conclusions, strict=True):
+        by_pair[first, second] = conclusion
+        by_pair[second, first] = conclusion.reverse()
+    return by_pair
 
 
-def _versus(
-    labels: Row,
+def _compare_with_reference(
     group: ComparisonGroup,
-    verdicts: Mapping[tuple[int, int], Conclusion],
+    method: int,
     reference: int,
-    settings: Mapping[str, Any],
+    conclusion: Conclusion,
+    options: AggregationOptions,
     *,
-    chosen: bool,
-) -> list[Row]:
-    """Each method against the reference, which is the best one, `chosen` by the images, or the one
-    that is asked for."""
-    members, confidence = group.members, settings["confidence"]
-    rows = []
-    for i, member in enumerate(members):
-        if (verdict := verdicts.get((i, reference))) is None:
-            continue
-        difference_n = group.value_nM[:, i] - group.value_nM[:, reference]
-        both_n = np.isfinite(difference_n)
-        pair = compare_paired(difference_n[both_n], group.cluster_n[both_n], confidence=confidence)
-        # that the first is higher, and that it is so, or lower, by more than the margin
-        higher = compute_probability_above(pair.mean, 0.0, verdict.correction_factor)
-        above = compute_probability_above(pair.mean, settings["margin"], verdict.correction_factor)
-        below = 1 - compute_probability_above(
-            pair.mean, -settings["margin"], verdict.correction_factor
-        )
-        up, improved = group.sign > 0, pair.improvement.mean
-        rows.append(
-            labels
-            | {
-                "method": member.name.title,
-                "label": member.label,
-                "fingerprint": member.fingerprints[0],
-                "seeds": len(member.fingerprints),
-                "against": members[reference].name.title,
-                "against_fingerprint": members[reference].fingerprints[0],
-                "chosen": chosen,
-                "own_masking": member.own_masking,
-                "against_own_masking": members[reference].own_masking,
-                "more_is_better": group.sign > 0,
-                "n": pair.mean.n,
-                "clusters": pair.mean.clusters,
-                "design_effect": pair.mean.design_effect,
-                "verdict": _word(group.sign, verdict),
-                "difference": pair.mean.mean,
-                "difference_low": verdict.low,
-                "difference_high": verdict.high,
-                "better": pair.above if up else pair.below,
-                "worse": pair.below if up else pair.above,
-                "equal": pair.equal,
-                "improvement": improved if up else 1 - improved,
-                "p": pair.p,
-                "rank_biserial": pair.rank_biserial,
-                "cohens_dz": pair.cohens_dz,
-                "probability_better": higher if up else 1 - higher,
-                "margin": settings["margin"],
-                "probability_better_by_margin": above if up else below,
-                "probability_worse_by_margin": below if up else above,
-                "detectable": pair.detectable,
-                "more_images": 0
-                if verdict.is_significant
-                else estimate_more_images(
-                    pair.mean, 1 - (1 - confidence) / verdict.correction_factor
-                ),
-                "p_holm": verdict.p,
-            }
-        )
-    return rows
+    is_best: bool,
+) -> Row:
+    """Return the columns of comparisons.parquet for one method and one reference.
+
+    `is_best` is True if the data chose the reference, and False if the option `against` did.
+    """
+    member = group.members[method]
+    reference_member = group.members[reference]
+    difference_n, cluster_n = _get_differences(group, method, reference)
+    paired = compare_paired(difference_n, cluster_n, confidence=options.confidence)
+    factor = conclusion.correction_factor
+    p_higher = compute_probability_above(paired.mean, 0.0, factor)
+    p_above_margin = compute_probability_above(paired.mean, options.margin, factor)
+    p_below_margin = 1 - compute_probability_above(paired.mean, -options.margin, factor)
+    more_is_better = group.sign > 0
+    return {
+        **_get_member_columns(member),
+        "fingerprint": member.fingerprints[0],
+        "seeds": len(member.fingerprints),
+        "against": reference_member.name.title,
+        "against_fingerprint": reference_member.fingerprints[0],
+        "chosen": is_best,
+        "own_masking": member.own_masking,
+        "against_own_masking": reference_member.own_masking,
+        "more_is_better": more_is_better,
+        "n": paired.mean.n,
+        "clusters": paired.mean.clusters,
+        "design_effect": paired.mean.design_effect,
+        "verdict": _format_verdict(conclusion, more_is_better),
+        "difference": paired.mean.mean,
+        "difference_low": conclusion.low,
+        "difference_high": conclusion.high,
+        "better": paired.above if more_is_better else paired.below,
+        "worse": paired.below if more_is_better else paired.above,
+        "equal": paired.equal,
+        "improvement": paired.improvement.mean if more_is_better else 1 - paired.improvement.mean,
+        "p": paired.p,
+        "rank_biserial": paired.rank_biserial,
+        "cohens_dz": paired.cohens_dz,
+        "probability_better": p_higher if more_is_better else 1 - p_higher,
+        "margin": options.margin,
+        "probability_better_by_margin": p_above_margin if more_is_better else p_below_margin,
+        "probability_worse_by_margin": p_below_margin if more_is_better else p_above_margin,
+        "detectable": paired.detectable,
+        "more_images": _estimate_images_to_decide(paired.mean, conclusion, options.confidence),
+        "p_holm": conclusion.p,
+    }
 
 
-def _word(sign: int, verdict: Conclusion) -> str:
-    if not verdict.is_significant:
-        return TOO_FEW_IMAGES if verdict.outcome == "few" else NOT_TOLD_APART
-    return "better" if (verdict.outcome == "above") == (sign > 0) else "worse"
+def _estimate_images_to_decide(
+    difference: Estimate, conclusion: Conclusion, confidence: float
+) -> int | None:
+    """Return how many more images would make a difference significant after the correction."""
+    if conclusion.is_significant:
+        return 0
+    return estimate_more_images(difference, 1 - (1 - confidence) / conclusion.correction_factor)
 
 
-def _stand(tables: Comparisons, labels: Row, group: ComparisonGroup, stand: Standings) -> None:
-    ranks_MP, best_M = stand.ranks_MP, stand.best_M
-    for i, member in enumerate(group.members):
-        spread = ranks_MP[i].cumsum()
-        named = labels | {"method": member.name.title, "label": member.label}
-        tables.standings.append(
-            named
-            | {
-                "fingerprint": member.fingerprints[0],
-                "seeds": len(member.fingerprints),
-                "own_masking": member.own_masking,
-                "more_is_better": group.sign > 0,
-                "n": int(group.complete_n.sum()),
-                "mean": float(group.sign * stand.mean_M[i]),
-                "probability_best": float(best_M[i]),
-                "rank": float(ranks_MP[i] @ np.arange(1, len(ranks_MP) + 1)),
-                "rank_low": int(np.searchsorted(spread, 0.025)) + 1,
-                "rank_high": int(min(np.searchsorted(spread, 0.975), len(spread) - 1)) + 1,
-                "seeds_sd": group.seeds_sd[i],
-            }
-        )
-        for place, probability in enumerate(ranks_MP[i].tolist()):
-            tables.ranks.append(named | {"rank": place + 1, "probability": probability})
+def _format_verdict(conclusion: Conclusion, more_is_better: bool) -> str:
+    """Return the value of the column `verdict` for a method minus its reference."""
+    if not conclusion.is_significant:
+        return TOO_FEW_IMAGES if conclusion.outcome == "few" else NOT_TOLD_APART
+    return "better" if (conclusion.outcome == "above") == more_is_better else "worse"
 
 
-def _profiles(labels: Row, group: ComparisonGroup) -> Iterator[Row]:
-    finite = group.value_nM[np.isfinite(group.value_nM)]
-    if not len(finite):
+def _get_member_columns(member: ComparedMethod) -> Row:
+    """Return the columns that name a method in all result files."""
+    return {"method": member.name.title, "label": member.label}
+
+
+def _add_standings(
+    results: Comparisons, labels: Mapping[str, Any], group: ComparisonGroup, standings: Standings
+) -> None:
+    """Append the rows of standings.parquet and ranks.parquet for one group to `results`."""
+    ranks_MP = standings.ranks_MP
+    best_M = standings.best_M
+    n_methods = len(group.members)
+    for index, member in enumerate(group.members):
+        cumulative_P = ranks_MP[index].cumsum()
+        member_columns = {**labels, **_get_member_columns(member)}
+        standing = {
+            "fingerprint": member.fingerprints[0],
+            "seeds": len(member.fingerprints),
+            "own_masking": member.own_masking,
+            "more_is_better": group.sign > 0,
+            "n": int(group.complete_n.sum()),
+            "mean": float(group.sign * standings.mean_M[index]),
+            "probability_best": float(best_M[index]),
+            "rank": float(ranks_MP[index] @ np.arange(1, n_methods + 1)),
+            "rank_low": int(np.searchsorted(cumulative_P, 0.025)) + 1,
+            "rank_high": min(int(np.searchsorted(cumulative_P, 0.975)) + 1, n_methods),
+            "seeds_sd": group.seeds_sd[index],
+        }
+        results.standings.append(member_columns | standing)
+        for rank, probability in enumerate(ranks_MP[index].tolist(), start=1):
+            results.ranks.append(member_columns | {"rank": rank, "probability": probability})
+
+
+def _iter_profile_rows(group: ComparisonGroup) -> Iterator[Row]:
+    """Yield each method's performance profile, on thresholds that span all values of the group."""
+    finite_values = group.value_nM[np.isfinite(group.value_nM)]
+    if not len(finite_values):
         return
-    at_T = np.linspace(finite.min(), finite.max(), THRESHOLDS)
-    for i, member in enumerate(group.members):
-        value_n = group.value_nM[:, i]
-        share_T = compute_performance_profile(value_n[np.isfinite(value_n)], at_T)
-        for threshold, share in zip(at_T.tolist(), share_T.tolist(), strict=True):
-            named = labels | {"method": member.name.title, "label": member.label}
-            yield named | {"threshold": threshold, "share_above": share}
+    thresholds_T = np.linspace(finite_values.min(), finite_values.max(), PROFILE_THRESHOLDS)
+    for index, member in enumerate(group.members):
+        value_n = group.value_nM[:, index]
+        fractions_T = compute_performance_profile(value_n[np.isfinite(value_n)], thresholds_T)
+        for threshold, fraction in zip(thresholds_T.tolist(), fractions_T.tolist(), strict=True):
+            yield _get_member_columns(member) | {"threshold": threshold, "share_above": fraction}
 
 
-def _two_phase(labels: Row, group: ComparisonGroup, settings: Mapping[str, Any]) -> Iterator[Row]:
-    """What `exact` would say of all images on which `cheap` ran; less `against`, where given."""
-    cheap, exact = (group.find_method(settings[name] or "") for name in ("cheap", "exact"))
+def _estimate_two_phase(group: ComparisonGroup, options: AggregationOptions) -> Row | None:
+    """Estimate the mean of `exact` on all images of `cheap`, minus `against` if that is set.
+
+    The result is None if the group lacks one of the two methods, or they share too few images.
+    """
+    cheap = group.find_method(options.cheap)
+    exact = group.find_method(options.exact)
     if cheap is None or exact is None:
-        return
-    reference = group.find_method(settings["against"] or "")
-    within = get_value_range(str(group.labels["measure"]), settings["quantity"])
-    less_n = 0.0 if reference is None else group.value_nM[:, reference]
-    exact_n, cheap_n = (group.value_nM[:, i] - less_n for i in (exact, cheap))
-    known_n = np.isfinite(cheap_n)
-    both_n = known_n & np.isfinite(exact_n)
-    if both_n.sum() < LEAST:
-        return
-    estimated = estimate_two_phase_mean(
-        exact_n[both_n],
-        cheap_n[both_n],
-        cheap_n[known_n & ~both_n],
-        confidence=settings["confidence"],
-        within=within if reference is None else get_difference_range(within),
+        return None
+    exact_n = group.value_nM[:, exact]
+    cheap_n = group.value_nM[:, cheap]
+    within = get_value_range(str(group.labels["measure"]), options.quantity)
+    reference = group.find_method(options.against)
+    if reference is not None:
+        exact_n = exact_n - group.value_nM[:, reference]
+        cheap_n = cheap_n - group.value_nM[:, reference]
+        within = get_difference_range(within)
+
+    has_cheap_n = np.isfinite(cheap_n)
+    has_both_n = has_cheap_n & np.isfinite(exact_n)
+    if has_both_n.sum() < MIN_COMMON_IMAGES:
+        return None
+    estimate = estimate_two_phase_mean(
+        exact_n[has_both_n],
+        cheap_n[has_both_n],
+        cheap_n[has_cheap_n & ~has_both_n],
+        confidence=options.confidence,
+        within=within,
     )
-    yield labels | {
+    return {
         "exact": group.members[exact].name.title,
         "cheap": group.members[cheap].name.title,
         "against": None if reference is None else group.members[reference].name.title,
-        **vars(estimated),
+        **vars(estimate),
     }
 
 
-def _agreement(groups: Sequence[ComparisonGroup]) -> Iterator[Row]:
-    """Of images within a group; of groups that differ in how they judge."""
-    families: dict[tuple[Any, ...], list[ComparisonGroup]] = {}
-    shared = [c for c in GROUP_LABELS if c not in ("curve_masking", "judge", "measure")]
-    for group in groups:
-        families.setdefault(tuple(group.labels[c] for c in shared), []).append(group)
-        rank_nM = rank_methods(group.sign * group.value_nM[group.complete_n])
-        yield {
-            **{c: group.labels[c] for c in shared},
-            "of": "images",
-            "one": _judging(group),
-            "other": None,
-            "methods": len(group.members),
-            "n": len(rank_nM),
-            "tau": None,
-            "alpha": compute_krippendorff_alpha(rank_nM)
-            if len(group.members) > 1
-            else float("nan"),
-        }
-    for labels, judgings in families.items():
-        for judging, other in combinations(judgings, 2):
-            yield dict(zip(shared, labels, strict=True)) | _between(judging, other)
-
-
-def _between(judging: ComparisonGroup, other: ComparisonGroup) -> Row:
-    """Tau of the rankings of methods that both judge, by their means over the images that both saw,
-    and alpha of the ranks that methods have on these images."""
-    labels = [m.label for m in judging.members if m.label in [o.label for o in other.members]]
-    images = np.intersect1d(judging.image_n[judging.complete_n], other.image_n[other.complete_n])
-    values = []
-    for group in (judging, other):
-        columns = [[m.label for m in group.members].index(label) for label in labels]
-        rows = np.searchsorted(group.image_n, images)
-        values.append(group.sign * group.value_nM[rows][:, columns])
-    there = len(labels) > 1 and len(images) > 0
-    return {
-        "of": "judgings",
-        "one": _judging(judging),
-        "other": _judging(other),
-        "methods": len(labels),
-        "n": len(images),
-        "tau": compute_kendall_tau(*(v.mean(0) for v in values)) if there else float("nan"),
-        "alpha": compute_krippendorff_alpha(np.stack([rank_methods(v).ravel() for v in values]))
-        if there
-        else float("nan"),
-    }
-
-
-def _judging(group: ComparisonGroup) -> str:
-    return ", ".join(str(group.labels[c]) for c in ("curve_masking", "judge", "measure"))
-
-
-def _by_attribute(judged: ScoredRows, attribute: str, confidence: float) -> Iterator[Row]:
-    """Mean of each group by the value of an attribute, with its interval."""
-    scan = judged.scan
-    values = attributes.read_attribute(scan.run, scan.rows, attribute, "by", judged.plugins)
-    value_N = np.array([None if v is None else str(v) for v in values], dtype=object)
-    for i, key in enumerate(judged.keys):
-        mine_N = (judged.group_N == i) & scan.ok_N & np.isfinite(judged.value_N)
-        for value in sorted({v for v in value_N[mine_N] if v is not None}):
-            some_N = mine_N & (value_N == value)
-            mean = estimate_mean(
-                judged.value_N[some_N],
-                judged.cluster_N[some_N],
+def _iter_attribute_rows(
+    scored_rows: ScoredRows, attribute: str, confidence: float
+) -> Iterator[Row]:
+    """Yield the mean and interval of each group of rows for each value of an image attribute."""
+    stored_rows = scored_rows.stored_rows
+    values = read_attribute(stored_rows.run, stored_rows.rows, attribute, "by", scored_rows.plugins)
+    attribute_N = np.array([None if value is None else str(value) for value in values], object)
+    has_value_N = stored_rows.ok_N & np.isfinite(scored_rows.value_N)
+    for index, key in enumerate(scored_rows.keys):
+        in_group_N = (scored_rows.group_N == index) & has_value_N
+        for attribute_value in sorted(set(attribute_N[in_group_N]) - {None}):
+            selected_N = in_group_N & (attribute_N == attribute_value)
+            estimate = estimate_mean(
+                scored_rows.value_N[selected_N],
+                scored_rows.cluster_N[selected_N],
                 confidence=confidence,
-                within=get_value_range(judged.measures[i], judged.quantity),
+                within=get_value_range(scored_rows.measures[index], scored_rows.quantity),
             )
-            yield dict(key) | {
-                "title": judged.names[key["fingerprint"]].title,
+            yield {
+                **key,
+                "title": scored_rows.names[key["fingerprint"]].title,
                 "attribute": attribute,
-                "is": value,
-                "n": mean.n,
-                "value": mean.mean,
-                "value_low": mean.low,
-                "value_high": mean.high,
+                "is": attribute_value,
+                "n": estimate.n,
+                "value": estimate.mean,
+                "value_low": estimate.low,
+                "value_high": estimate.high,
             }

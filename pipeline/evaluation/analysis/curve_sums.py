@@ -1,254 +1,212 @@
-"""All curves of a run, read off and summed up in one pass and in constant memory.
+"""Accumulate bootstrap sums of all curves of a run, in constant memory.
 
-Curves of different x are read at common fractions of the pixels. Besides:
-
-- average highest confidence, the highest probability of the target within a budget of area: of
-  mistakes, explained for their true class, how far a region can bring the model back to it
-  (submodular subset selection, ICLR 2024, Table 2; there, images without a step inside the budget
-  are left out, here they count);
-- the least share of an image whose removal changes the answer, and whether a tenth is enough: of a
-  mistake, such as an object or a word that is not there, how little has to go to correct it (EAGLE,
-  CVPR 2026, counts the images for which 10 % of the area are enough).
+The rows are streamed in batches. Curves have different x values, so each is interpolated on a
+common grid of pixel fractions. Every row then becomes one vector of K values: `SCALAR_COLUMNS`,
+followed by each of `CURVE_COLUMNS` at every grid point.
 """
 
+import math
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from pipeline.components.limits import AUC_COLUMNS, NORMALISED_AUC
+from pipeline.evaluation.analysis.curve_readout import (
+    AREA_BUDGETS_PERCENT,
+    SMALL_AREA_PERCENT,
+    RaggedCurves,
+    compute_highest_confidence,
+    compute_least_removed,
+    to_float_array,
+)
 from pipeline.statistics.bootstrap import BootstrapSums, draw_unit_weights
 from pipeline.statistics.stored_rows import StoredRows
+from pipeline.studies import AggregationOptions
 
-ROUNDING = 1e-6
-"""Fractions are float32; one pixel is more than that."""
-AREA_BUDGETS_PERCENT = (25, 50, 75, 100)
-"""Percent of the pixels."""
-HOLDS = 0.5
-"""An answer holds from this value on."""
-SMALL_AREA_PERCENT = 10
-"""Percent of the pixels."""
 DEFAULT_MEASURE = "auc_probability"
-"""What a judge measures that says nothing else."""
-MEAN_COLUMNS = ("flip", "evaluations", "seconds")
-CURVE_COLUMNS = ("probability", "top1", "log_odds")
+"""The measure of a row that names no other measure."""
+RESULT_COLUMNS = (*AUC_COLUMNS, "value")
 HIGHEST_COLUMNS = tuple(f"highest_{budget}" for budget in AREA_BUDGETS_PERCENT)
-SCALAR_COLUMNS = (*AUC_COLUMNS, "value", *HIGHEST_COLUMNS)
+SCALAR_COLUMNS = (*RESULT_COLUMNS, *HIGHEST_COLUMNS)
+CURVE_COLUMNS = ("probability", "top1", "log_odds")
+MEAN_COLUMNS = ("flip", "evaluations", "seconds")
+"""The columns that get a plain mean without an interval."""
 REMOVAL_COLUMNS = ("least_removed", f"changed_{SMALL_AREA_PERCENT}")
 PARTIAL_COLUMNS = (NORMALISED_AUC, *REMOVAL_COLUMNS)
-"""What some images have and others do not: means are over those that do."""
-READ = ("fraction", *CURVE_COLUMNS, *AUC_COLUMNS, "value", *MEAN_COLUMNS)
-ENDS = 0.01
-"""Where the whole image is no more than this above the empty one, nothing is to be normalised."""
-MEMORY = 2**30
-"""Bytes of weighted sums held at once; more groups take more passes."""
-CORRECTNESS_NAMES = ("wrong", "correct", "unlabelled")
-"""By `Scan.right_N`, whose -1 is the last."""
+"""The values that are undefined for some images. Their means cover the other images."""
+STREAMED_COLUMNS = ("fraction", *CURVE_COLUMNS, *RESULT_COLUMNS, *MEAN_COLUMNS)
 
-
-def flatten_lists(column: pa.ChunkedArray) -> tuple[np.ndarray, np.ndarray]:
-    """Of lists, none of them null: how long each is, (n,), and all values in a row, float64."""
-    lists = column.combine_chunks() if isinstance(column, pa.ChunkedArray) else column
-    lengths_n = np.asarray(lists.value_lengths(), dtype=np.int64)
-    values = lists.flatten().to_numpy(zero_copy_only=False)
-    return lengths_n, values.astype(np.float64)
-
-
-class RaggedCurves:
-    """Rows whose `fraction` is there, each ascending; any number of columns are read off them."""
-
-    def __init__(self, fraction: pa.ChunkedArray):
-        self.length_n, self.x_P = flatten_lists(fraction)
-        self.end_n = self.length_n.cumsum()
-        self.first_n = self.end_n - self.length_n
-
-    def interpolate(self, grid_G: np.ndarray, columns: list[pa.ChunkedArray]) -> list[np.ndarray]:
-        """Each column, (n, G), linear between its points as `np.interp`; NaN where it is null."""
-        n = len(self.length_n)
-        apart_n = 2.0 * np.arange(n)  # so that one search serves all rows
-        x_P = self.x_P + np.repeat(apart_n, self.length_n)
-        wanted_nG = grid_G + apart_n[:, None]
-        left_nG = np.searchsorted(x_P, wanted_nG, side="right") - 1
-        left_nG = left_nG.clip(self.first_n[:, None], self.end_n[:, None] - 1)
-        right_nG = np.minimum(left_nG + 1, self.end_n[:, None] - 1)
-        run_nG = self.x_P[right_nG] - self.x_P[left_nG]
-        step_nG = np.clip(grid_G - self.x_P[left_nG], 0, run_nG)
-        share_nG = np.divide(step_nG, run_nG, out=np.zeros_like(run_nG), where=run_nG > 0)
-        read = []
-        for column in columns:
-            y_P, there_n = self.flatten(column)
-            y_nG = y_P[left_nG] + share_nG * (y_P[right_nG] - y_P[left_nG])
-            y_nG[~there_n] = np.nan
-            read.append(y_nG)
-        return read
-
-    def flatten(self, column: pa.ChunkedArray) -> tuple[np.ndarray, np.ndarray]:
-        """A column's values in a row, (P,), NaN where a row has none, and which rows have some."""
-        lists = column.combine_chunks() if isinstance(column, pa.ChunkedArray) else column
-        there_n = np.asarray(lists.is_valid())
-        _, known = flatten_lists(lists.drop_null())
-        if there_n.all():
-            return known, there_n
-        y_P = np.full(len(self.x_P), np.nan)
-        y_P[np.repeat(there_n, self.length_n)] = known
-        return y_P, there_n
-
-
-def compute_highest_confidence(rows: pa.Table) -> tuple[np.ndarray, np.ndarray]:
-    """Highest probability of insertion curves within each budget, (n, B), and whether an image
-    takes no step inside it, (n, B).
-
-    The curve counts where 0 < fraction <= budget; an image without a step there is not left out
-    but counts with the empty image, the only point inside. Of a scalar output it is NaN.
-    """
-    curves = RaggedCurves(rows["fraction"])
-    y_P, there_n = curves.flatten(rows["probability"])
-    first_n = curves.first_n
-    highest_nB = np.empty((len(rows), len(AREA_BUDGETS_PERCENT)))
-    missed_nB = np.empty((len(rows), len(AREA_BUDGETS_PERCENT)), dtype=bool)
-    for j, budget in enumerate(AREA_BUDGETS_PERCENT):
-        inside_P = curves.x_P <= budget / 100 + ROUNDING
-        inside_P[first_n] = False
-        best_n = np.maximum.reduceat(np.where(inside_P, y_P, -np.inf), first_n)
-        missed_nB[:, j] = np.isneginf(best_n) & there_n
-        highest_nB[:, j] = np.where(missed_nB[:, j], y_P[first_n], best_n)
-    highest_nB[~there_n] = np.nan
-    return highest_nB, missed_nB
-
-
-def compute_least_removed(rows: pa.Table, deletion_n: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """Of each row the least fraction removed, 1 where nothing changes the answer, and whether
-    LITTLE is enough, as 0 or 1; (n,) each.
-
-    NaN for curves of insertion and where the answer does not hold on the whole image.
-    """
-    curves = RaggedCurves(rows["fraction"])
-    y_P, _ = curves.flatten(rows["probability"])
-    changed_P = np.where(y_P < HOLDS, curves.x_P, 1.0)
-    least_n = np.minimum.reduceat(changed_P, curves.first_n)
-    least_n[~(deletion_n & (y_P[curves.first_n] >= HOLDS))] = np.nan
-    enough_n = np.where(np.isnan(least_n), np.nan, least_n <= SMALL_AREA_PERCENT / 100 + ROUNDING)
-    return least_n, enough_n
+MIN_PROBABILITY_RANGE = 0.01
+"""The AUC is only normalised if the whole image exceeds the empty image by more than this."""
+MAX_SUMS_BYTES = 2**30
+"""The memory for the sums of one pass over the rows. More groups take more passes."""
+CORRECTNESS_NAMES = {0: "wrong", 1: "correct", -1: "unlabelled"}
+"""The name of each value of `StoredRows.correct_N`."""
 
 
 @dataclass
 class GroupSums:
-    """Of one group: `parts` by PARTS, columns SCALARS and then CURVES at each fraction; `partial`
-    by PARTIAL; `whole`: whether every row has a curve; sums and counts of `means`."""
+    """The running sums of one group of rows.
 
-    parts: dict[int, BootstrapSums] = field(default_factory=dict)
+    Attributes:
+        by_correctness: The sums of the K values, for each key of `CORRECTNESS_NAMES` that occurs.
+        partial: The sums of each of `PARTIAL_COLUMNS`.
+        all_have_curves: Whether every row has a curve.
+        missed_B: For each area budget, the number of curves without a step inside it.
+        totals: The sum of each of `MEAN_COLUMNS`.
+        counts: The number of rows that have each of `MEAN_COLUMNS`.
+    """
+
+    by_correctness: dict[int, BootstrapSums] = field(default_factory=dict)
     partial: dict[str, BootstrapSums] = field(default_factory=dict)
-    whole: bool = True
-    missed: np.ndarray = field(
-        default_factory=lambda: np.zeros(len(AREA_BUDGETS_PERCENT), dtype=int)
-    )
-    sums: Counter[str] = field(default_factory=Counter)
+    all_have_curves: bool = True
+    missed_B: np.ndarray = field(default_factory=lambda: np.zeros(len(AREA_BUDGETS_PERCENT), int))
+    totals: Counter[str] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
 
-    def mean(self, column: str) -> float:
-        """Of MEANS, over rows that have it."""
-        return self.sums[column] / self.counts[column] if self.counts[column] else float("nan")
+    def compute_mean(self, column: str) -> float:
+        """Average a column over the rows that have a value in it.
+
+        Args:
+            column: One of `MEAN_COLUMNS`.
+
+        Returns:
+            The mean, or NaN if no row has a value.
+        """
+        return self.totals[column] / self.counts[column] if self.counts[column] else math.nan
 
 
 def accumulate_sums(
-    scan: StoredRows,
+    stored_rows: StoredRows,
     group_N: np.ndarray,
     unit_N: np.ndarray,
-    objective_of: Mapping[int, str],
-    settings: Mapping[str, Any],
+    objective_by_group: Mapping[int, str],
+    options: AggregationOptions,
 ) -> tuple[dict[int, GroupSums], np.ndarray]:
-    """A tally of each group, and settings["quantity"] of each row (NaN where there is none).
+    """Stream the successful rows of a run, and add each row to the sums of its group.
 
-    `group_N`: the group of each row; `unit_N`: its image or cluster, as `bootstrap` has them;
-    `objective_of` groups.
+    Args:
+        stored_rows: The index of the N rows.
+        group_N: The group of each row.
+        unit_N: The bootstrap unit of each row, which is the ID of its image or cluster.
+        objective_by_group: The objective of each group.
+        options: The options `grid`, `resamples`, `seed` and `quantity` are used.
+
+    Returns:
+        The sums of each group, and the value of `options.quantity` for each row, with shape (N,).
+        That value is NaN if the row failed or does not have the quantity.
     """
-    grid_G = np.linspace(0, 1, settings["grid"])
-    columns = len(SCALAR_COLUMNS) + len(CURVE_COLUMNS) * len(grid_G)
-    at_once = max(1, MEMORY // (8 * settings["resamples"] * columns * 2))
-    every, values_N = sorted(set(group_N.tolist())), np.full(len(scan), np.nan)
-    tallies: dict[int, GroupSums] = {}
-    deletion_N = np.array([objective_of[group] == "deletion" for group in group_N.tolist()])
-    for start in range(0, len(every), at_once):
-        some = every[start : start + at_once]
-        tallies |= {group: GroupSums() for group in some}
-        mine_N = np.isin(group_N, some) & scan.ok_N
-        mine = np.flatnonzero(mine_N)
-        for rows, table in scan.select(mine_N).read_batches(READ):
-            numbers = mine[rows]
-            batch = _CurveBatch(table, deletion_N[numbers], grid_G)
-            values_N[numbers] = batch.of[settings["quantity"]]
-            one_u, place_n = np.unique(unit_N[numbers], return_inverse=True)
-            drawn_uR = draw_unit_weights(one_u, settings["resamples"], settings["seed"]).T
-            drawn_uR = np.ascontiguousarray(drawn_uR, np.float32)  # as curves are
-            for group in np.unique(group_N[numbers]).tolist():
-                chosen = np.flatnonzero(group_N[numbers] == group)
-                weights_nR = drawn_uR[place_n[chosen]]
-                batch.add_to(tallies[group], chosen, scan.correct_N[numbers[chosen]], weights_nR)
-    return tallies, values_N
+    grid_G = np.linspace(0, 1, options.grid)
+    groups = sorted(set(group_N.tolist()))
+    sums = {group: GroupSums() for group in groups}
+    quantity_N = np.full(len(stored_rows), np.nan)
+    deletion_groups = [group for group in groups if objective_by_group[group] == "deletion"]
+    is_deletion_N = np.isin(group_N, deletion_groups)
+
+    # A group typically has two float64 sums, one for correct and one for wrong predictions.
+    bytes_per_group = 2 * 8 * options.resamples * _count_values(options.grid)
+    groups_per_pass = max(1, MAX_SUMS_BYTES // bytes_per_group)
+    for start in range(0, len(groups), groups_per_pass):
+        in_pass_N = np.isin(group_N, groups[start : start + groups_per_pass]) & stored_rows.ok_N
+        pass_rows = np.flatnonzero(in_pass_N)
+        for indices, table in stored_rows.select(in_pass_N).read_batches(STREAMED_COLUMNS):
+            row_n = pass_rows[indices]
+            batch = _CurveBatch(table, is_deletion_N[row_n], grid_G)
+            quantity_N[row_n] = batch.scalars[options.quantity]
+            unit_u, unit_index_n = np.unique(unit_N[row_n], return_inverse=True)
+            weights_uR = draw_unit_weights(unit_u, options.resamples, options.seed).T
+            weights_uR = np.ascontiguousarray(weights_uR, np.float32)  # The curves are float32 too.
+            for group in np.unique(group_N[row_n]).tolist():
+                selected = np.flatnonzero(group_N[row_n] == group)
+                correct_n = stored_rows.correct_N[row_n[selected]]
+                batch.add_to(sums[group], selected, correct_n, weights_uR[unit_index_n[selected]])
+    return sums, quantity_N
+
+
+def _count_values(grid_points: int) -> int:
+    """Return the length K of the vector that represents one row."""
+    return len(SCALAR_COLUMNS) + len(CURVE_COLUMNS) * grid_points
 
 
 class _CurveBatch:
-    """Rows of any groups, read off: `values_nK` as of a `Tally`; `of`: QUANTITIES and MEANS."""
+    """A batch of n rows of any groups, converted to the arrays that are summed.
 
-    def __init__(self, table: pa.Table, deletion_n: np.ndarray, grid_G: np.ndarray):
-        self.there_n = np.asarray(table["fraction"].is_valid())
-        of = {name: to_float_array(table[name]) for name in (*AUC_COLUMNS, *MEAN_COLUMNS)}
-        of["value"] = to_float_array(pc.coalesce(table["value"], table[DEFAULT_MEASURE]))
-        of |= {name: np.full(len(table), np.nan) for name in PARTIAL_COLUMNS}
-        columns = len(SCALAR_COLUMNS) + len(CURVE_COLUMNS) * len(grid_G)
-        self.values_nK = np.full((len(table), columns), np.nan, np.float32)
-        self.missed_nB = np.zeros((len(table), len(AREA_BUDGETS_PERCENT)), dtype=bool)
-        for j, name in enumerate((*AUC_COLUMNS, "value")):
-            self.values_nK[:, j] = of[name]
-        if self.there_n.any():
-            curved = table if self.there_n.all() else table.filter(pa.array(self.there_n))
-            curves, there_n = RaggedCurves(curved["fraction"]), self.there_n
-            read = curves.interpolate(grid_G, [curved[name] for name in CURVE_COLUMNS])
-            self.values_nK[there_n, len(SCALAR_COLUMNS) :] = np.hstack(read)
-            highest_nB, self.missed_nB[there_n] = compute_highest_confidence(curved)
-            self.values_nK[there_n, len(AUC_COLUMNS) + 1 : len(SCALAR_COLUMNS)] = highest_nB
-            y_P, _ = curves.flatten(curved["probability"])
-            first_n, last_n = y_P[curves.first_n], y_P[curves.end_n - 1]
-            empty_n = np.where(deletion_n[there_n], last_n, first_n)
-            whole_n = np.where(deletion_n[there_n], first_n, last_n)
-            # (AUC - p of the empty image) / (p of the whole one - p of the empty)
-            between_n = np.where(whole_n - empty_n > ENDS, whole_n - empty_n, np.nan)
-            of[NORMALISED_AUC][there_n] = (
-                to_float_array(curved[DEFAULT_MEASURE]) - empty_n
-            ) / between_n
-            removed = compute_least_removed(curved, deletion_n[there_n])
-            for name, found_n in zip(REMOVAL_COLUMNS, removed, strict=True):
-                of[name][there_n] = found_n
-        self.of = of
+    Attributes:
+        has_curve_n: Whether each row has a curve.
+        scalars: Each of `RESULT_COLUMNS`, `MEAN_COLUMNS` and `PARTIAL_COLUMNS`, with shape (n,).
+        values_nK: The vector of each row. Values that a row does not have are NaN.
+        missed_nB: Whether each curve has no step inside each area budget.
+    """
+
+    def __init__(self, table: pa.Table, is_deletion_n: np.ndarray, grid_G: np.ndarray):
+        n_rows = len(table)
+        self.has_curve_n = np.asarray(table["fraction"].is_valid())
+        self.scalars = {name: to_float_array(table[name]) for name in (*AUC_COLUMNS, *MEAN_COLUMNS)}
+        self.scalars["value"] = to_float_array(pc.coalesce(table["value"], table[DEFAULT_MEASURE]))
+        self.scalars |= {name: np.full(n_rows, np.nan) for name in PARTIAL_COLUMNS}
+        self.missed_nB = np.zeros((n_rows, len(AREA_BUDGETS_PERCENT)), dtype=bool)
+        self.values_nK = np.full((n_rows, _count_values(len(grid_G))), np.nan, np.float32)
+        for index, name in enumerate(RESULT_COLUMNS):
+            self.values_nK[:, index] = self.scalars[name]
+        if self.has_curve_n.any():
+            self._read_curves(table, is_deletion_n, grid_G)
+
+    def _read_curves(self, table: pa.Table, is_deletion_n: np.ndarray, grid_G: np.ndarray) -> None:
+        """Fill in the values that are derived from curves, for the rows that have a curve."""
+        has_curve_n = self.has_curve_n
+        if not has_curve_n.all():
+            table = table.filter(pa.array(has_curve_n))
+            is_deletion_n = is_deletion_n[has_curve_n]
+        curves = RaggedCurves(table["fraction"])
+
+        highest_nB, missed_nB = compute_highest_confidence(table)
+        interpolated = curves.interpolate(grid_G, [table[name] for name in CURVE_COLUMNS])
+        self.values_nK[has_curve_n, len(RESULT_COLUMNS) :] = np.hstack([highest_nB, *interpolated])
+        self.missed_nB[has_curve_n] = missed_nB
+
+        self.scalars[NORMALISED_AUC][has_curve_n] = _normalise_auc(table, curves, is_deletion_n)
+        removal_values = compute_least_removed(table, is_deletion_n)
+        for name, values in zip(REMOVAL_COLUMNS, removal_values, strict=True):
+            self.scalars[name][has_curve_n] = values
 
     def add_to(
-        self, tally: GroupSums, chosen: np.ndarray, right_n: np.ndarray, weights_nR: np.ndarray
+        self, sums: GroupSums, selected: np.ndarray, correct_n: np.ndarray, weights_nR: np.ndarray
     ) -> None:
-        """Some rows to their group's tally."""
-        tally.whole &= bool(self.there_n[chosen].all())
-        tally.missed += self.missed_nB[chosen].sum(0)
+        """Add the `selected` rows to their group's sums, with their correctness and weights."""
+        sums.all_have_curves &= bool(self.has_curve_n[selected].all())
+        sums.missed_B += self.missed_nB[selected].sum(0)
         for name in MEAN_COLUMNS:
-            known = self.of[name][chosen]
-            known = known[np.isfinite(known)]
-            tally.sums[name] += known.sum()
-            tally.counts[name] += len(known)
-        values_nK, resamples = self.values_nK[chosen], weights_nR.shape[1]
-        for part in np.unique(right_n).tolist():
-            if part not in tally.parts:
-                tally.parts[part] = BootstrapSums.build_empty(resamples, values_nK.shape[1])
-            mine_n = right_n == part
-            tally.parts[part].add(values_nK[mine_n], weights_nR[mine_n].T)
+            values_n = self.scalars[name][selected]
+            finite_values = values_n[np.isfinite(values_n)]
+            sums.totals[name] += finite_values.sum()
+            sums.counts[name] += len(finite_values)
+
+        values_nK = self.values_nK[selected]
+        resamples = weights_nR.shape[1]
+        for correctness in np.unique(correct_n).tolist():
+            if correctness not in sums.by_correctness:
+                empty_sums = BootstrapSums.build_empty(resamples, values_nK.shape[1])
+                sums.by_correctness[correctness] = empty_sums
+            mask_n = correct_n == correctness
+            sums.by_correctness[correctness].add(values_nK[mask_n], weights_nR[mask_n].T)
+
         for name in PARTIAL_COLUMNS:
-            values_n = self.of[name][chosen]
-            known_n = np.isfinite(values_n)
-            held = tally.partial.setdefault(name, BootstrapSums.build_empty(resamples, 1))
-            held.add(values_n[known_n, None], weights_nR[known_n].T)
+            values_n = self.scalars[name][selected]
+            mask_n = np.isfinite(values_n)
+            partial_sums = sums.partial.setdefault(name, BootstrapSums.build_empty(resamples, 1))
+            partial_sums.add(values_n[mask_n, None], weights_nR[mask_n].T)
 
 
-def to_float_array(values: pa.ChunkedArray) -> np.ndarray:
-    """NaN for null."""
-    return pc.cast(values, pa.float64()).to_numpy(zero_copy_only=False).astype(np.float64)
+def _normalise_auc(rows: pa.Table, curves: RaggedCurves, is_deletion_n: np.ndarray) -> np.ndarray:
+    """Rescale each AUC so that the empty image's probability is 0 and the whole image's is 1."""
+    probability_P, _ = curves.flatten(rows["probability"])
+    first_n = probability_P[curves.first_n]
+    last_n = probability_P[curves.end_n - 1]
+    empty_n = np.where(is_deletion_n, last_n, first_n)
+    range_n = np.where(is_deletion_n, first_n, last_n) - empty_n
+    range_n = np.where(range_n > MIN_PROBABILITY_RANGE, range_n, np.nan)
+    return (to_float_array(rows[DEFAULT_MEASURE]) - empty_n) / range_n

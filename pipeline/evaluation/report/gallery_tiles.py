@@ -1,4 +1,8 @@
-"""What the report's gallery draws for each image: orders, heat maps, regions."""
+"""Build the data with which the report's gallery draws the orders of one image.
+
+A tile is one row of the run, encoded compactly for the page. The report's JavaScript reads the keys
+of a tile, so they must match on both sides.
+"""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,169 +16,268 @@ from pipeline.players import compute_assigned_values, compute_two_sided_values
 from pipeline.report import encoding
 from pipeline.report.gallery import GalleryRow, RunImageReader
 
-CODES = {
+CURVE_ENCODERS = {
     "fraction": encoding.encode_unit_uint16,
     "probability": encoding.encode_unit_uint16,
     "log_odds": encoding.encode_log_odds,
     "top1": encoding.encode_booleans,
 }
-"""Columns of a curve and how the page holds them."""
+"""The function that encodes each column of a curve for the page."""
 
 
-def build_tiles(
-    records: Sequence[GalleryRow], photographs: RunImageReader
-) -> Iterable[Mapping[str, Any]]:
-    """An order with its curve for each row; beside the orders of searches, once each, their values
-    and the region that they found, by the curves of the masking that they searched under, where
-    it judges them."""
-    mapped = set()
-    for row in sort_rows(records):
-        regions_HW = photographs.compute_regions(row)
-        more: dict[str, Any] = {"values": None, "region": None}
-        # what rows of one order have in common; the older ones do not say it
-        order = (row["order_fingerprint"] or row["fingerprint"], *row["order"])
-        if order not in mapped and _searched(row, photographs):
-            mapped.add(order)
-            judged = [r for r in records if r["fingerprint"] == row["fingerprint"]]
-            alike = {r["objective"]: r for r in judged if r["order"] == row["order"]}
-            more["values"] = encoding.encode_unit_uint8(compute_value_heatmap(alike))
-            more["both"] = len(alike) > 1
-            if row["objective"] == "insertion":
-                more["region"] = describe_best_region(row, photographs)
-        yield _item(row) | {"regions": photographs.register_regions(regions_HW)} | more
+def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
+    """Build the gallery tiles of one image.
+
+    The first tile of each order that a search produced also gets a heatmap of the players' values,
+    and for insertion the best region. The rows are sorted so that these come from the curve under
+    the search's own masking, if the run has that curve.
+
+    Args:
+        rows: The successful rows of the image.
+        reader: The reader that has the image open.
+
+    Yields:
+        One tile per row.
+    """
+    seen_orders = set()
+    for row in sort_rows(rows):
+        regions_HW = reader.compute_regions(row)
+        search_fields: dict[str, Any] = {"values": None, "region": None}
+        # Rows of old releases have no order fingerprint.
+        order_id = (row["order_fingerprint"] or row["fingerprint"], *row["order"])
+        if order_id not in seen_orders and _is_search_result(row, reader):
+            seen_orders.add(order_id)
+            search_fields |= _build_search_fields(row, rows, reader)
+        yield _encode_row(row) | {"regions": reader.register_regions(regions_HW)} | search_fields
 
 
-def _item(row: GalleryRow) -> dict[str, Any]:
-    """A row as the scripts read it; a curve that takes no step a player is not replayed."""
-    replayed = _along_the_order(row) and "phase_a" not in _details(row)
-    curve = {column: row[column] for column in CODES if replayed and row[column] is not None}
-    return {
-        **{name: row[name] for name in ("title", "method", "objective")},
-        **{"n": row["n_players"], "caption": format_caption(row)},
-        "area": row["auc_probability"] if row["measure"] in (None, "auc_probability") else None,
-        "flip": row["flip"] if _along_the_order(row) else None,
-        "order": encoding.encode_integers(row["order"]),
-        "heat": encoding.encode_unit_uint8(compute_row_heatmap(row)),
-        "pairs": None if row["pairs"] is None else _pairs(row["pairs"]),
-        **{column: CODES[column](values) for column, values in curve.items()},
-    }
+def sort_rows(rows: Sequence[GalleryRow]) -> list[GalleryRow]:
+    """Sort the rows of one image for display.
+
+    Args:
+        rows: The rows.
+
+    Returns:
+        Insertion before deletion. Within each objective, the rows that were scored under their
+        search masking come first, and then the rows are sorted by title.
+    """
+    return sorted(
+        rows,
+        key=lambda row: (
+            row["objective"] != "insertion",
+            row["curve_masking"] != row["masking"],
+            row["title"],
+        ),
+    )
+
+
+def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
+    """Compute the heatmap that the gallery shows for a row.
+
+    Args:
+        row: A successful row.
+
+    Returns:
+        A value from 0 to 1 per player, which highlights the order up to its flip. For a
+        class-targeted order with two phases, it highlights the players that phase B hid.
+    """
+    details = _get_details(row)
+    if "phase_a" in details:
+        return compute_pick_heatmap(row["order"][details["phase_a"] :], None, row["n_players"])
+    flip = row["flip"] if _curve_follows_order(row) else None
+    return compute_pick_heatmap(row["order"], flip, row["n_players"])
 
 
 def compute_pick_heatmap(order: list[int], flip: int | None, n_players: int) -> np.ndarray:
-    """Heat of each player, 0 to 1, (N,): of K picks up to the flip the t-th gets K - t + 1, the
-    rest 0, over the maximum (MoXI, Fig. 4). Without a flip every pick counts."""
-    picks = order[: len(order) if flip is None else flip]
-    heat_N = np.zeros(n_players)
-    heat_N[picks] = np.arange(len(picks), 0, -1) / max(1, len(picks))
-    return heat_N
+    """Highlight the players of an order up to its flip, as in Fig. 4 of the MoXI paper.
+
+    Args:
+        order: The players, most important first.
+        flip: The number K of players to highlight. None highlights the whole order.
+        n_players: The number of players N.
+
+    Returns:
+        An array of shape (N,). The t-th player gets (K - t + 1) / K, and all later players get 0.
+    """
+    picks = order[:flip]
+    heatmap_N = np.zeros(n_players)
+    heatmap_N[picks] = np.arange(len(picks), 0, -1) / max(1, len(picks))
+    return heatmap_N
 
 
 def compute_value_heatmap(rows: dict[str, GalleryRow]) -> np.ndarray:
-    """Heat of each player, above 0 to 1, (N,), 0 for those without a place in the order: by the
-    scores of the search, or else by what each pick changes in the curves of its objectives."""
+    """Show how much each player of a search's order contributes.
+
+    The contribution is the player's score. Without scores, it is derived from the change that the
+    player causes in the curves.
+
+    Args:
+        rows: The rows of one order, by objective.
+
+    Returns:
+        An array of shape (N,). Ranked players lie between 0.05 and 1, and unranked players are 0.
+    """
     row = next(iter(rows.values()))
-    order, n_players = row["order"], row["n_players"]
+    order = row["order"]
     if row["scores"] is not None:
         values_N = np.asarray(row["scores"], dtype=np.float64)
     else:
-        curves = [rows[o]["probability"] for o in ("insertion", "deletion") if o in rows]
-        values_G = (
-            compute_two_sided_values(*map(np.asarray, curves)) if len(curves) == 2 else curves[0]
-        )
-        values_N = compute_assigned_values(order, values_G[: len(order) + 1], n_players)
-    low, high = values_N[order].min(), values_N[order].max()
-    heat_N = np.zeros(n_players)
-    heat_N[order] = 0.05 + 0.95 * (values_N[order] - low) / (high - low or 1.0)
-    return heat_N
+        values_G = row["probability"]
+        if "insertion" in rows and "deletion" in rows:
+            values_G = compute_two_sided_values(
+                np.asarray(rows["insertion"]["probability"]),
+                np.asarray(rows["deletion"]["probability"]),
+            )
+        values_N = compute_assigned_values(order, values_G[: len(order) + 1], row["n_players"])
+    lowest = values_N[order].min()
+    value_range = values_N[order].max() - lowest
+    heatmap_N = np.zeros(row["n_players"])
+    heatmap_N[order] = 0.05 + 0.95 * (values_N[order] - lowest) / (value_range or 1.0)
+    return heatmap_N
 
 
 def find_best_prefix(row: GalleryRow, *, top1: bool = False) -> int:
-    """How many players stand at the highest point of an insertion curve; with `top1`, of those at
-    which the target is the prediction, 0 where there is none."""
+    """Find the step at which an insertion curve has its highest probability.
+
+    Args:
+        row: A row with an insertion curve.
+        top1: If True, only steps at which the target is the top-1 class are considered.
+
+    Returns:
+        The number of inserted players, which is at least 1. It is 0 if no step qualifies.
+    """
     probability_G = np.asarray(row["probability"][1:])
-    fit_G = np.asarray(row["top1"][1:]) if top1 else np.ones(len(probability_G), dtype=bool)
-    return int(np.where(fit_G, probability_G, -1).argmax()) + 1 if fit_G.any() else 0
+    qualifies_G = np.asarray(row["top1"][1:]) if top1 else np.ones(len(probability_G), dtype=bool)
+    if not qualifies_G.any():
+        return 0
+    return int(np.where(qualifies_G, probability_G, -1).argmax()) + 1
 
 
-def sort_rows(records: Sequence[GalleryRow]) -> list[GalleryRow]:
-    """Insertion first, and first what is judged as it was searched."""
-    return sorted(records, key=_place)
+def describe_best_region(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:
+    """Choose the prefix of an insertion order that the gallery shows as its region.
+
+    If the target differs from the prediction, this is the best prefix for which the model predicts
+    the target. If there is no such prefix or no mistake, it is the highest point of the curve.
+
+    Args:
+        row: A row with an insertion curve.
+        reader: Provides the class names.
+
+    Returns:
+        `k`, the number of players, which means all players if it exceeds the order's length;
+        `cured`, whether the region corrects a mistake; and a `caption`.
+    """
+    is_mistake = row["target"] != row["prediction"]
+    correcting_prefix = find_best_prefix(row, top1=True) if is_mistake else 0
+    n_visible = correcting_prefix or find_best_prefix(row)
+    percent_visible = 100 * row["fraction"][n_visible]
+    if correcting_prefix:
+        class_name = reader.format_class(row["target"])
+        region = (
+            f"without the dark regions ({100 - percent_visible:.0f}% of the pixels) the prediction "
+            f"is {class_name}"
+        )
+    else:
+        region = f"{percent_visible:.0f}% of the pixels"
+        if is_mistake:
+            region += ", but the target is never the prediction"
+    caption = (
+        f"{region}: probability {row['probability'][n_visible]:.3f}, "
+        f"{row['probability'][-1]:.3f} for the whole image"
+    )
+    return {"k": n_visible, "cured": bool(correcting_prefix), "caption": caption}
 
 
-def _place(row: GalleryRow) -> tuple[Any, ...]:
-    return row["objective"] != "insertion", row["curve_masking"] != row["masking"], row["title"]
+def format_caption(row: GalleryRow) -> str:
+    """Summarise the result of a row in one line.
+
+    Args:
+        row: A successful row.
+
+    Returns:
+        A caption such as `flips at 3 of 49 (6%), AUC 0.812`.
+    """
+    details = _get_details(row)
+    if "phase_a" in details:
+        hidden = f"{details['phase_a']} hidden in phase A"
+        if not details["reached"]:
+            return f"the class never becomes the prediction ({hidden})"
+        return f"{details['phase_b']} players of phase B support the class ({hidden})"
+    if not _curve_follows_order(row):
+        return f"{row['measure']} {row['value']:.3f}"
+    if row["auc_probability"] is None:  # The model has a scalar output.
+        return f"output {row['log_odds'][0]:.3g} to {row['log_odds'][-1]:.3g}"
+    auc = f"AUC {row['auc_probability']:.3f}"
+    if row["flip"] is None:
+        return f"never flips, {auc}"
+    percent = 100 * row["fraction"][row["flip"]]
+    return f"flips at {row['flip']} of {row['n_players']} ({percent:.0f}%), {auc}"
 
 
-def _along_the_order(row: GalleryRow) -> bool:
-    """Whether the row's curve, if it has one, takes a step a player in the order's own sense."""
+def _encode_row(row: GalleryRow) -> dict[str, Any]:
+    """Encode the fields that every tile has. The curve is included only if it can be replayed."""
+    follows_order = _curve_follows_order(row)
+    tile = {
+        "title": row["title"],
+        "method": row["method"],
+        "objective": row["objective"],
+        "n": row["n_players"],
+        "caption": format_caption(row),
+        "area": row["auc_probability"] if row["measure"] in (None, "auc_probability") else None,
+        "flip": row["flip"] if follows_order else None,
+        "order": encoding.encode_integers(row["order"]),
+        "heat": encoding.encode_unit_uint8(compute_row_heatmap(row)),
+        "pairs": None if row["pairs"] is None else _encode_pairs(row["pairs"]),
+    }
+    if follows_order and "phase_a" not in _get_details(row):
+        for column, encode in CURVE_ENCODERS.items():
+            if row[column] is not None:
+                tile[column] = encode(row[column])
+    return tile
+
+
+def _build_search_fields(
+    row: GalleryRow, image_rows: Sequence[GalleryRow], reader: RunImageReader
+) -> dict[str, Any]:
+    """Return the value heatmap and, for insertion, the best region of a search's order."""
+    rows_by_objective = {
+        other["objective"]: other
+        for other in image_rows
+        if other["fingerprint"] == row["fingerprint"] and other["order"] == row["order"]
+    }
+    fields: dict[str, Any] = {
+        "values": encoding.encode_unit_uint8(compute_value_heatmap(rows_by_objective)),
+        "both": len(rows_by_objective) > 1,
+    }
+    if row["objective"] == "insertion":
+        fields["region"] = describe_best_region(row, reader)
+    return fields
+
+
+def _encode_pairs(pairs: Sequence[float]) -> dict[str, Any]:
+    """Encode pairwise interactions, given in `torch.triu_indices` order, with 0 mapped to 0.5."""
+    largest = max(map(abs, pairs)) or 1.0
+    scaled = 0.5 + np.asarray(pairs) / largest / 2
+    return {"largest": largest, "halves": encoding.encode_unit_uint8(scaled)}
+
+
+def _curve_follows_order(row: GalleryRow) -> bool:
+    """Return whether a row has a curve with one step per player, the most important first."""
     if row["fraction"] is None or (row.get("judge") or "").startswith("pixel_steps"):
         return False
     return is_most_important_first(row.get("measure") or "", row["objective"], row.get("declared"))
 
 
-def _searched(row: GalleryRow, photographs: RunImageReader) -> bool:
-    """Whether a search made the order; nothing is known of a class that is there no more."""
-    if not row["order"] or "phase_a" in _details(row) or row["probability"] is None:
+def _is_search_result(row: GalleryRow, reader: RunImageReader) -> bool:
+    """Return whether a search produced the row's order, and the row has a curve along it."""
+    if not row["order"] or "phase_a" in _get_details(row) or row["probability"] is None:
         return False
     try:
-        return _along_the_order(row) and photographs.build_method(row).searches
-    except UsageError:
+        return _curve_follows_order(row) and reader.build_method(row).searches
+    except UsageError:  # The method's class no longer exists.
         return False
 
 
-def describe_best_region(row: GalleryRow, photographs: RunImageReader) -> dict[str, Any]:
-    """What makes a mistake its target with the rest dark; where nothing does, and where there is no
-    mistake, the region at the top of the curve: the first `k` players, all of them where `k` is
-    beyond the order; `cured` says which of the two, `caption` how far it goes."""
-    mistaken = row["target"] != row["prediction"]
-    cured = find_best_prefix(row, top1=True) if mistaken else 0
-    k = cured or find_best_prefix(row)
-    share, probability = 100 * row["fraction"][k], row["probability"][k]
-    if cured:
-        name = photographs.format_class(row["target"])
-        caption = f"without the dark regions ({100 - share:.0f} % of the pixels) it is {name}"
-    else:
-        caption = f"{share:.0f} % of the pixels" + (", never the prediction" if mistaken else "")
-    caption += f": probability {probability:.3f}, {row['probability'][-1]:.3f} with all"
-    return {"k": k, "cured": bool(cured), "caption": caption}
-
-
-def _pairs(pairs: Sequence[float]) -> dict[str, Any]:
-    """Interactions of all pairs in the order of `torch.triu_indices`, in units of the largest."""
-    largest = max(map(abs, pairs)) or 1.0
-    return {
-        "largest": largest,
-        "halves": encoding.encode_unit_uint8(0.5 + np.asarray(pairs) / largest / 2),
-    }
-
-
-def _details(row: GalleryRow) -> dict[str, Any]:
+def _get_details(row: GalleryRow) -> dict[str, Any]:
+    """Return the parsed JSON column `details`, or an empty mapping."""
     return json.loads(row["details"]) if row["details"] else {}
-
-
-def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
-    """Heat up to the flip; of a class-targeted order, what phase B hid."""
-    details = _details(row)
-    if "phase_a" not in details:
-        flip = row["flip"] if _along_the_order(row) else None
-        return compute_pick_heatmap(row["order"], flip, row["n_players"])
-    return compute_pick_heatmap(row["order"][details["phase_a"] :], None, row["n_players"])
-
-
-def format_caption(row: GalleryRow) -> str:
-    """How far an order goes, in a line."""
-    details = _details(row)
-    if "phase_a" in details:
-        hidden = f"{details['phase_a']} hidden in phase A"
-        if not details["reached"]:
-            return f"the class never becomes the prediction ({hidden})"
-        return f"{details['phase_b']} players of phase B carry the class ({hidden})"
-    if not _along_the_order(row):
-        return f"{row['measure']} {row['value']:.3f}"
-    if row["auc_probability"] is None:  # of a scalar output
-        return f"output {row['log_odds'][0]:.3g} to {row['log_odds'][-1]:.3g}"
-    auc = f"AUC {row['auc_probability']:.3f}"
-    if row["flip"] is None:
-        return f"never flips, {auc}"
-    share = row["fraction"][row["flip"]]
-    return f"flips at {row['flip']} of {row['n_players']} ({100 * share:.0f} %), {auc}"

@@ -1,7 +1,10 @@
-"""The report's section on curves: best method, means with intervals, tables, photographs."""
+"""Build the main evaluation's section of the HTML report.
+
+The section has the headline, the best methods, the mean curves, the tables and the gallery.
+"""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -9,8 +12,10 @@ from typing import Any
 import numpy as np
 
 from pipeline.evaluation.analysis.aggregate import CurvesAggregate, GroupSummary
+from pipeline.evaluation.analysis.curve_sums import CURVE_COLUMNS
 from pipeline.evaluation.report.gallery_tiles import build_tiles
 from pipeline.evaluation.report.tables import (
+    Summary,
     build_auc_table,
     build_changes_table,
     build_confidence_table,
@@ -18,140 +23,189 @@ from pipeline.evaluation.report.tables import (
     format_published_sources,
 )
 from pipeline.game import OBJECTIVES
-from pipeline.metrics.direction import Directions, get_direction_sign, is_most_important_first
+from pipeline.metrics.direction import is_most_important_first
 from pipeline.report import MeanCurve, Section
 from pipeline.report.gallery import Gallery
-from pipeline.report.tables import render_template
-from pipeline.statistics.attributes import read_metric_directions
+from pipeline.report.tables import Table, render_template
 from pipeline.storage import RunDir
+from pipeline.studies import AggregationOptions
 from pipeline.studies.titles import LABEL_HEADINGS
 
-QUANTITIES = ("probability", "top1", "log_odds")
-"""Of which mean curves are drawn."""
-MARKED = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
-"""Heads of the column in which the best is bold, by quantity; of `value` it is its own, if any."""
+AUC_HEADINGS = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
 
 
 def build_section(
     run: RunDir,
-    found: CurvesAggregate,
-    settings: Mapping[str, Any],
-    gallery: int,
-    linked: Sequence[tuple[str, ...]] = (),
+    aggregate: CurvesAggregate,
+    options: AggregationOptions,
+    n_gallery_images: int,
+    linked_images: Sequence[tuple[str, ...]] = (),
 ) -> Section:
-    """Verdict, curves, areas and so many photographs, given jobs.aggregate's settings; those that
-    others link to besides."""
-    groups, declared = (
-        found.groups,
-        read_metric_directions(run.read_all_metadata(), settings.get("plugins", ())),
-    )
-    summaries = sorted((group.summary for group in groups), key=partial(_place, declared))
-    fixed = [
-        c for c in LABEL_HEADINGS if len({s.get(c) for s in summaries}) == 1 and summaries[0].get(c)
-    ]
-    pictures = Gallery(run, found.names, settings.get("plugins", ()))
-    images = list(dict.fromkeys([*found.stored_rows.get_first_images(gallery), *linked]))
-    shown = found.stored_rows.read_full_rows(images).drop_columns(["heat"])
-    said, table, n_images = (
-        found.verdicts,
-        build_auc_table(summaries),
-        len(np.unique(found.stored_rows.image_N)),
-    )
-    marks = {(v.objective, f): mark for v in said for f, mark in v.marks.items()}
-    quantity = settings.get("quantity", "value")
-    of_value = "value" if "value" in table.heads else MARKED["auc_probability"]
-    html = render_template(
-        Path(__file__).with_name("section.html"),
-        images=n_images,
-        subset=summaries[0]["subset"],
-        accuracy=_accuracy(groups),
-        fixed=[f"{LABEL_HEADINGS[column]} {summaries[0][column]}" for column in fixed],
-        enough=found.sufficiency,
-        verdicts=said,
-        area=of_value if quantity == "value" else MARKED.get(quantity, ""),
-        areas=table,
-        turned=_turned(summaries, declared),
-        confident=100 * settings["confidence"],
-        marks=[marks.get((s["objective"], s["fingerprint"]), "") for s in summaries],
-        confidence=build_confidence_table(found),
-        changes=build_changes_table(found),
-        phases=build_two_phase_table(found),
-        papers=found.paper_tables,
-        published=format_published_sources(summaries),
-    )
+    """Render the section and collect the data for its charts and its gallery.
+
+    Args:
+        run: The run directory.
+        aggregate: The statistics of the run.
+        options: The options with which the statistics were computed.
+        n_gallery_images: The number of images in the gallery, taken from the start of the run.
+        linked_images: The (dataset, shard, key) of further images that other sections link to.
+
+    Returns:
+        The section, whose gallery entries are built when they are iterated.
+    """
+    stored_rows = aggregate.stored_rows
+    summaries = [group.summary for group in aggregate.groups]
+    summaries.sort(key=partial(_get_sort_key, aggregate))
+    n_images = len(np.unique(stored_rows.image_N))
+    images = list(dict.fromkeys([*stored_rows.get_first_images(n_gallery_images), *linked_images]))
+    gallery_rows = stored_rows.read_full_rows(images).drop_columns(["heat"])
+    gallery = Gallery(run, aggregate.names, options.plugins)
     return Section(
-        html=html,
-        models=list(dict.fromkeys(group.name.model for group in groups)),
+        html=_render_html(aggregate, summaries, options, n_images),
+        models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
         run=run,
-        curves=collect_mean_curves(found),
-        roles=_roles(found),
+        curves=collect_mean_curves(aggregate),
+        roles=_assign_chart_roles(aggregate),
         n_images=n_images,
-        n_mistakes=len(np.unique(found.stored_rows.image_N[found.stored_rows.correct_N == 0])),
-        gallery_entries=pictures.iter_entries(shown, build_tiles, len(images)),
+        n_mistakes=len(np.unique(stored_rows.image_N[stored_rows.correct_N == 0])),
+        gallery_entries=gallery.iter_entries(gallery_rows, build_tiles, len(images)),
     )
 
 
-def _place(declared: Mapping[str, Directions], summary: Mapping[str, Any]) -> tuple[Any, ...]:
-    """Insertion first, and of each measure the best first, what failed last."""
-    measure, objective, value = (summary[name] for name in ("measure", "objective", "value"))
-    better = get_direction_sign(measure, objective, declared.get(summary["fingerprint"]))
-    return objective != "insertion", objective, measure, math.isnan(value), -better * value
+def collect_mean_curves(aggregate: CurvesAggregate) -> list[MeanCurve]:
+    """Collect the lines of the report's charts.
 
+    Args:
+        aggregate: The statistics of a run.
 
-def _roles(found: CurvesAggregate) -> dict[str, str]:
-    """Titles of controls, each of their seeds among them, and of the best method."""
-    controls = [finder for one in found.sufficiency for finder in one.methods if finder.is_control]
-    seeds = [found.names[f].title for finder in controls for f in finder.fingerprints]
-    roles = dict.fromkeys([*(finder.title for finder in controls), *seeds], "control")
-    return roles | {one.best.title: "best" for one in found.sufficiency[:1]}
-
-
-def _turned(summaries: list[dict[str, Any]], declared: Mapping[str, Directions]) -> list[str]:
-    """Titles of groups whose curves take the least important players first."""
-    found = [
-        f"{s['title']} ({s['objective']})"
-        for s in summaries
-        if not is_most_important_first(s["measure"], s["objective"], declared.get(s["fingerprint"]))
+    Returns:
+        The mean curve for each group, subset and quantity, with insertion first. The seeds of a
+        pool are replaced by their mean.
+    """
+    pooled_fingerprints = aggregate.pooled_fingerprints
+    groups = [
+        group
+        for group in aggregate.groups
+        if group.summary["fingerprint"] not in pooled_fingerprints
     ]
-    return list(dict.fromkeys(found))
+    groups += aggregate.pooled_groups
+    curves = [curve for group in groups for curve in _iter_group_curves(group)]
+    return [curve for objective in OBJECTIVES for curve in curves if curve.objective == objective]
 
 
-def _accuracy(groups: list[GroupSummary]) -> list[str]:
-    """Of each model on each data set, where labels are known."""
-    found: dict[str, float] = {}
-    several = len({(g.name.model, g.summary["dataset"]) for g in groups}) > 1
+def _iter_group_curves(group: GroupSummary) -> Iterator[MeanCurve]:
+    """Yield a group's mean curves, except those without images or with undefined values."""
+    summary = group.summary
+    n_by_subset = {summary["subset"]: summary["n"], **group.counts}
+    curves_by_subset = {summary["subset"]: group.curves}
+    if len(group.subsets) > 1:  # A single subset would only repeat the curves of the whole group.
+        curves_by_subset |= group.subsets
+    labels = {name: str(summary[name]) for name in LABEL_HEADINGS if summary.get(name) is not None}
+    for subset, bands in curves_by_subset.items():
+        for quantity in CURVE_COLUMNS:
+            band = bands.get(quantity)
+            if not n_by_subset[subset] or band is None or np.isnan(band.mean_G).any():
+                continue
+            yield MeanCurve(
+                name=group.name,
+                labels=labels | {"model": group.name.model},
+                objective=summary["objective"],
+                quantity=quantity,
+                subset=subset,
+                n=n_by_subset[subset],
+                x_G=group.fraction_G,
+                band=band,
+            )
+
+
+def _render_html(
+    aggregate: CurvesAggregate,
+    summaries: Sequence[Summary],
+    options: AggregationOptions,
+    n_images: int,
+) -> Any:
+    """Fill the template section.html. `summaries` are in the order of the AUC table."""
+    auc_table = build_auc_table(summaries)
+    marks = {
+        (verdict.objective, fingerprint): mark
+        for verdict in aggregate.verdicts
+        for fingerprint, mark in verdict.marks.items()
+    }
+    return render_template(
+        Path(__file__).with_name("section.html"),
+        n_images=n_images,
+        subset=options.subset,
+        accuracies=_format_accuracies(aggregate.groups),
+        constant_labels=_format_constant_labels(summaries),
+        sufficiency=aggregate.sufficiency,
+        verdicts=aggregate.verdicts,
+        confidence_percent=100 * options.confidence,
+        least_first_titles=_list_least_first_titles(aggregate, summaries),
+        auc_table=auc_table,
+        row_marks=[marks.get((row["objective"], row["fingerprint"]), "") for row in summaries],
+        marked_heading=_get_compared_heading(auc_table, options.quantity),
+        confidence_table=build_confidence_table(aggregate),
+        changes_table=build_changes_table(aggregate),
+        two_phase_table=build_two_phase_table(aggregate),
+        paper_tables=aggregate.paper_tables,
+        published_sources=format_published_sources(summaries),
+    )
+
+
+def _get_sort_key(aggregate: CurvesAggregate, summary: Summary) -> tuple[Any, ...]:
+    """Sort insertion first, then by measure, then from best to worst, with failed groups last."""
+    objective = summary["objective"]
+    signed_value = aggregate.get_sign(summary) * summary["value"]
+    has_failed = math.isnan(signed_value)
+    return objective != "insertion", objective, summary["measure"], has_failed, -signed_value
+
+
+def _get_compared_heading(auc_table: Table, quantity: str) -> str:
+    """Return the heading of the column in which the best method is bold, or an empty string."""
+    if quantity != "value":
+        return AUC_HEADINGS.get(quantity, "")
+    return "value" if "value" in auc_table.heads else AUC_HEADINGS["auc_probability"]
+
+
+def _assign_chart_roles(aggregate: CurvesAggregate) -> dict[str, str]:
+    """Map the titles of controls and their seeds to `control`, and the best method to `best`."""
+    controls = [
+        method for result in aggregate.sufficiency for method in result.methods if method.is_control
+    ]
+    roles = {control.title: "control" for control in controls}
+    for control in controls:
+        roles |= {aggregate.names[seed].title: "control" for seed in control.fingerprints}
+    if aggregate.sufficiency:
+        roles[aggregate.sufficiency[0].best.title] = "best"
+    return roles
+
+
+def _list_least_first_titles(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> list[str]:
+    """Return the titles of the groups whose curves take the least important players first."""
+    titles = []
+    for summary in summaries:
+        directions = aggregate.directions.get(summary["fingerprint"])
+        if not is_most_important_first(summary["measure"], summary["objective"], directions):
+            titles.append(f"{summary['title']} ({summary['objective']})")
+    return list(dict.fromkeys(titles))
+
+
+def _format_constant_labels(summaries: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return `<heading> <value>` for each label that has the same value in all groups."""
+    return [
+        f"{heading} {summaries[0][label]}"
+        for label, heading in LABEL_HEADINGS.items()
+        if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
+    ]
+
+
+def _format_accuracies(groups: Sequence[GroupSummary]) -> list[str]:
+    """Return the top-1 accuracy of each model on each labelled dataset, as a percentage."""
+    needs_prefix = len({(group.name.model, group.summary["dataset"]) for group in groups}) > 1
+    accuracy_by_prefix: dict[str, float] = {}
     for group in groups:
         if not math.isnan(group.summary["accuracy"]):
-            where = f"{group.name.model} on {group.summary['dataset']}: " if several else ""
-            found.setdefault(where, group.summary["accuracy"])
-    return [f"{where}{100 * accuracy:.1f} %" for where, accuracy in found.items()]
-
-
-def collect_mean_curves(found: CurvesAggregate) -> list[MeanCurve]:
-    """Mean curves for every quantity and subset, of each group that has images and a curve of them;
-    insertion first."""
-    pooled = {fingerprint for seeds in found.pools for fingerprint in seeds}
-    alone = [g for g in found.groups if g.summary["fingerprint"] not in pooled]
-    drawn = []
-    for group in [*alone, *(group for pool in found.pools.values() for group in pool)]:
-        summary = group.summary
-        n = {summary["subset"]: summary["n"], **group.counts}
-        more = group.subsets if len(group.subsets) > 1 else {}  # else all are right, or none is
-        labels = {c: str(summary[c]) for c in LABEL_HEADINGS if summary.get(c) is not None}
-        for subset, bands in ({summary["subset"]: group.curves} | dict(more)).items():
-            for quantity in QUANTITIES:
-                band = bands.get(quantity)
-                if n[subset] and band is not None and not np.isnan(band.mean_G).any():
-                    curve = MeanCurve(
-                        name=group.name,
-                        labels=labels | {"model": group.name.model},
-                        objective=summary["objective"],
-                        quantity=quantity,
-                        subset=subset,
-                        n=n[subset],
-                        x_G=group.fraction_G,
-                        band=band,
-                    )
-                    drawn.append(curve)
-    return [curve for objective in OBJECTIVES for curve in drawn if curve.objective == objective]
+            prefix = f"{group.name.model} on {group.summary['dataset']}: " if needs_prefix else ""
+            accuracy_by_prefix.setdefault(prefix, group.summary["accuracy"])
+    return [f"{prefix}{100 * accuracy:.1f}%" for prefix, accuracy in accuracy_by_prefix.items()]

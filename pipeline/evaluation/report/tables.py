@@ -1,5 +1,9 @@
-"""Tables of a summary, for the report and the terminal."""
+"""Format the statistics of a run as tables for the terminal, the report and `<out>/tables`.
 
+The headings become the column names of CSV files, which users' scripts may read.
+"""
+
+import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -7,10 +11,11 @@ import pyarrow.compute as pc
 
 from pipeline.evaluation.analysis.aggregate import CurvesAggregate
 from pipeline.evaluation.analysis.comparison_groups import GROUP_LABELS
+from pipeline.evaluation.analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
 from pipeline.evaluation.analysis.curve_sums import (
-    AREA_BUDGETS_PERCENT,
     DEFAULT_MEASURE,
-    SMALL_AREA_PERCENT,
+    HIGHEST_COLUMNS,
+    REMOVAL_COLUMNS,
 )
 from pipeline.game import OBJECTIVES
 from pipeline.report.tables import (
@@ -23,212 +28,329 @@ from pipeline.report.tables import (
 from pipeline.studies.titles import LABEL_HEADINGS, find_varying_labels
 
 Summary = Mapping[str, Any]
+"""One row of summary.parquet."""
+
+
+def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
+    """Build every table that is printed and written to `<out>/tables`.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        The tables by file stem: one per measure, the optional tables that apply to this run, and
+        the tables in the layout of papers.
+    """
+    summaries_by_measure: dict[str, list[Summary]] = {}
+    for group in aggregate.groups:
+        summaries_by_measure.setdefault(group.summary["measure"], []).append(group.summary)
+    tables = {
+        measure: build_measure_table(summaries)
+        for measure, summaries in summaries_by_measure.items()
+    }
+    optional_tables = {
+        "highest_confidence": build_confidence_table(aggregate),
+        "changes": build_changes_table(aggregate),
+        "comparisons": build_comparison_table(aggregate),
+        "two_phase": build_two_phase_table(aggregate),
+    }
+    tables |= {name: table for name, table in optional_tables.items() if table}
+    for table in aggregate.paper_tables:
+        title_without_source = table.title.partition(";")[0]
+        tables[slugify(title_without_source)] = table
+    return tables
+
+
+def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
+    """Format the results of a run for the terminal.
+
+    Args:
+        aggregate: The statistics of a run.
+        tables: The result of `build_all_tables`.
+
+    Returns:
+        The tables, the best methods and the sources of published numbers, as paragraphs.
+    """
+    paragraphs = [table.to_text() for table in tables.values()]
+    if aggregate.verdicts:
+        paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
+    if sources := format_published_sources([group.summary for group in aggregate.groups]):
+        paragraphs.append(f"published: {sources}")
+    return "\n\n".join(paragraphs)
 
 
 def build_auc_table(summaries: Sequence[Summary]) -> Table:
-    """A line a method and objective; what a paper prints stands beside its area, what a judge
-    measures besides areas of probability has columns of its own."""
-    columns, printed = find_varying_labels(summaries), _printed(summaries)
-    others = any(s["measure"] != DEFAULT_MEASURE for s in summaries)
-    heads = [
-        *("method", *(LABEL_HEADINGS[column] for column in columns), "objective"),
-        *(["measure", "value"] if others else []),
-        *("AUC probability", *(["published"] if printed else [])),
-        *("AUC top-1", "players to flip", "forwards", "device s", "images"),
-    ]
+    """Build the report's main table, with one row per method and objective.
+
+    Args:
+        summaries: The summaries in the order of the rows.
+
+    Returns:
+        The AUCs and costs. Columns for varying labels, for other measures and for published AUCs
+        are included if any summary needs them.
+    """
+    label_columns = find_varying_labels(summaries)
+    shows_measure = any(summary["measure"] != DEFAULT_MEASURE for summary in summaries)
+    shows_published = _has_published_auc(summaries)
+    headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns), "objective"]
+    if shows_measure:
+        headings += ["measure", "value"]
+    headings.append("AUC probability")
+    if shows_published:
+        headings.append("published")
+    headings += ["AUC top-1", "players to flip", "forwards", "device s", "images"]
+
     rows = []
-    for s in summaries:
-        own = {"curve_masking": " (own)"} if s.get("masking") == s.get("curve_masking") else {}
-        rows.append(
-            [
-                s["title"],
-                *(f"{s[column] or '-'}{own.get(column, '')}" for column in columns),
-                s["objective"],
-                *([s["measure"], format_interval(s, "value")] if others else []),
-                format_interval(s, "auc_probability"),
-                *([_beside(s, "auc_probability")] if printed else []),
-                *(format_interval(s, "auc_top1"), format_number(s["flip"], ".1f")),
-                *(
-                    format_number(s["evaluations"], ",.0f"),
-                    format_number(s["seconds"], ".2f"),
-                    format_image_count(s),
-                ),
-            ]
-        )
-    return Table(heads, rows)
+    for summary in summaries:
+        labels = [_format_label(summary, column) for column in label_columns]
+        cells = [summary["title"], *labels, summary["objective"]]
+        if shows_measure:
+            cells += [summary["measure"], format_interval(summary, "value")]
+        cells.append(format_interval(summary, "auc_probability"))
+        if shows_published:
+            cells.append(_format_published(summary, "auc_probability"))
+        cells += [
+            format_interval(summary, "auc_top1"),
+            format_number(summary["flip"], ".1f"),
+            format_number(summary["evaluations"], ",.0f"),
+            format_number(summary["seconds"], ".2f"),
+            format_image_count(summary),
+        ]
+        rows.append(cells)
+    return Table(headings, rows)
 
 
 def build_measure_table(summaries: Sequence[Summary]) -> Table:
-    """A line a method, both objectives of one measure beside each other."""
+    """Build a table with one row per method, and insertion and deletion side by side.
+
+    Args:
+        summaries: Summaries that all have the same measure.
+
+    Returns:
+        The mean of the measure, any published AUC, the cost and the number of images.
+    """
     measure = summaries[0]["measure"]
-    said = "AUC" if measure == DEFAULT_MEASURE else measure
-    lines: dict[str, dict[str, Summary]] = {}
-    for s in summaries:
-        lines.setdefault(s["fingerprint"], {})[s["objective"]] = s
-    printed = {o: _printed([s for s in summaries if s["objective"] == o]) for o in OBJECTIVES}
-    heads = ["method"]
+    measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
+    published_objectives = {
+        summary["objective"] for summary in summaries if _has_published_auc([summary])
+    }
+    headings = ["method"]
     for objective in OBJECTIVES:
-        heads += [f"{objective} {said}", *(["published"] if printed[objective] else [])]
+        headings.append(f"{objective} {measure_name}")
+        if objective in published_objectives:
+            headings.append("published")
+
     rows = []
-    for line in lines.values():
-        s, *_ = line.values()
-        cells = [s["title"]]
+    for by_objective in _pair_objectives(summaries):
+        first = next(iter(by_objective.values()))
+        cells = [first["title"]]
         for objective in OBJECTIVES:
-            mine = line.get(objective)
-            cells.append(format_interval(mine, "value") if mine else "-")
-            if printed[objective]:
-                cells.append(_beside(mine, "auc_probability") if mine else "-")
-        rows.append([*cells, format_number(s["evaluations"], ",.0f"), format_image_count(s)])
-    return Table([*heads, "forwards/image", "images"], rows)
+            summary = by_objective.get(objective)
+            cells.append(format_interval(summary, "value") if summary else "-")
+            if objective in published_objectives:
+                cells.append(_format_published(summary, "auc_probability") if summary else "-")
+        cells += [format_number(first["evaluations"], ",.0f"), format_image_count(first)]
+        rows.append(cells)
+    return Table([*headings, "forwards/image", "images"], rows)
 
 
-def build_confidence_table(found: CurvesAggregate) -> Table | None:
-    """Highest confidence within each budget, where there are mistakes to explain: images without a
-    step inside are told, and what a paper prints is a line of its own."""
-    summaries = [g.summary for g in found.groups if "highest_100" in g.summary]
-    rows = found.stored_rows.rows
-    other = pc.any(pc.not_equal(rows["target"], rows["prediction"])).as_py()
-    mistakes = other or any(s["subset"] == "wrong" for s in summaries)
-    if not mistakes or not summaries:
+def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of the highest confidence within each area budget.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        One row per method with an insertion curve, and an extra row for published results. It is
+        None unless the run explains classes other than the prediction, or only wrong predictions.
+    """
+    summaries = [group.summary for group in aggregate.groups if "highest_100" in group.summary]
+    index = aggregate.stored_rows.rows
+    explains_other_class = pc.any(pc.not_equal(index["target"], index["prediction"])).as_py()
+    has_only_mistakes = any(summary["subset"] == "wrong" for summary in summaries)
+    if not summaries or not (explains_other_class or has_only_mistakes):
         return None
     rows = []
-    for s in summaries:
-        cells = [format_interval(s, f"highest_{budget}") for budget in AREA_BUDGETS_PERCENT]
-        missed = [s[f"missed_{budget}"] for budget in AREA_BUDGETS_PERCENT]
-        told = [f"{c} ({n} missed)" if n else c for c, n in zip(cells, missed, strict=True)]
-        rows.append([s["title"], *told, format_image_count(s)])
-        if any(f"published_highest_{budget}" in s for budget in AREA_BUDGETS_PERCENT):
-            printed = [_beside(s, f"highest_{budget}") for budget in AREA_BUDGETS_PERCENT]
-            rows.append([f"{s['title']}, published", *printed, "-"])
-    heads = ["method", *(f"within {budget} %" for budget in AREA_BUDGETS_PERCENT), "images"]
-    return Table(heads, rows, title="highest confidence within so much of the area")
+    for summary in summaries:
+        cells = [_format_highest(summary, budget) for budget in AREA_BUDGETS_PERCENT]
+        rows.append([summary["title"], *cells, format_image_count(summary)])
+        if any(f"published_{column}" in summary for column in HIGHEST_COLUMNS):
+            cells = [_format_published(summary, column) for column in HIGHEST_COLUMNS]
+            rows.append([f"{summary['title']}, published", *cells, "-"])
+    headings = ["method", *(f"within {budget} %" for budget in AREA_BUDGETS_PERCENT), "images"]
+    return Table(headings, rows, title="highest confidence within a fraction of the area")
 
 
-def build_changes_table(found: CurvesAggregate) -> Table | None:
-    """Of answers that are no classes: how far few players bring them back, and how little has to go
-    until they change."""
-    lines: dict[str, dict[str, Summary]] = {}
-    answers = any(
-        made["config"].get("answer") for made in found.stored_rows.run.read_all_metadata()
-    )
-    for group in found.groups if answers else ():
-        lines.setdefault(group.summary["fingerprint"], {})[group.summary["objective"]] = (
-            group.summary
-        )
+def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of how far insertion restores an answer, and how soon deletion changes it.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        One row per method, or None if the run explains only classes.
+    """
+    provenance = aggregate.stored_rows.run.read_all_metadata()
+    if not any(metadata["config"].get("answer") for metadata in provenance):
+        return None
     rows = []
-    for line in lines.values():
-        inserted, deleted = (line.get(objective, {}) for objective in OBJECTIVES)
-        shown = inserted, deleted, deleted
-        names = "highest_100", "least_removed", f"changed_{SMALL_AREA_PERCENT}"
-        cells = [
-            format_interval(of, name) if name in of else "-"
-            for of, name in zip(shown, names, strict=True)
-        ]
-        rows.append(
-            [next(iter(line.values()))["title"], *cells, f"{deleted.get('n_removed', '-')}"]
-        )
-    heads = [
-        "method",
-        "highest value",
-        "least area removed",
-        f"{SMALL_AREA_PERCENT} % is enough",
-        "images",
-    ]
-    return Table(heads, rows, title="what changes the answer") if rows else None
-
-
-def build_comparison_table(found: CurvesAggregate) -> Table | None:
-    """A line a method of each cell that has several: its difference to the reference that is asked
-    for, else the best, image by image, and what that says of further images."""
-    compared = found.comparisons
-    asked = [row for row in compared.comparisons if not row["chosen"]] or compared.comparisons
-    rows = []
-    several = find_varying_labels([dict(row) for row in asked]) if asked else []
-    seen = {}
-    for row in asked:
-        seen.setdefault(tuple(row[c] for c in GROUP_LABELS), []).append(row)
-    for lines in seen.values():
-        heads = [str(lines[0].get(c) or "-") for c in several]
-        shared = [*heads, lines[0]["objective"], lines[0]["measure"]]
-        rows.append([lines[0]["against"], *shared, "reference", "-", "-", "-", "-", "-"])
-        for line in lines:
-            title = f"{line['method']}{' (own masking)' if line['own_masking'] else ''}"
-            rows.append(
-                [
-                    title,
-                    *shared,
-                    line["verdict"],
-                    format_interval(line, "difference", "+.3f"),
-                    f"{line['better']}/{line['worse']}",
-                    format_number(line["cohens_dz"], "+.2f"),
-                    "-" if line["more_images"] is None else f"{line['more_images']:,}",
-                    f"{line['n']}",
-                ]
-            )
-    heads = ["method", *(LABEL_HEADINGS[c] for c in several), "objective", "measure", "verdict"]
-    heads += ["difference", "better/worse", "dz", "more images", "images"]
-    return Table(heads, rows, title="image by image, against the reference") if rows else None
-
-
-def build_two_phase_table(found: CurvesAggregate) -> Table | None:
-    """What an exact method would say of all images on which a cheap one ran, and what it says of
-    its own by itself."""
-    rows = []
-    for row in found.comparisons.two_phase:
-        title = row["exact"] if row["against"] is None else f"{row['exact']} - {row['against']}"
+    for by_objective in _pair_objectives([group.summary for group in aggregate.groups]):
+        insertion = by_objective.get("insertion", {})
+        deletion = by_objective.get("deletion", {})
         rows.append(
             [
-                *(title, row["cheap"], row["objective"], row["measure"]),
-                format_interval(row | {"mean_low": row["low"], "mean_high": row["high"]}, "mean"),
-                format_interval(row, "alone"),
-                *(f"{row['n']}", f"{row['n'] + row['others']}"),
+                next(iter(by_objective.values()))["title"],
+                _format_optional_interval(insertion, "highest_100"),
+                *(_format_optional_interval(deletion, column) for column in REMOVAL_COLUMNS),
+                str(deletion.get("n_removed", "-")),
             ]
         )
-    heads = ["exact", "cheap", "objective", "measure", "of all images", "of its own alone"]
-    return Table([*heads, "exact on", "images"], rows, title="two phases") if rows else None
+    small_area_heading = f"{SMALL_AREA_PERCENT} % is enough"
+    headings = ["method", "highest value", "least area removed", small_area_heading, "images"]
+    return Table(headings, rows, title="what changes the answer")
+
+
+def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of paired differences between each method and a reference.
+
+    The reference is the method of the option `against`, or else the best method.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        For each comparison group, a row for the reference and a row for each other method. It is
+        None if no methods can be compared.
+    """
+    all_comparisons = aggregate.comparisons.comparisons
+    comparisons = [row for row in all_comparisons if not row["chosen"]] or all_comparisons
+    if not comparisons:
+        return None
+    label_columns = find_varying_labels(comparisons)
+    comparisons_by_group: dict[tuple[Any, ...], list[Mapping[str, Any]]] = {}
+    for comparison in comparisons:
+        group_labels = tuple(comparison[label] for label in GROUP_LABELS)
+        comparisons_by_group.setdefault(group_labels, []).append(comparison)
+
+    rows = []
+    for group_comparisons in comparisons_by_group.values():
+        first = group_comparisons[0]
+        labels = [str(first.get(column) or "-") for column in label_columns]
+        labels += [first["objective"], first["measure"]]
+        rows.append([first["against"], *labels, "reference", "-", "-", "-", "-", "-"])
+        rows += [_format_comparison(comparison, labels) for comparison in group_comparisons]
+    headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns)]
+    headings += ["objective", "measure", "verdict", "difference", "better/worse", "dz"]
+    headings += ["more images", "images"]
+    return Table(headings, rows, title="image by image, against the reference")
+
+
+def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of the estimates that the options `cheap` and `exact` request.
+
+    Args:
+        aggregate: The statistics of a run.
+
+    Returns:
+        For each estimate, the exact method's mean on all images and its plain mean on its own
+        images. It is None if there are no such estimates.
+    """
+    rows = []
+    for estimate in aggregate.comparisons.two_phase:
+        title = estimate["exact"]
+        if estimate["against"] is not None:
+            title += f" - {estimate['against']}"
+        mean = {
+            "mean": estimate["mean"],
+            "mean_low": estimate["low"],
+            "mean_high": estimate["high"],
+        }
+        rows.append(
+            [
+                title,
+                estimate["cheap"],
+                estimate["objective"],
+                estimate["measure"],
+                format_interval(mean, "mean"),
+                format_interval(estimate, "alone"),
+                str(estimate["n"]),
+                str(estimate["n"] + estimate["others"]),
+            ]
+        )
+    headings = ["exact", "cheap", "objective", "measure", "of all images", "of its own alone"]
+    headings += ["exact on", "images"]
+    return Table(headings, rows, title="two-phase estimate") if rows else None
 
 
 def format_published_sources(summaries: Sequence[Summary]) -> str:
-    """Where published numbers stand, in a line; whose, where there are several places."""
-    found: dict[str, list[str]] = {}
-    for s in summaries:
-        if source := s.get("published_source"):
-            found.setdefault(source, []).append(s["title"])
-    if len(found) < 2:
-        return "".join(found)
-    return "; ".join(f"{source} ({', '.join(dict.fromkeys(t))})" for source, t in found.items())
+    """Cite the sources of the published numbers in one line.
+
+    Args:
+        summaries: The summaries of a run.
+
+    Returns:
+        The only source, or each of several sources with its methods, or an empty string.
+    """
+    titles_by_source: dict[str, list[str]] = {}
+    for summary in summaries:
+        if source := summary.get("published_source"):
+            titles_by_source.setdefault(source, []).append(summary["title"])
+    if len(titles_by_source) <= 1:
+        return next(iter(titles_by_source), "")
+    return "; ".join(
+        f"{source} ({', '.join(dict.fromkeys(titles))})"
+        for source, titles in titles_by_source.items()
+    )
 
 
-def build_all_tables(found: CurvesAggregate) -> dict[str, Table]:
-    """All tables by name: one a measure, highest confidence, those of papers."""
-    measures: dict[str, list[Summary]] = {}
-    for group in found.groups:
-        measures.setdefault(group.summary["measure"], []).append(group.summary)
-    more = {
-        "highest_confidence": build_confidence_table(found),
-        "changes": build_changes_table(found),
-        "comparisons": build_comparison_table(found),
-        "two_phase": build_two_phase_table(found),
-    }
-    named = {measure: build_measure_table(mine) for measure, mine in measures.items()}
-    named |= {name: table for name, table in more.items() if table}
-    return named | {slugify(table.title.partition(";")[0]): table for table in found.paper_tables}
+def _pair_objectives(summaries: Sequence[Summary]) -> list[dict[str, Summary]]:
+    """Return for each fingerprint its summaries by objective."""
+    by_fingerprint: dict[str, dict[str, Summary]] = {}
+    for summary in summaries:
+        by_fingerprint.setdefault(summary["fingerprint"], {})[summary["objective"]] = summary
+    return list(by_fingerprint.values())
 
 
-def format_terminal_text(found: CurvesAggregate, tables: Mapping[str, Table]) -> str:
-    """All of it for the terminal."""
-    said = [table.to_text() for table in tables.values()]
-    if found.verdicts:
-        said.append("\n".join(verdict.text for verdict in found.verdicts))
-    if where := format_published_sources([group.summary for group in found.groups]):
-        said.append(f"published: {where}")
-    return "\n\n".join(said)
+def _format_comparison(comparison: Mapping[str, Any], labels: Sequence[str]) -> list[str]:
+    """Return the cells for one row of comparisons.parquet, with the cells of its group's labels."""
+    more_images = comparison["more_images"]
+    return [
+        comparison["method"] + (" (own masking)" if comparison["own_masking"] else ""),
+        *labels,
+        comparison["verdict"],
+        format_interval(comparison, "difference", "+.3f"),
+        f"{comparison['better']}/{comparison['worse']}",
+        format_number(comparison["cohens_dz"], "+.2f"),
+        "-" if more_images is None else f"{more_images:,}",
+        str(comparison["n"]),
+    ]
 
 
-def _printed(summaries: Sequence[Summary]) -> bool:
-    return any("published_auc_probability" in s for s in summaries)
+def _format_label(summary: Summary, column: str) -> str:
+    """Format a label, and mark an evaluation masking that equals the search masking as `(own)`."""
+    text = str(summary[column] or "-")
+    if column == "curve_masking" and summary.get("masking") == summary.get("curve_masking"):
+        return f"{text} (own)"
+    return text
 
 
-def _beside(summary: Summary, name: str) -> str:
-    """What a paper prints of a column, to four places as papers do, or a dash."""
-    return format_number(summary.get(f"published_{name}", float("nan")), ".4f")
+def _format_highest(summary: Summary, budget: int) -> str:
+    """Format the highest confidence within a budget, with the number of images that missed it."""
+    text = format_interval(summary, f"highest_{budget}")
+    n_missed = summary[f"missed_{budget}"]
+    return f"{text} ({n_missed} missed)" if n_missed else text
+
+
+def _format_optional_interval(summary: Summary, column: str) -> str:
+    """Format a mean with its interval, or return a dash if the summary lacks the column."""
+    return format_interval(summary, column) if column in summary else "-"
+
+
+def _has_published_auc(summaries: Sequence[Summary]) -> bool:
+    """Return whether any of the summaries has a published AUC."""
+    return any("published_auc_probability" in summary for summary in summaries)
+
+
+def _format_published(summary: Summary, column: str) -> str:
+    """Format the published value of a column with four decimals as papers do, or as a dash."""
+    return format_number(summary.get(f"published_{column}", math.nan), ".4f")

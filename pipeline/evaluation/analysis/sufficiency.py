@@ -1,0 +1,194 @@
+"""Measure how many players are enough for the model to make its original decision.
+
+The number for one image is the flip of its insertion curve: the count of visible players at which
+the explained prediction first becomes the top-1 class. A better method needs fewer players.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from pipeline.evaluation.analysis.comparison_groups import (
+    GROUP_LABELS,
+    ComparisonGroup,
+    ScoredRows,
+    build_comparison_groups,
+)
+from pipeline.evaluation.analysis.curve_readout import to_float_array
+from pipeline.metrics.direction import is_most_important_first
+from pipeline.statistics.stored_rows import StoredRows
+from pipeline.studies.titles import LABEL_HEADINGS, shorten_title
+
+
+@dataclass(frozen=True, kw_only=True)
+class MethodCost:
+    """The number of players that a method needs, and the cost of finding them.
+
+    Attributes:
+        title: The method's full title.
+        name: The title without the labels that the whole comparison group shares.
+        fingerprints: The fingerprint of the method's rows, or one for each of its seeds.
+        players_needed: The mean number of players over images.
+        forwards: The mean number of forward passes per image.
+        is_control: Whether the method does not use the model.
+    """
+
+    title: str
+    name: str
+    fingerprints: Sequence[str]
+    players_needed: float
+    forwards: float
+    is_control: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sufficiency:
+    """The number of players that are enough for the decision, in one comparison group.
+
+    Attributes:
+        group_label: The labels that distinguish this group from others, or an empty string.
+        answer_noun: The word for the model's output: `decision` for a class, or else `answer`.
+        players_noun: The word for the players: `patches` or `regions`.
+        players_needed: The median number of players that the order of `best` needs.
+        n_players: The median number of players of an image.
+        n: The number of images behind `players_needed`.
+        n_common: The number of images that all methods have. The means in `methods` cover these.
+        methods: The methods, with the method that needs the fewest players first.
+        best: The method that needs the fewest players. It is a control only if all methods are.
+    """
+
+    group_label: str
+    answer_noun: str
+    players_noun: str
+    players_needed: int
+    n_players: int
+    n: int
+    n_common: int
+    methods: Sequence[MethodCost]
+    best: MethodCost
+
+    @property
+    def text(self) -> str:
+        """The headline, such as `3 of 49 patches are enough for the model's decision`."""
+        if not self.players_needed:
+            return f"An empty image is enough for the model's {self.answer_noun}"
+        verb = "is" if self.players_needed == 1 else "are"
+        players = f"{self.players_needed} of {self.n_players} {self.players_noun}"
+        return f"{players} {verb} enough for the model's {self.answer_noun}"
+
+
+def measure_sufficiency(
+    scored_rows: ScoredRows, mean_forwards: Mapping[str, float]
+) -> list[Sufficiency]:
+    """Measure how many players each method needs to reproduce the model's prediction.
+
+    Args:
+        scored_rows: The rows of a run. Only insertion rows that explain the prediction are used.
+        mean_forwards: The mean number of forward passes per image, by fingerprint.
+
+    Returns:
+        One result per comparison group whose curves insert one player per step, most important
+        first. The group with the most methods comes first.
+    """
+    needed_N, n_players_N = _read_players_needed(scored_rows.stored_rows)
+    all_groups = build_comparison_groups(replace(scored_rows, value_N=needed_N))
+    groups = [
+        group
+        for group in all_groups
+        if group.complete_n.any() and _has_player_steps(scored_rows, group)
+    ]
+    varying_labels = [
+        label
+        for label in GROUP_LABELS
+        if label in LABEL_HEADINGS and len({group.labels[label] for group in groups}) > 1
+    ]
+    results = [
+        _measure_group(scored_rows, group, n_players_N, mean_forwards, varying_labels)
+        for group in groups
+    ]
+    return sorted(results, key=lambda result: -len(result.methods))
+
+
+def _read_players_needed(stored_rows: StoredRows) -> tuple[np.ndarray, np.ndarray]:
+    """Return the players needed and the total players of each row, or NaN for unsuitable rows."""
+    rows = stored_rows.rows
+    explains_other_class = pc.fill_null(pc.not_equal(rows["target"], rows["prediction"]), False)
+    is_insertion = pc.equal(rows["objective"].cast(pa.string()), "insertion")
+    is_suitable_N = stored_rows.ok_N & np.asarray(pc.and_not(is_insertion, explains_other_class))
+    suitable_rows = np.flatnonzero(is_suitable_N)
+
+    needed_N = np.full(len(stored_rows), np.nan)
+    n_players_N = np.full(len(stored_rows), np.nan)
+    batches = stored_rows.select(is_suitable_N).read_batches(("flip", "n_players", "order"))
+    for indices, table in batches:
+        flip_n = to_float_array(table["flip"])
+        n_players_n = to_float_array(table["n_players"])
+        # After an incomplete order, the curve's last step inserts all remaining players at once.
+        is_after_order_n = flip_n > to_float_array(pc.list_value_length(table["order"]))
+        needed_N[suitable_rows[indices]] = np.where(is_after_order_n, n_players_n, flip_n)
+        n_players_N[suitable_rows[indices]] = n_players_n
+    return needed_N, n_players_N
+
+
+def _has_player_steps(scored_rows: ScoredRows, group: ComparisonGroup) -> bool:
+    """Return whether a group's curves take one player per step, the most important first."""
+    if str(group.labels["judge"] or "").startswith("pixel_steps"):
+        return False
+    directions = scored_rows.directions.get(group.members[0].fingerprints[0])
+    return is_most_important_first(str(group.labels["measure"]), "insertion", directions)
+
+
+def _measure_group(
+    scored_rows: ScoredRows,
+    group: ComparisonGroup,
+    n_players_N: np.ndarray,
+    mean_forwards: Mapping[str, float],
+    varying_labels: Sequence[str],
+) -> Sufficiency:
+    """Find the best method of a group whose values are the players needed, and its median."""
+    labels = {label: str(group.labels[label]) for label in varying_labels}
+    methods = _build_method_costs(group, mean_forwards, list(labels.values()))
+    rankings = [(method.is_control, method.players_needed, method.forwards) for method in methods]
+    best_index = rankings.index(min(rankings))
+    best = methods[best_index]
+
+    needed_n = np.sort(group.value_nM[:, best_index])
+    needed_n = needed_n[np.isfinite(needed_n)]
+    best_key_indices = [
+        index
+        for index, key in enumerate(scored_rows.keys)
+        if key["fingerprint"] in best.fingerprints
+    ]
+    explains_answers = any(metadata["config"].get("answer") for metadata in scored_rows.provenance)
+    is_grid = str(group.labels["players"]).startswith(("grid", "patch"))
+    return Sufficiency(
+        group_label=", ".join(f"{LABEL_HEADINGS[name]} {value}" for name, value in labels.items()),
+        answer_noun="answer" if explains_answers else "decision",
+        players_noun="patches" if is_grid else "regions",
+        players_needed=int(needed_n[len(needed_n) // 2]),
+        n_players=int(np.nanmedian(n_players_N[np.isin(scored_rows.group_N, best_key_indices)])),
+        n=len(needed_n),
+        n_common=int(group.complete_n.sum()),
+        methods=sorted(methods, key=lambda method: (method.players_needed, method.forwards)),
+        best=best,
+    )
+
+
+def _build_method_costs(
+    group: ComparisonGroup, mean_forwards: Mapping[str, float], shown_labels: Sequence[str]
+) -> list[MethodCost]:
+    """Return the means of each member of a group, in the order of its members."""
+    return [
+        MethodCost(
+            title=member.name.title,
+            name=shorten_title(member.name.title, shown_labels),
+            fingerprints=member.fingerprints,
+            players_needed=float(group.value_nM[group.complete_n, index].mean()),
+            forwards=float(np.mean([mean_forwards[seed] for seed in member.fingerprints])),
+            is_control=member.is_control,
+        )
+        for index, member in enumerate(group.members)
+    ]
