@@ -3,7 +3,7 @@ defaults:
   - compact_schema
   - _self_
 
-out: ???  # a run directory: a path, or any fsspec URL (s3://bucket/run)
-rows: 50000  # of a part at most, or 128 MB before compression; parts of up to half are merged
+out: ???  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
+rows: 50000  # The most rows per file (and at most 128 MB uncompressed). Files up to half that size are merged.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
+  wait_s: 600  # Seconds to wait for another command that is writing to out. 0 fails at once.

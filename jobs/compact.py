@@ -1,16 +1,18 @@
-"""Merge the small parts of a run directory into large ones; the rows stay the same, each once.
+"""Merge the small Parquet files of a run directory into large files, and remove duplicate rows.
 
-Whenever it is stopped, no row is lost, and the same command does the rest.
+No row is lost if the command is interrupted. Run it again to finish.
 
     pixel-quorum compact out=runs/mine
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import LockConfig
 from pipeline.errors import UsageError
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class CompactConfig:
-    """Settings: see conf/compact.yaml."""
+    """The settings of `compact`. conf/compact.yaml describes each setting."""
 
     out: str = MISSING
     rows: int = setting(50_000, at_least(2))
@@ -30,35 +32,59 @@ class CompactConfig:
 
 @entry_point("compact", CompactConfig)
 def main(settings: dict[str, Any]) -> None:
-    """A line for each kind of rows."""
+    """Compact every table of a run directory under its lock, and print a line for each table.
+
+    Args:
+        settings: The resolved settings, as `CompactConfig` defines them.
+
+    Raises:
+        UsageError: If the directory holds no rows.
+    """
     from pipeline.run.lock import Lock
-    from pipeline.storage import RunDir, Storage, writer
-    from pipeline.storage.rewrite import PartSizeLimit, compact_parts
+    from pipeline.storage import RunDir, Storage
+    from pipeline.storage.writer import recover_staging
     from pipeline.studies import load_row_kinds
 
-    runs = [RunDir(settings["out"], kind) for kind in load_row_kinds()]
+    config = read_options(CompactConfig, settings)
+    runs = [RunDir(config.out, kind) for kind in load_row_kinds()]
     if not any(run.list_parts() or run.list_names("staging", run.kind.folder) for run in runs):
-        raise UsageError(f"out={settings['out']}: no rows there; give out=<a run's directory>")
-    with Lock(Storage(settings["out"]), wait_s=settings["lock"]["wait_s"]) as lock:
+        raise UsageError(
+            f"out={config.out}: The directory has no rows. Set out to a run directory."
+        )
+    with Lock(Storage(config.out), wait_s=config.lock.wait_s) as lock:
         for run in runs:
-            writer.recover_staging(run)
+            recover_staging(run)
             if run.list_parts():
-                parts, rows = count_parts_and_rows(run)
-                for _ in compact_parts(run, PartSizeLimit(settings["rows"])):
-                    lock.check()
-                left, kept = count_parts_and_rows(run)
-                print(
-                    f"{run.kind.folder}: {parts} parts are {left} now; {kept:,} rows, "
-                    f"{rows - kept:,} that lay there twice removed"
-                )
+                _compact_table(run, config.rows, lock.check)
+
+
+def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object]) -> None:
+    """Compact one table, checking after each rewrite that the lock is still held."""
+    from pipeline.storage.compaction import PartSizeLimit, compact_parts
+
+    parts_before, rows_before = count_parts_and_rows(run)
+    for _ in compact_parts(run, PartSizeLimit(max_rows)):
+        check_lock()
+    parts_after, rows_after = count_parts_and_rows(run)
+    print(
+        f"{run.kind.folder}: {parts_before} parts became {parts_after}. They hold {rows_after:,} "
+        f"rows, and {rows_before - rows_after:,} duplicates were removed."
+    )
 
 
 def count_parts_and_rows(run: "RunDir") -> tuple[int, int]:
-    """Parts and rows in them."""
-    from pipeline.storage.rewrite import read_part_summary
+    """Measure one table of a run directory from the footers of its parts.
 
-    extents = run.map_part_paths(lambda path: read_part_summary(run, path))
-    return len(extents), sum(e.rows for e in extents)
+    Args:
+        run: The run directory and the kind of rows.
+
+    Returns:
+        The number of parts, and the number of rows in them including duplicates.
+    """
+    from pipeline.storage.compaction import read_part_summary
+
+    summaries = run.map_part_paths(lambda path: read_part_summary(run, path))
+    return len(summaries), sum(summary.rows for summary in summaries)
 
 
 if __name__ == "__main__":

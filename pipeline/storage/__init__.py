@@ -1,12 +1,25 @@
-"""Rows as durable Parquet: staged by workers as images are done, sealed into parts for readers.
+"""Store result rows durably as Parquet files, so that a crash loses no row and duplicates none.
 
-<out>/staging/<kind>/<writer>/...               groups of rows and claims to them (see `writer`)
-<out>/<kind>/<dataset>-<writer>-<n>.parquet     parts, which a writer seals from its own groups
+A worker stages small groups of rows as soon as images are finished. From time to time it seals its
+groups into a part. Readers look only at parts.
+
+    <out>/staging/<kind>/<writer>/...             groups of rows, and claims (see `staging`)
+    <out>/<kind>/<dataset>-<writer>-<n>.parquet   parts
+
+Terms:
+    kind: One table of a run directory, such as `results` or `masks`. See `RowKind`.
+    part: One finished Parquet file of such a table.
+    group: A small staged Parquet file that is not yet in any part.
+    claim: A small file that announces which groups become which parts.
+    identity: The shard, key, fingerprint and variant of a row. A table should hold each identity
+        once.
 """
 
 from pipeline.compat.old_rows import METADATA_KEY
 from pipeline.storage.committed import CommittedIndex, PartRef
-from pipeline.storage.directory import RowKind, RunDir, Storage
+from pipeline.storage.directory import RunDir
+from pipeline.storage.files import Storage
+from pipeline.storage.row_kind import RowKind
 from pipeline.storage.writer import Writer
 
 __all__ = ["METADATA_KEY", "CommittedIndex", "PartRef", "RowKind", "RunDir", "Storage", "Writer"]

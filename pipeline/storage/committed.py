@@ -1,9 +1,17 @@
-"""What parts hold, compactly: for resuming, a few bytes a row, whatever the columns of a kind."""
+"""Index which rows a run directory already holds, so that a run can be resumed.
+
+The index takes a few bytes per row, whatever columns the rows have.
+
+Suffixes of array names:
+    n: The samples of one shard.
+    W: The rows that are wanted for each sample.
+    R: The stored rows of a part or chunk.
+    K: The distinct keys of a chunk.
+"""
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -13,13 +21,19 @@ import pyarrow.compute as pc
 from pipeline.compat.old_rows import MIGRATED_KEY
 from pipeline.storage import parts
 from pipeline.storage.directory import RunDir
+from pipeline.storage.row_kind import RowKind
 
-Pairs = Sequence[tuple[str, Any]]
-"""An address and a facet each."""
+WantedRows = Sequence[tuple[str, Any]]
+"""The fingerprint and the value of the variant column for each row that a sample should have."""
 
 
 class PartRef(NamedTuple):
-    """A part of a run directory, by their names."""
+    """The location of a part, which may lie in another run directory.
+
+    Attributes:
+        out: The path or URL of the run directory.
+        name: The file name of the part.
+    """
 
     out: str
     name: str
@@ -27,25 +41,40 @@ class PartRef(NamedTuple):
 
 @dataclass(frozen=True)
 class PartChunk:
-    """Rows of one shard in one part; `key_R` points into `keys`, `row_R` and, of rows that are ok,
-    `order_R` say which of the wanted rows each is and holds the order of, -1 for none."""
+    """The relevant rows that one part holds for one shard.
+
+    Attributes:
+        part: The part that holds the rows.
+        keys: The distinct sample keys of the rows.
+        key_R: The index in `keys` of each row's sample.
+        wanted_R: The index of the wanted row that each row is, or -1.
+        order_for_R: The index of the wanted row that can reuse each row's order, or -1. It is -1
+            for every failed row.
+        ok_R: Whether each row succeeded.
+        is_legacy: Whether the part comes from an earlier release. Its rows then count only where
+            no current row has succeeded.
+    """
 
     part: PartRef
     keys: pa.Array
     key_R: np.ndarray
-    row_R: np.ndarray
-    order_R: np.ndarray
+    wanted_R: np.ndarray
+    order_for_R: np.ndarray
     ok_R: np.ndarray
-    earlier: bool = False
+    is_legacy: bool = False
 
 
 @dataclass(frozen=True)
 class ShardRowStatus:
-    """Rows that parts hold of a shard's n samples, W wanted of each.
+    """The state of the W wanted rows for each of the n samples of a shard.
 
-    `rows_nW`: how many, so 0 where missing and 2 where one lies in two parts; `failed_nW`: whether
-    all of these failed; `holder_nW`: for missing ones, which of `parts` has a row that holds their
-    order, -1 for none; `strange`: rows of samples that are not among the n.
+    Attributes:
+        row_counts_nW: How often each row is stored: 0 if it is missing, 2 or more if duplicated.
+        failed_nW: Whether the row is stored and all its copies have failed.
+        order_part_nW: For a missing row, the index in `parts` of a part with a row whose order can
+            be reused. Otherwise -1.
+        parts: The parts that hold rows of the shard.
+        n_unexpected_rows: The number of stored rows that belong to none of the n samples.
     """
 
     row_counts_nW: np.ndarray
@@ -57,8 +86,12 @@ class ShardRowStatus:
 
 @dataclass(frozen=True)
 class CommittedIndex:
-    """Which of W wanted rows, distinct pairs of (fingerprint, facet), the parts of a run directory
-    hold, by shard. `others`: whether there are rows besides."""
+    """An index of the wanted rows that the parts of a run directory hold. `read` builds it.
+
+    Attributes:
+        n_wanted: The number of rows that are wanted for each sample.
+        has_other_rows: Whether the parts also hold rows that are not wanted.
+    """
 
     n_wanted: int
     _chunks: Mapping[str, Sequence[PartChunk]]
@@ -68,102 +101,170 @@ class CommittedIndex:
     def read(
         cls,
         run: RunDir,
-        wanted: Sequence[tuple[str, Any]],
+        wanted: WantedRows,
         order_fingerprints: Sequence[str] = (),
         part_names: Sequence[str] | None = None,
     ) -> "CommittedIndex":
-        """Read the identities in all parts, or in those of `names`.
+        """Build the index by reading only the identity and status columns of the parts.
 
-        `orders`: the order fingerprint of each wanted row. Raises UsageError for a part that is
-        damaged or somebody else's.
+        Args:
+            run: The run directory.
+            wanted: The distinct (fingerprint, variant) pairs that each sample should have.
+            order_fingerprints: The order fingerprint of each wanted row. If they are passed, the
+                index also records stored rows whose order a missing row can reuse.
+            part_names: The parts to read, or None for all parts.
+
+        Returns:
+            The index.
+
+        Raises:
+            UsageError: If a part is damaged or was not written by Pixel Quorum.
         """
-        held = [
-            (order, facet) for order, (_, facet) in zip(order_fingerprints, wanted, strict=False)
-        ]
-        columns = [*run.kind.identity_columns, "status", *(["order_fingerprint"] if held else [])]
+        variants = [variant for _, variant in wanted]
+        wanted_orders = list(zip(order_fingerprints, variants, strict=False))
+        row_lookup = _PairLookup(run.kind, "fingerprint", wanted)
+        order_lookup = _PairLookup(run.kind, "order_fingerprint", wanted_orders)
+        columns = [*run.kind.identity_columns, "status"]
+        if wanted_orders:
+            columns.append("order_fingerprint")
+
+        def index_part(name: str, table: pa.Table) -> tuple[bool, dict[str, PartChunk]]:
+            """Return whether a part holds unwanted rows, and its relevant rows by shard."""
+            wanted_R = row_lookup.find_indices(table)
+            order_for_R = order_lookup.find_indices(table)
+            part_chunks = _split_by_shard(PartRef(run.out, name), table, wanted_R, order_for_R)
+            return bool((wanted_R < 0).any()), dict(part_chunks)
+
         chunks: dict[str, list[PartChunk]] = defaultdict(list)
-        others = False
-        for more, by_shard in run.map_part_tables(
-            columns, partial(_chunks, run, wanted, held), part_names
-        ):
-            others |= more
-            for shard, chunk in by_shard.items():
+        has_other_rows = False
+        for has_unwanted, chunk_by_shard in run.map_part_tables(columns, index_part, part_names):
+            has_other_rows |= has_unwanted
+            for shard, chunk in chunk_by_shard.items():
                 chunks[shard].append(chunk)
-        return cls(len(wanted), chunks, has_other_rows=others)
+        return cls(len(wanted), chunks, has_other_rows=has_other_rows)
 
     def with_orders_from(
-        self, run: RunDir, wanted: Sequence[tuple[str, Any]], orders: Sequence[str]
+        self, run: RunDir, wanted: WantedRows, order_fingerprints: Sequence[str]
     ) -> "CommittedIndex":
-        """And the orders that another run's rows hold. Raises as `read` does."""
-        none = [("", facet) for _, facet in wanted]  # its rows are not those that are wanted
-        held = CommittedIndex.read(run, none, orders)
-        both = self._chunks.keys() | held._chunks.keys()
-        chunks = {s: [*self._chunks.get(s, ()), *held._chunks.get(s, ())] for s in both}
+        """Extend the index with the orders that the rows of another run can provide.
+
+        Args:
+            run: The other run directory. Its rows never count as finished rows of this run.
+            wanted: The same wanted rows as this index was built with.
+            order_fingerprints: The order fingerprint of each wanted row.
+
+        Returns:
+            A new index that covers both run directories.
+
+        Raises:
+            UsageError: If a part is damaged or was not written by Pixel Quorum.
+        """
+        unmatchable = [("", variant) for _, variant in wanted]  # No row has an empty fingerprint.
+        other = CommittedIndex.read(run, unmatchable, order_fingerprints)
+        chunks = {
+            shard: [*self._chunks.get(shard, ()), *other._chunks.get(shard, ())]
+            for shard in self.shards | other.shards
+        }
         return CommittedIndex(len(wanted), chunks, has_other_rows=self.has_other_rows)
 
     @property
     def shards(self) -> set[str]:
-        """Shards that rows are of."""
+        """The names of the shards for which the index has any row."""
         return set(self._chunks)
 
     def get_shard_status(self, shard: str, keys: Sequence[str] | pa.Array) -> ShardRowStatus:
-        """What there is of these samples of a shard."""
-        names = keys if isinstance(keys, pa.Array) else pa.array(keys, pa.string())
-        chunks = sorted(self._chunks.get(shard, ()), key=lambda chunk: chunk.earlier)
-        parts = list(dict.fromkeys(chunk.part for chunk in chunks))
-        ok_nW, failed_nW = (np.zeros((len(names), self.n_wanted), np.int32) for _ in "12")
-        holder_nW = np.full((len(names), self.n_wanted), len(parts), np.int32)
-        strange = 0
+        """Work out which wanted rows exist for some samples of a shard.
+
+        Args:
+            shard: The name of the shard.
+            keys: The keys of the n samples.
+
+        Returns:
+            The count, failure flag and reusable order of each wanted row of each sample.
+        """
+        key_array = keys if isinstance(keys, pa.Array) else pa.array(keys, pa.string())
+        chunks = sorted(self._chunks.get(shard, ()), key=lambda chunk: chunk.is_legacy)
+        part_refs = list(dict.fromkeys(chunk.part for chunk in chunks))
+        no_part = len(part_refs)
+        shape = (len(key_array), self.n_wanted)
+        n_ok_nW = np.zeros(shape, np.int32)
+        n_failed_nW = np.zeros(shape, np.int32)
+        order_part_nW = np.full(shape, no_part, np.int32)
+        n_unexpected_rows = 0
         for chunk in chunks:
-            place_K = np.asarray(pc.fill_null(pc.index_in(chunk.keys, value_set=names), -1))
-            place_R = place_K[chunk.key_R]
-            there_R, row_R, order_R = place_R >= 0, chunk.row_R, chunk.order_R
-            strange += int((~there_R & (row_R >= 0)).sum())
-            for count_nW, of_R in ((ok_nW, chunk.ok_R), (failed_nW, ~chunk.ok_R)):
-                at = there_R & (row_R >= 0) & of_R
-                if chunk.earlier:
-                    at[at] = ok_nW[place_R[at], row_R[at]] == 0
-                np.add.at(count_nW, (place_R[at], row_R[at]), 1)
-            at = there_R & (order_R >= 0)
-            np.minimum.at(holder_nW, (place_R[at], order_R[at]), parts.index(chunk.part))
-        rows_nW = ok_nW + failed_nW
-        holder_nW[(rows_nW > 0) | (holder_nW == len(parts))] = -1
-        return ShardRowStatus(rows_nW, (rows_nW > 0) & (ok_nW == 0), holder_nW, parts, strange)
+            sample_K = np.asarray(pc.fill_null(pc.index_in(chunk.keys, value_set=key_array), -1))
+            sample_R = sample_K[chunk.key_R]
+            n_unexpected_rows += int(((sample_R < 0) & (chunk.wanted_R >= 0)).sum())
+            _add_row_counts(chunk, sample_R, n_ok_nW, n_failed_nW)
+            has_order_R = (sample_R >= 0) & (chunk.order_for_R >= 0)
+            cells = (sample_R[has_order_R], chunk.order_for_R[has_order_R])
+            np.minimum.at(order_part_nW, cells, part_refs.index(chunk.part))
+        row_counts_nW = n_ok_nW + n_failed_nW
+        order_part_nW[(row_counts_nW > 0) | (order_part_nW == no_part)] = -1
+        failed_nW = (row_counts_nW > 0) & (n_ok_nW == 0)
+        return ShardRowStatus(row_counts_nW, failed_nW, order_part_nW, part_refs, n_unexpected_rows)
 
 
-def _places(table: pa.Table, columns: tuple[str, str], pairs: Pairs) -> np.ndarray:
-    """Which of distinct pairs each row has in two columns, -1 for none."""
-    if not pairs:
-        return np.full(len(table), -1, np.int16)
-    values = [list(dict.fromkeys(pair[i] for pair in pairs)) for i in (0, 1)]
-    place = np.full([len(known) + 1 for known in values], -1, np.int16)
-    for number, (text, facet) in enumerate(pairs):
-        place[values[0].index(text), values[1].index(facet)] = number
-    text_R, facet_R = (
-        pc.fill_null(pc.index_in(table[name], pa.array(known, table[name].type)), len(known))
-        for name, known in zip(columns, values, strict=True)
-    )
-    return place[np.asarray(text_R), np.asarray(facet_R)]
+class _PairLookup:
+    """Finds which of some (fingerprint, variant) pairs each row of a table has."""
+
+    def __init__(self, kind: RowKind, fingerprint_column: str, pairs: WantedRows):
+        self._columns = (fingerprint_column, kind.variant_column)
+        self._is_empty = not pairs
+        fingerprints = list(dict.fromkeys(fingerprint for fingerprint, _ in pairs))
+        variants = list(dict.fromkeys(variant for _, variant in pairs))
+        self._fingerprints = fingerprints
+        self._variants = variants
+        # The last row and the last column stand for values that occur in no pair.
+        self._pair_index = np.full((len(fingerprints) + 1, len(variants) + 1), -1, np.int16)
+        for index, (fingerprint, variant) in enumerate(pairs):
+            self._pair_index[fingerprints.index(fingerprint), variants.index(variant)] = index
+
+    def find_indices(self, table: pa.Table) -> np.ndarray:
+        """Return the index of each row's pair, or -1 if the row has none of the pairs."""
+        if self._is_empty:
+            return np.full(len(table), -1, np.int16)
+        fingerprint_column, variant_column = self._columns
+        fingerprint_R = _find_value_indices(table[fingerprint_column], self._fingerprints)
+        variant_R = _find_value_indices(table[variant_column], self._variants)
+        return self._pair_index[fingerprint_R, variant_R]
 
 
-def _chunks(
-    run: RunDir, wanted: Pairs, held: Pairs, name: str, table: pa.Table
-) -> tuple[bool, dict[str, PartChunk]]:
-    """Whether a part has other rows than the `wanted` ones; and by shard those that are wanted, or
-    hold the order of one."""
-    row_R = _places(table, ("fingerprint", run.kind.variant_column), wanted)
-    order_R = _places(table, ("order_fingerprint", run.kind.variant_column), held)
-    earlier = MIGRATED_KEY in (table.schema.metadata or {})
+def _find_value_indices(column: pa.ChunkedArray, values: Sequence[Any]) -> np.ndarray:
+    """Return the index in `values` of each entry of a column, or `len(values)` if it is absent."""
+    indices = pc.index_in(column, pa.array(values, column.type))
+    return np.asarray(pc.fill_null(indices, len(values)))
+
+
+def _split_by_shard(
+    part: PartRef, table: pa.Table, wanted_R: np.ndarray, order_for_R: np.ndarray
+) -> Iterator[tuple[str, PartChunk]]:
+    """Yield, for each shard, the rows of a part that are wanted or have a reusable order."""
+    is_legacy = MIGRATED_KEY in (table.schema.metadata or {})
     ok_R = np.asarray(pc.fill_null(pc.equal(table["status"], "ok"), False))
-    order_R = np.where(ok_R, order_R, -1).astype(np.int16)
-    named_R = np.asarray(pc.and_(pc.is_valid(table["shard"]), pc.is_valid(table["key"])))
-    kept_R = np.flatnonzero(((row_R >= 0) | (order_R >= 0)) & named_R)
-    part, chunks = PartRef(run.out, name), dict[str, PartChunk]()
-    if len(kept_R):
-        shards, shard_R = parts.dictionary_encode(table["shard"].take(pa.array(kept_R)))
-        ends = np.cumsum(np.bincount(shard_R, minlength=len(shards)))[:-1]
-        of_shards = np.split(kept_R[np.argsort(shard_R, kind="stable")], ends)
-        for shard, at in zip(shards.to_pylist(), of_shards, strict=True):
-            keys, key_R = parts.dictionary_encode(table["key"].take(pa.array(at)))
-            chunks[shard] = PartChunk(part, keys, key_R, row_R[at], order_R[at], ok_R[at], earlier)
-    return bool((row_R < 0).any()), chunks
+    order_for_R = np.where(ok_R, order_for_R, -1).astype(np.int16)
+    has_sample_R = np.asarray(pc.and_(pc.is_valid(table["shard"]), pc.is_valid(table["key"])))
+    relevant = np.flatnonzero(((wanted_R >= 0) | (order_for_R >= 0)) & has_sample_R)
+    if not len(relevant):
+        return
+    shards, shard_codes = parts.dictionary_encode(table["shard"].take(pa.array(relevant)))
+    shard_ends = np.cumsum(np.bincount(shard_codes, minlength=len(shards)))[:-1]
+    rows_by_shard = np.split(relevant[np.argsort(shard_codes, kind="stable")], shard_ends)
+    for shard, rows in zip(shards.to_pylist(), rows_by_shard, strict=True):
+        keys, key_R = parts.dictionary_encode(table["key"].take(pa.array(rows)))
+        chunk = PartChunk(
+            part, keys, key_R, wanted_R[rows], order_for_R[rows], ok_R[rows], is_legacy
+        )
+        yield shard, chunk
+
+
+def _add_row_counts(
+    chunk: PartChunk, sample_R: np.ndarray, n_ok_nW: np.ndarray, n_failed_nW: np.ndarray
+) -> None:
+    """Add a chunk's wanted rows to the counts. `sample_R` is each row's sample index, or -1."""
+    is_wanted_R = (sample_R >= 0) & (chunk.wanted_R >= 0)
+    for counts_nW, has_status_R in ((n_ok_nW, chunk.ok_R), (n_failed_nW, ~chunk.ok_R)):
+        rows = np.flatnonzero(is_wanted_R & has_status_R)
+        if chunk.is_legacy:  # A legacy row gives way to a successful row that is already counted.
+            rows = rows[n_ok_nW[sample_R[rows], chunk.wanted_R[rows]] == 0]
+        np.add.at(counts_nW, (sample_R[rows], chunk.wanted_R[rows]), 1)

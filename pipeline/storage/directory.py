@@ -1,248 +1,97 @@
-"""A run directory: its files, what its parts hold, read by everybody, and the kinds of rows that
-they are."""
+"""Read the rows of a run directory, from all parts together or from a single part."""
 
-import json
 import logging
 import posixpath
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from dataclasses import dataclass, field
-from importlib import import_module
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, TypeVar
 
-import fsspec
 import pyarrow as pa
 
-from pipeline.compat.old_rows import METADATA_KEY, MIGRATED_KEY, RowMigration
+from pipeline.compat.old_rows import MIGRATED_KEY
 from pipeline.errors import UsageError
 from pipeline.storage import parts
-from pipeline.system.files import write_atomically
-from pipeline.system.retry import call_with_retries
+from pipeline.storage.files import Storage
+from pipeline.storage.row_kind import RowKind
 
 logger = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
 
-THREADS = 16
-"""Parts read at once: an object store answers slowly, but many."""
-RELISTINGS = 5
-IMAGE_SORT_KEYS = [("shard", "ascending"), ("key", "ascending")]
-TEMPORARY_NAME_PATTERN = re.compile(r"\.(.+)\.[0-9a-f]{32}")
-"""What a file that is to have the name in it is called while it is written."""
-AZURE = {"abfs", "abfss", "az"}
-TAKEN = {"412", "PreconditionFailed", "ConditionalRequestConflict", "BlobAlreadyExists"}
-
-
-@dataclass(frozen=True)
-class Storage:
-    """A folder by its path or fsspec URL, and files in it that are whole or absent, never half:
-    locally `disk` writes them, in an object store each is one put.
-
-    `fs`: the file system that holds it; `is_local`: whether that is a mounted one.
-    """
-
-    out: str
-    fs: fsspec.AbstractFileSystem = field(init=False, repr=False, compare=False)
-    is_local: bool = field(init=False, repr=False, compare=False)
-    _folder: str = field(init=False, repr=False, compare=False)
-    _new: Mapping[str, Any] = field(init=False, repr=False, compare=False)
-
-    def __post_init__(self) -> None:
-        fs, folder = fsspec.core.url_to_fs(self.out)
-        protocols = {fs.protocol} if isinstance(fs.protocol, str) else {*fs.protocol}
-        # Azure's file system takes no `mode`, and would write over what is there
-        new = {"overwrite": False} if AZURE & protocols else {"mode": "create"}
-        found = {"fs": fs, "is_local": "file" in protocols, "_folder": folder, "_new": new}
-        for name, value in found.items():
-            object.__setattr__(self, name, value)
-
-    def path(self, *parts: str) -> str:
-        """A path below the folder, as `fs` knows it."""
-        return posixpath.join(self._folder, *parts)
-
-    def location(self, *parts: str) -> str:
-        """Where a file below the folder is, as people and other commands take it."""
-        return self.path(*parts) if self.is_local else posixpath.join(self.out.rstrip("/"), *parts)
-
-    def list_names(self, *parts: str, include_temporary: bool = False) -> list[str]:
-        """Names in a folder below, sorted; none where there is no such folder. `unfinished`: those
-        too that files have while they are written, or have kept since that was interrupted."""
-        self.fs.invalidate_cache()
-        try:
-            found = sorted(map(posixpath.basename, self.fs.ls(self.path(*parts), detail=False)))
-        except FileNotFoundError:
-            return []
-        return (
-            found
-            if include_temporary
-            else [name for name in found if not TEMPORARY_NAME_PATTERN.fullmatch(name)]
-        )
-
-    def read_optional_json(self, name: str, kind: Callable[[], Result]) -> Result:
-        """What a small JSON file of the folder says that one can do without: an empty `kind` where
-        there is none, or nothing is to be made of it."""
-        path, none = self.path(name), kind()
-        try:
-            found = json.loads(call_with_retries(lambda: self.fs.cat_file(path)))  # type: ignore[arg-type]
-            if isinstance(found, type(none)):
-                return found
-            logger.warning("%s is damaged: taken as not there", path)
-        except FileNotFoundError:
-            pass
-        except ValueError as error:
-            logger.warning("%s is damaged (%s): taken as not there", path, error)
-        return none
-
-    def write(self, path: str, content: bytes) -> None:
-        """Write a whole file or nothing, durably."""
-        if self.is_local:
-            write_atomically(path, content)
-        else:
-            self.fs.pipe_file(path, content)
-
-    def create(self, path: str, content: bytes) -> None:
-        """Write a file that nobody has written; of many at once, one succeeds.
-
-        Raises FileExistsError for the others.
-        """
-        if self.is_local:
-            write_atomically(path, content, exclusive=True)
-            return
-        try:
-            self.fs.pipe_file(path, content, **self._new)
-        except Exception as error:
-            if not isinstance(error, FileExistsError) and _taken(error):
-                raise FileExistsError(path) from error
-            raise
-
-    def remove(self, path: str) -> None:
-        """Remove a file, unless another, or an earlier try, already has."""
-        with suppress(FileNotFoundError):
-            call_with_retries(lambda: self.fs.rm_file(path))
-
-
-def _taken(error: BaseException | None) -> bool:
-    """Whether a store has refused to create what is there, whatever it calls that: AWS names the
-    condition that failed, others only answer with a status, and each client has its own error."""
-    while error is not None:
-        response = getattr(error, "response", None)
-        said = response if isinstance(response, dict) else {}
-        codes = {getattr(error, name, None) for name in ("code", "status", "status_code")}
-        codes |= {said.get("ResponseMetadata", {}).get("HTTPStatusCode")}
-        codes |= {said.get("Error", {}).get("Code"), getattr(error, "error_code", None)}
-        if {str(code) for code in codes} & TAKEN:
-            return True
-        error = error.__cause__
-    return False
-
-
-@dataclass(frozen=True)
-class RowKind:
-    """A kind of rows: the study that they belong to, the folder of their parts, their columns, the
-    one that tells apart the rows of one image and fingerprint, and the job that makes them."""
-
-    study: str
-    folder: str
-    schema: pa.Schema
-    variant_column: str
-    job: str
-
-    @property
-    def identity_columns(self) -> list[str]:
-        """Columns that make a row one and the same."""
-        return ["shard", "key", "fingerprint", self.variant_column]
-
-    def detect_legacy_format(self, schema: pa.Schema) -> RowMigration | None:
-        """What has been renamed since a file of this schema was written; None where nothing was.
-
-        Parts of version 2 lack `content`; their study knows what they mean today.
-        """
-        said = (schema.metadata or {}).get(METADATA_KEY, b"")
-        if "content" in schema.names or not re.search(rb'"schema_version": [12]\b', said):
-            return None
-        return import_module(f"..compat.version2_{self.study}", __package__).build_migration(said)
+READ_THREADS = 16
+"""The number of parts that are read in parallel. An object store is slow but very concurrent."""
+MAX_LISTING_ATTEMPTS = 5
+"""How often the parts are listed and read if a concurrent rewrite keeps removing some of them."""
 
 
 @dataclass(frozen=True)
 class RunDir(Storage):
-    """A run directory, a local path or an fsspec URL, and the kind of rows wanted of it."""
+    """One table of rows in a run directory, which is a local path or an fsspec URL.
+
+    Parts from earlier releases are converted to the current format while they are read. A damaged
+    or foreign part raises UsageError.
+
+    Attributes:
+        kind: The table to read and write.
+    """
 
     kind: RowKind
 
     def list_parts(self) -> list[str]:
-        """Names of parts."""
+        """Return the sorted file names of the finished parts."""
         names = self.list_names(self.kind.folder)
-        return [name for name in names if name.endswith(".parquet") and name[0] != "."]
+        return [name for name in names if name.endswith(".parquet") and not name.startswith(".")]
+
+    def get_part_path(self, part: str) -> str:
+        """Build the path of a part.
+
+        Args:
+            part: The file name of the part.
+
+        Returns:
+            The path for use with `fs` and `read_part`.
+        """
+        return self.path(self.kind.folder, part)
 
     def read(self, columns: list[str] | None = None, **where: Any) -> pa.Table:
-        """Rows of all parts that are `where`, each identity once. Raises UsageError without parts.
+        """Read the rows of all parts as one table, without duplicates.
 
-        Columns of the kind that a part lacks, since it is older, are null there.
+        Args:
+            columns: The columns to read, or None for all. A column of the kind that an older part
+                lacks is null in that part's rows.
+            **where: Column values that the rows must have, such as `method="gradcam"`.
+
+        Returns:
+            One row for each identity. Among duplicates, a successful row is preferred.
+
+        Raises:
+            UsageError: If there are no parts, or a requested column does not exist.
         """
-        wanted = columns and list(dict.fromkeys([*columns, *self.kind.identity_columns, "status"]))
-        known = [f for f in self.kind.schema if wanted is None or f.name in wanted]
-        tables = self.map_part_paths(lambda path: (path, self.read_part(path, wanted, where)))
+        needed = columns and list(dict.fromkeys([*columns, *self.kind.identity_columns, "status"]))
+        fields = [field for field in self.kind.schema if needed is None or field.name in needed]
+        tables = self.map_part_paths(lambda path: (path, self.read_part(path, needed, where)))
         if not tables:
-            folder, job = self.kind.folder, self.kind.job
-            raise UsageError(f"out={self.out}: no {folder} there; run {job} first")
-        every = parts.merge_tables(tables, pa.schema(known))
-        if columns and (lacking := [c for c in columns if c not in every.column_names]):
-            raise UsageError(f"out={self.out}: no row has the columns {', '.join(lacking)}")
-        rows = parts.drop_duplicate_rows(every, self.kind.identity_columns)
-        if repeated := len(every) - len(rows):
-            logger.warning("out=%s: %d rows occur twice; each counts once", self.out, repeated)
-        return rows.select(columns) if columns else rows
-
-    def map_part_tables(
-        self,
-        columns: Sequence[str],
-        function: Callable[[str, pa.Table], Result],
-        part_names: Sequence[str] | None = None,
-    ) -> list[Result]:
-        """What `look` makes of each part, given its name and just these columns of the kind, null
-        where it is older; of all parts, or those of `names`."""
-        return self.map_part_paths(
-            lambda path: function(posixpath.basename(path), self._columns(path, columns)),
-            part_names,
-        )
-
-    def _columns(self, path: str, columns: Sequence[str]) -> pa.Table:
-        schema = pa.schema([self.kind.schema.field(name) for name in columns])
-        table = parts.read_table(
-            self.fs, path, columns, detect_legacy_format=self.kind.detect_legacy_format
-        )
-        mark = {MIGRATED_KEY: b"1"} if MIGRATED_KEY in (table.schema.metadata or {}) else None
-        return parts.merge_tables(
-            [(path, table)], schema, exact_schema=True
-        ).replace_schema_metadata(mark)
-
-    def iter_part_batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
-        """Just these columns of a part, null where it is older, so many rows at a time."""
-        path = self.path(self.kind.folder, part)
-        schema = pa.schema([self.kind.schema.field(name) for name in columns])
-        for batch in parts.iter_batches(
-            self.fs, path, rows, columns, self.kind.detect_legacy_format
-        ):
-            yield parts.merge_tables(
-                [(path, pa.Table.from_batches([batch]))], schema, exact_schema=True
+            raise UsageError(
+                f"out={self.out}: The directory has no {self.kind.folder}. Run `{self.kind.job}` "
+                "first."
             )
-
-    def read_rows(self, part: str, **where: Any) -> list[dict[str, Any]]:
-        """Whole rows of one part whose columns equal `where`, such as shard= and key=."""
-        path = self.path(self.kind.folder, part)
-        table = self.read_part(path, where=where)
-        return parts.merge_tables([(path, table)], self.kind.schema).to_pylist()
-
-    def read_all_metadata(self) -> list[dict[str, Any]]:
-        """What the parts say of how they were made, one entry a part."""
-        return self.map_part_paths(self.read_part_metadata)
-
-    def read_part_metadata(self, path: str) -> dict[str, Any]:
-        """What a part says of how it was made."""
-        return parts.read_metadata(self.fs, path, self.kind.detect_legacy_format)
+        all_rows = parts.merge_tables(tables, pa.schema(fields))
+        if missing := [name for name in columns or () if name not in all_rows.column_names]:
+            raise UsageError(
+                f"out={self.out}: No row has the columns {', '.join(missing)}. Check the spelling "
+                "of the column names."
+            )
+        rows = parts.drop_duplicate_rows(all_rows, self.kind.identity_columns)
+        if n_duplicates := len(all_rows) - len(rows):
+            logger.warning(
+                "out=%s: %d rows occur twice, and each counts only once. `pixel-quorum compact` "
+                "removes the duplicates.",
+                self.out,
+                n_duplicates,
+            )
+        return rows.select(columns) if columns else rows
 
     def read_part(
         self,
@@ -250,28 +99,125 @@ class RunDir(Storage):
         columns: Sequence[str] | None = None,
         where: Mapping[str, Any] = MappingProxyType({}),
     ) -> pa.Table:
-        """A part's rows that are `where`, of `columns` those that it has."""
+        """Read one part with the columns that it really has.
+
+        Args:
+            path: The path of the part, as `get_part_path` gives it.
+            columns: The columns to read, or None for all. Columns that the part lacks are skipped.
+            where: Column values that the rows must have.
+
+        Returns:
+            The matching rows.
+        """
         return parts.read_table(self.fs, path, columns, where, self.kind.detect_legacy_format)
+
+    def read_rows(self, part: str, **where: Any) -> list[dict[str, Any]]:
+        """Read some complete rows of one part as dictionaries.
+
+        Args:
+            part: The file name of the part.
+            **where: Column values that the rows must have, such as `shard=` and `key=`.
+
+        Returns:
+            The matching rows, each with at least all columns of the kind.
+        """
+        path = self.get_part_path(part)
+        table = self.read_part(path, where=where)
+        return parts.merge_tables([(path, table)], self.kind.schema).to_pylist()
+
+    def iter_part_batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
+        """Read one part in batches, to limit the memory in use.
+
+        Args:
+            part: The file name of the part.
+            columns: The columns of the kind to read. A column that the part lacks is null.
+            rows: The largest number of rows per batch.
+
+        Yields:
+            Tables with exactly these columns.
+        """
+        path = self.get_part_path(part)
+        schema = self._select_schema(columns)
+        batches = parts.iter_batches(self.fs, path, rows, columns, self.kind.detect_legacy_format)
+        for batch in batches:
+            table = pa.Table.from_batches([batch])
+            yield parts.merge_tables([(path, table)], schema, exact_schema=True)
+
+    def read_all_metadata(self) -> list[dict[str, Any]]:
+        """Return the provenance of every part, in the order of `list_parts`."""
+        return self.map_part_paths(self.read_part_metadata)
+
+    def read_part_metadata(self, path: str) -> dict[str, Any]:
+        """Read the provenance that is stored in one part.
+
+        Args:
+            path: The path of the part, as `get_part_path` gives it.
+
+        Returns:
+            The settings, fingerprints and versions with which the part's rows were computed.
+        """
+        return parts.read_metadata(self.fs, path, self.kind.detect_legacy_format)
+
+    def map_part_tables(
+        self,
+        columns: Sequence[str],
+        function: Callable[[str, pa.Table], Result],
+        part_names: Sequence[str] | None = None,
+    ) -> list[Result]:
+        """Read some columns of each part, and apply a function to them in parallel threads.
+
+        Args:
+            columns: The columns of the kind to read. A column that an older part lacks is null.
+            function: Takes the file name of a part and a table with exactly these columns.
+            part_names: The parts to read, or None for all parts.
+
+        Returns:
+            The result of `function` for each part, in the order of the parts.
+        """
+        schema = self._select_schema(columns)
+
+        def read_and_apply(path: str) -> Result:
+            """Read one part, and pass its name and table to `function`."""
+            return function(posixpath.basename(path), self._read_with_schema(path, schema))
+
+        return self.map_part_paths(read_and_apply, part_names)
 
     def map_part_paths(
         self, function: Callable[[str], Result], part_names: Sequence[str] | None = None
     ) -> list[Result]:
-        """What `look` makes of each part's path, some at a time, in the order of names. One that
-        a rewrite has removed meanwhile is in others, so all are listed anew."""
-        attempts = RELISTINGS
+        """Apply a function to the path of each part in parallel threads.
+
+        A concurrent rewrite may move the rows of a listed part into a new part. If a part has
+        vanished, all parts are therefore listed and processed again.
+
+        Args:
+            function: Takes the path of a part. It may be called more than once for a part.
+            part_names: The parts to process, or None for all parts.
+
+        Returns:
+            The result of `function` for each part, in the order of the parts.
+
+        Raises:
+            FileNotFoundError: If one of `part_names` is missing, or parts keep vanishing.
+        """
+        attempts_left = MAX_LISTING_ATTEMPTS
         while True:
-            attempts -= 1
-            found = self.list_parts() if part_names is None else part_names
-            paths = [self.path(self.kind.folder, name) for name in found]
-            with ThreadPoolExecutor(THREADS) as pool:
+            attempts_left -= 1
+            names = self.list_parts() if part_names is None else part_names
+            with ThreadPoolExecutor(READ_THREADS) as pool:
                 try:
-                    return list(pool.map(function, paths))
+                    return list(pool.map(function, map(self.get_part_path, names)))
                 except FileNotFoundError:
-                    if part_names is not None or not attempts:
+                    if part_names is not None or not attempts_left:
                         raise
 
+    def _select_schema(self, columns: Sequence[str]) -> pa.Schema:
+        """Return the kind's schema reduced to some columns."""
+        return pa.schema([self.kind.schema.field(name) for name in columns])
 
-def get_part_prefix(rows: pa.Table) -> str:
-    """Of a part's name: the data set's, as far as it is one for a file."""
-    name = str(rows["dataset"][0]) if "dataset" in rows.column_names else "rows"
-    return "".join(c if c.isalnum() or c in "-_" else "_" for c in name)
+    def _read_with_schema(self, path: str, schema: pa.Schema) -> pa.Table:
+        """Read a part with exactly this schema, keeping the mark of a migrated legacy part."""
+        table = self.read_part(path, schema.names)
+        is_migrated = MIGRATED_KEY in (table.schema.metadata or {})
+        table = parts.merge_tables([(path, table)], schema, exact_schema=True)
+        return table.replace_schema_metadata({MIGRATED_KEY: b"1"} if is_migrated else None)

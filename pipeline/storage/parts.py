@@ -1,5 +1,4 @@
-"""One Parquet file of rows: written with its metadata, read and fitted to others with one-line
-errors that name the file."""
+"""Encode, read and merge the Parquet files that hold rows. Errors name the file at fault."""
 
 import io
 import json
@@ -26,14 +25,24 @@ from pipeline.system.credentials import redact_secrets
 from pipeline.system.error_messages import format_one_line
 
 ROWS_PER_GROUP = 128
-"""Few enough that reading one image's rows of a part reads little else."""
+"""The size of a Parquet row group. It is small, so that reading one image reads little else."""
+IMAGE_SORT_KEYS = [("shard", "ascending"), ("key", "ascending")]
+"""The order of the rows in a part."""
 
 
 def build_table(
     rows: Sequence[dict[str, Any]], metadata: Mapping[str, Any], schema: pa.Schema
 ) -> pa.Table:
-    """Rows with their metadata; columns that a row lacks are null. Errors may quote URLs, and go
-    without their credentials."""
+    """Convert rows into a table that carries their provenance.
+
+    Args:
+        rows: The rows as dictionaries. A missing column becomes null.
+        metadata: The provenance of the rows. It must be serialisable as JSON.
+        schema: The columns of the table.
+
+    Returns:
+        The table. Credentials are removed from the column `error`, because errors may quote URLs.
+    """
     columns = {name: [row.get(name) for row in rows] for name in schema.names}
     if "error" in columns:
         columns["error"] = redact_secrets(columns["error"])
@@ -41,8 +50,27 @@ def build_table(
     return pa.Table.from_pydict(columns, schema=schema)
 
 
+def encode_metadata(metadata: Mapping[str, Any]) -> bytes:
+    """Encode provenance as it is stored under `METADATA_KEY`.
+
+    Args:
+        metadata: The provenance of some rows.
+
+    Returns:
+        JSON with sorted keys, so that equal provenance gives equal bytes.
+    """
+    return json.dumps(metadata, sort_keys=True).encode()
+
+
 def serialize_table(table: pa.Table) -> bytes:
-    """A table as a Parquet file."""
+    """Encode a table as a compressed Parquet file with page checksums.
+
+    Args:
+        table: The rows, with their metadata.
+
+    Returns:
+        The content of the file.
+    """
     buffer = io.BytesIO()
     pq.write_table(
         table,
@@ -54,27 +82,60 @@ def serialize_table(table: pa.Table) -> bytes:
     return buffer.getvalue()
 
 
+def get_part_prefix(rows: pa.Table) -> str:
+    """Derive the start of a part's file name from its dataset.
+
+    Args:
+        rows: The rows of the part. There must be at least one.
+
+    Returns:
+        The dataset's name with unsafe characters replaced, or "rows" if there is no such column.
+    """
+    name = str(rows["dataset"][0]) if "dataset" in rows.column_names else "rows"
+    return "".join(char if char.isalnum() or char in "-_" else "_" for char in name)
+
+
 @contextmanager
 def open_part(fs: fsspec.AbstractFileSystem, path: str) -> Iterator[tuple[Any, pq.ParquetFile]]:
-    """A file of ours, and what Arrow makes of it.
+    """Open a file of rows, and report any corruption that the `with` block runs into.
 
-    Raises UsageError for one that is damaged or somebody else's; OSError where a store fails.
+    Args:
+        fs: The file system that holds the file.
+        path: The path of the file in `fs`.
+
+    Yields:
+        The open binary file, and a Parquet reader for it that verifies checksums.
+
+    Raises:
+        UsageError: If the file is damaged or was not written by Pixel Quorum.
+        OSError: If the file is missing or the storage fails.
     """
     try:
         with fs.open(path, "rb") as file:
             parquet = pq.ParquetFile(file, page_checksum_verification=True)
             if METADATA_KEY not in (parquet.schema_arrow.metadata or {}):
                 raise UsageError(
-                    f"{path} holds no rows of Pixel Quorum (no metadata); move it elsewhere"
+                    f"{path} holds no rows of Pixel Quorum (it lacks our metadata). Move it "
+                    "out of the run directory."
                 )
             yield file, parquet
-    except (pa.ArrowException, OSError, ValueError) as error:  # ValueError: bad UTF-8, bad JSON
-        gone = isinstance(error, FileNotFoundError)  # which stores say without an errno
-        if isinstance(error, UsageError) or gone or (isinstance(error, OSError) and error.errno):
-            raise  # a store's own failure has an errno, and passes; what Arrow says is of the file
+    except UsageError:
+        raise
+    except (pa.ArrowException, OSError, ValueError) as error:  # ValueError: bad UTF-8 or JSON.
+        if _is_storage_failure(error):
+            raise
         raise UsageError(
-            f"{path} is no readable Parquet file ({format_one_line(error)}); remove it and run again"
+            f"{path} is not a readable Parquet file ({format_one_line(error)}). Remove it and run "
+            "the command again."
         ) from None
+
+
+def _is_storage_failure(error: Exception) -> bool:
+    """Distinguish an error of the storage from an OSError that Arrow raises for a corrupt file."""
+    # Storage errors have an errno, except that object stores report a missing file without one.
+    return isinstance(error, FileNotFoundError) or (
+        isinstance(error, OSError) and bool(error.errno)
+    )
 
 
 def read_table(
@@ -84,23 +145,34 @@ def read_table(
     where: Mapping[str, Any] = MappingProxyType({}),
     detect_legacy_format: MigrationFinder = find_no_migration,
 ) -> pa.Table:
-    """Rows whose columns equal `where`, and of `columns` those that the file has; those of an
-    `earlier` release in today's words. Raises as `opened` does."""
+    """Read and validate the rows of one file.
+
+    Args:
+        fs: The file system that holds the file.
+        path: The path of the file in `fs`.
+        columns: The columns to read, or None for all. Columns that the file lacks are skipped.
+        where: Column values that the rows must have. No row matches a column that the file lacks.
+        detect_legacy_format: Finds the migration for a file from an earlier release.
+
+    Returns:
+        The matching rows in the current format.
+
+    Raises:
+        UsageError: If the file is damaged or was not written by Pixel Quorum.
+    """
     with open_part(fs, path) as (file, parquet):
         schema = parquet.schema_arrow
-        if (renamed := detect_legacy_format(schema)) is not None:
-            found = migrate_table(
-                parquet.read(), renamed, {METADATA_KEY: encode_metadata(renamed.metadata)}
-            )
-            return select_rows(found, columns, where)
+        if (migration := detect_legacy_format(schema)) is not None:
+            metadata = {METADATA_KEY: encode_metadata(migration.metadata)}
+            return select_rows(migrate_table(parquet.read(), migration, metadata), columns, where)
         if not where.keys() <= set(schema.names):
             return schema.empty_table()
-        known = None if columns is None else [c for c in columns if c in schema.names]
+        present_columns = _keep_present_columns(columns, schema)
         if where:
-            wanted = [(column, "==", value) for column, value in where.items()]
-            table = pq.read_table(file, columns=known, filters=wanted)
+            filters = [(column, "==", value) for column, value in where.items()]
+            table = pq.read_table(file, columns=present_columns, filters=filters)
         else:
-            table = parquet.read(known)
+            table = parquet.read(present_columns)
         table.validate(full=True)
         return table
 
@@ -112,19 +184,35 @@ def iter_batches(
     columns: Sequence[str] | None = None,
     detect_legacy_format: MigrationFinder = find_no_migration,
 ) -> Iterator[pa.RecordBatch]:
-    """Every byte of a file, or of those of `columns` that it has, so many rows at a time. Raises as
-    `opened` does."""
+    """Read and validate all rows of one file in batches.
+
+    Args:
+        fs: The file system that holds the file.
+        path: The path of the file in `fs`.
+        rows: The largest number of rows per batch.
+        columns: The columns to read, or None for all. Columns that the file lacks are skipped.
+        detect_legacy_format: Finds the migration for a file from an earlier release.
+
+    Yields:
+        The batches in the current format.
+
+    Raises:
+        UsageError: If the file is damaged or was not written by Pixel Quorum.
+    """
     with open_part(fs, path) as (_, parquet):
-        if detect_legacy_format(parquet.schema_arrow) is not None:
-            yield from read_table(
-                fs, path, columns, detect_legacy_format=detect_legacy_format
-            ).to_batches(rows)
+        schema = parquet.schema_arrow
+        if detect_legacy_format(schema) is not None:
+            table = read_table(fs, path, columns, detect_legacy_format=detect_legacy_format)
+            yield from table.to_batches(rows)
             return
-        names = parquet.schema_arrow.names
-        known = None if columns is None else [c for c in columns if c in names]
-        for batch in parquet.iter_batches(rows, columns=known):
+        for batch in parquet.iter_batches(rows, columns=_keep_present_columns(columns, schema)):
             batch.validate(full=True)
             yield batch
+
+
+def _keep_present_columns(columns: Sequence[str] | None, schema: pa.Schema) -> list[str] | None:
+    """Return the requested columns that a schema has. None, which means all, stays None."""
+    return None if columns is None else [name for name in columns if name in schema.names]
 
 
 def read_metadata(
@@ -132,70 +220,122 @@ def read_metadata(
     path: str,
     detect_legacy_format: MigrationFinder = find_no_migration,
 ) -> dict[str, Any]:
-    """What a file says of how it was made, as `read` reads its rows. Raises as `opened` does."""
+    """Read the provenance of one file, without reading its rows.
+
+    Args:
+        fs: The file system that holds the file.
+        path: The path of the file in `fs`.
+        detect_legacy_format: Finds the migration for a file from an earlier release.
+
+    Returns:
+        The settings, fingerprints and versions that produced the rows, in the current format.
+
+    Raises:
+        UsageError: If the file is damaged or was not written by Pixel Quorum.
+    """
     with open_part(fs, path) as (_, parquet):
-        said = json.loads(parquet.schema_arrow.metadata[METADATA_KEY])
-        if (renamed := detect_legacy_format(parquet.schema_arrow)) is not None:
-            return dict(renamed.metadata)
-        if not isinstance(said, dict):
-            raise pa.ArrowInvalid("its metadata is no mapping")
-        return said
+        metadata = json.loads(parquet.schema_arrow.metadata[METADATA_KEY])
+        if (migration := detect_legacy_format(parquet.schema_arrow)) is not None:
+            return dict(migration.metadata)
+        if not isinstance(metadata, dict):
+            raise pa.ArrowInvalid("its metadata is not a mapping")  # `open_part` quotes this.
+        return metadata
 
 
 def merge_tables(
     tables: Sequence[tuple[str, pa.Table]], schema: pa.Schema, *, exact_schema: bool = False
 ) -> pa.Table:
-    """Tables of (file, rows) as one that has every column of `schema` and of theirs, widened where
-    they differ, null where a file lacks it; `only` the columns of `schema`, just as it has them.
-    Raises UsageError that names a file that cannot fit."""
-    merged, fits, path = schema, [], ""
+    """Concatenate tables whose columns may differ, because different releases wrote them.
+
+    Args:
+        tables: Each table, preceded by the path of its file for error messages.
+        schema: The columns that the result must have.
+        exact_schema: Whether the result has exactly `schema`. Otherwise it also keeps the tables'
+            additional columns, and types are widened where they differ.
+
+    Returns:
+        All rows in order. A column is null in the rows of a table that lacks it.
+
+    Raises:
+        UsageError: If a table has a column whose type conflicts with the other tables.
+    """
+    common_schema = schema
+    for path, table in tables:
+        with _translate_schema_conflict(path):
+            schemas = [common_schema, table.schema.remove_metadata()]
+            common_schema = pa.unify_schemas(schemas, promote_options="permissive")
+    empty = common_schema.empty_table()
+    widened = [empty]
+    for path, table in tables:
+        with _translate_schema_conflict(path):
+            pair = [empty, table.replace_schema_metadata(None)]
+            widened.append(pa.concat_tables(pair, promote_options="permissive"))
+    with _translate_schema_conflict(tables[-1][0] if tables else ""):
+        merged = pa.concat_tables(widened)
+        return merged.select(schema.names).cast(schema) if exact_schema else merged
+
+
+@contextmanager
+def _translate_schema_conflict(path: str) -> Iterator[None]:
+    """Turn an Arrow error in the block into a UsageError that blames the file at `path`."""
     try:
-        for file, table in tables:
-            path = file
-            both = [merged, table.schema.remove_metadata()]
-            merged = pa.unify_schemas(both, promote_options="permissive")
-        for file, table in tables:
-            path = file
-            both = [merged.empty_table(), table.replace_schema_metadata(None)]
-            fits.append(pa.concat_tables(both, promote_options="permissive"))
-        every = pa.concat_tables([merged.empty_table(), *fits])
-        return every.select(schema.names).cast(schema) if exact_schema else every
+        yield
     except pa.ArrowException as error:
         raise UsageError(
-            f"{path} does not fit the other parts ({format_one_line(error)}); move it away or make it anew"
+            f"{path} does not fit the other parts ({format_one_line(error)}). Move it out of the "
+            "run directory, and compute its rows again."
         ) from None
 
 
 def drop_duplicate_rows(table: pa.Table, identity: Sequence[str]) -> pa.Table:
-    """The first of all rows that share an identity, or the first that is ok."""
-    kept = mark_preferred_rows(table, identity)
-    return table if kept.all() else table.filter(pa.array(kept))
+    """Keep one row for each identity, as `mark_preferred_rows` chooses it.
+
+    Args:
+        table: Rows that have the identity columns and `status`.
+        identity: The names of the identity columns.
+
+    Returns:
+        The remaining rows in their original order.
+    """
+    keep = mark_preferred_rows(table, identity)
+    return table if keep.all() else table.filter(pa.array(keep))
 
 
 def mark_preferred_rows(table: pa.Table, identity: Sequence[str]) -> np.ndarray:
-    """Whether each row is the one that counts of those that share its identity: an ok one wins
-    over failed ones, then the first."""
-    code = np.zeros(len(table), np.int64)
+    """Choose the row that counts for each identity: the first successful row, or else the first.
+
+    Args:
+        table: Rows that have the identity columns and `status`.
+        identity: The names of the identity columns.
+
+    Returns:
+        A boolean for each row, which is True for exactly one row of each identity.
+    """
+    identity_code = np.zeros(len(table), np.int64)
     for column in identity:
-        values, place = dictionary_encode(table[column])
-        code = code * (len(values) + 1) + place
-    failed = np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
-    order = np.lexsort((failed, code))  # stable
-    kept = np.zeros(len(table), bool)
-    kept[order[np.flatnonzero(np.diff(code[order], prepend=-1))]] = True
-    return kept
+        values, codes = dictionary_encode(table[column])
+        identity_code = identity_code * (len(values) + 1) + codes
+    is_failed = np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
+    order = np.lexsort((is_failed, identity_code))  # The sort is stable, so earlier rows win ties.
+    first_of_identity = np.flatnonzero(np.diff(identity_code[order], prepend=-1))
+    keep = np.zeros(len(table), bool)
+    keep[order[first_of_identity]] = True
+    return keep
 
 
 def dictionary_encode(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.ndarray]:
-    """Distinct values and the place of each row's among them, which ends with that of null."""
+    """Replace the values of a column by integer codes.
+
+    Args:
+        column: Any column. It may already be dictionary-encoded.
+
+    Returns:
+        The distinct values, and for each row the index of its value. A null gets the index after
+        the last value.
+    """
     if isinstance(column, pa.ChunkedArray):
         column = column.combine_chunks()
     if not pa.types.is_dictionary(column.type):
         column = column.dictionary_encode()
     values = column.dictionary
     return values, np.asarray(pc.fill_null(column.indices, len(values)))
-
-
-def encode_metadata(metadata: Mapping[str, Any]) -> bytes:
-    """What a file says of how it was made."""
-    return json.dumps(metadata, sort_keys=True).encode()

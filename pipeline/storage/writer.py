@@ -1,22 +1,8 @@
-"""How one process makes rows durable: groups of them, then parts, each announced before it is made.
+"""Make the rows of one process durable, and recover the rows of a process that has died.
 
-    <out>/staging/<kind>/<writer>/000000.claim    the writer exists
-    <out>/staging/<kind>/<writer>/000017.parquet  group 17: what was finished since group 16
-    <out>/staging/<kind>/<writer>/000003.claim    create-only: groups 9 to 17 become parts, one for
-                                                  each way that their rows were made
-    <out>/<kind>/<dataset>-<writer>-000003.parquet
-
-A claim is what a writer and whoever takes over from it contend for. Whoever has made claim n + 1
-decides what becomes of all that came after claim n; the loser is fenced off, however long it was
-silent. A claim says all there is to say of its parts, so doing it twice gives the same files.
-
-Groups are not written among the parts at once, though every reader of ours counts a row once: a
-worker that was given up may write on while another computes its images, and no store merges small
-files in one step. SQL over the parts would see rows twice meanwhile.
+`staging` describes the files and the protocol.
 """
 
-import json
-import logging
 import re
 import uuid
 from collections import defaultdict
@@ -28,238 +14,262 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.errors import RunError
-from pipeline.storage import parts, rewrite
-from pipeline.storage.directory import IMAGE_SORT_KEYS, RunDir, get_part_prefix
+from pipeline.compat.old_rows import METADATA_KEY
+from pipeline.storage import parts, staging
+from pipeline.storage.directory import RunDir
+from pipeline.storage.replacement import REWRITE_PLAN_FILE, recover_rewrite
+from pipeline.storage.staging import FencedError
 from pipeline.system.retry import call_with_retries
 
-logger = logging.getLogger(__name__)
-
 MAX_KEPT_CLAIMS = 20
-"""Claims that a folder holds, so that listing it stays cheap; whoever takes over needs those that
-the writer has not told of, one or two."""
-_FILE = re.compile(r"(\d{6})\.(claim|parquet)")
+"""The number of recent claims that a writer keeps, so that listing its directory stays cheap.
+
+A takeover needs only the one or two claims that the writer has not yet reported to the driver.
+"""
+_LEGACY_STAGED_FILE = re.compile(r"[0-9a-f]{24}\.parquet")
+
 RowIdentity = tuple[Any, ...]
-"""What makes a row one and the same: its values of the kind's `identity`."""
-
-
-class FencedError(RunError):
-    """Another process has taken over what this writer had under way."""
+"""The values of a row in the identity columns of its kind."""
 
 
 @dataclass(eq=False)
 class Writer:
-    """Stages and seals rows that were made as `metadata` tells. `sealed`: the number of its last
-    claim; `rows`: how many are staged but not sealed."""
+    """Stages the rows of one process in small groups, and seals the groups into parts.
+
+    Attributes:
+        run: The run directory and the kind of rows.
+        name: The name that `register_writer` returned.
+        metadata: The provenance that is stored in every file.
+        last_claim: The number of the writer's latest claim.
+        n_staged_rows: The number of rows that are staged but not yet sealed.
+    """
 
     run: RunDir
     name: str
     metadata: Mapping[str, Any]
     last_claim: int = 0
     n_staged_rows: int = 0
-    _groups: int = 0
-    _open: list[pa.Table] = field(default_factory=list)
+    _last_group: int = 0
+    _unsealed_groups: dict[int, pa.Table] = field(default_factory=dict)
 
     def stage(self, rows: Sequence[dict[str, Any]]) -> None:
-        """Make rows durable as one more group. Where it raises, it can be done again."""
+        """Write rows durably as one more group. If the call fails, it can safely be repeated.
+
+        Args:
+            rows: The rows as dictionaries with the columns of the kind.
+        """
         table = parts.build_table(rows, self.metadata, self.run.kind.schema)
-        path = _path(self.run, self.name, self._groups + 1, "parquet")
+        number = self._last_group + 1
+        path = staging.get_group_path(self.run, self.name, number)
         call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
-        self._groups += 1
+        self._last_group = number
         self.n_staged_rows += len(rows)
-        self._open.append(table)
+        self._unsealed_groups[number] = table
 
     def seal(self) -> None:
-        """Make parts of all groups since the last. Raises FencedError where another has."""
-        if not self._open:
+        """Turn all staged groups into a part, which makes their rows visible to readers.
+
+        Raises:
+            FencedError: If another process has taken over this writer.
+        """
+        groups = self._unsealed_groups
+        if not groups:
             return
-        first = self._groups - len(self._open) + 1
-        tables = dict(enumerate(self._open, start=first))
-        made = _claimed(self.run, self.name, self.last_claim + 1, tables, closed=False)
-        self.last_claim += 1
-        for part, groups in made.items():
-            _make_part(self.run, part, [tables[n] for n in groups])
-        for group in range(first, self._groups + 1):
-            self.run.remove(_path(self.run, self.name, group, "parquet"))
-        self._open, self.n_staged_rows = [], 0
-        if self.last_claim > MAX_KEPT_CLAIMS:
-            self.run.remove(_path(self.run, self.name, self.last_claim - MAX_KEPT_CLAIMS, "claim"))
+        claim = self.last_claim + 1
+        groups_by_part = staging.create_claim(self.run, self.name, claim, groups, closed=False)
+        self.last_claim = claim
+        for part, numbers in groups_by_part.items():
+            staging.write_part(self.run, part, [groups[number] for number in numbers])
+        for number in groups:
+            self.run.remove(staging.get_group_path(self.run, self.name, number))
+        self._unsealed_groups = {}
+        self.n_staged_rows = 0
+        if claim > MAX_KEPT_CLAIMS:
+            self.run.remove(staging.get_claim_path(self.run, self.name, claim - MAX_KEPT_CLAIMS))
 
     def close(self) -> None:
-        """Seal what is left and leave nothing behind."""
+        """Seal the remaining groups, and remove the writer's staging directory."""
         self.seal()
         remove_writer(self.run, self.name)
 
 
 def register_writer(run: RunDir) -> str:
-    """Name of a new writer, known to whoever takes over from its driver."""
+    """Create the staging directory of a new writer, so that a later run can find and recover it.
+
+    Args:
+        run: The run directory.
+
+    Returns:
+        The random name of the writer.
+    """
     name = uuid.uuid4().hex[:12]
-    call_with_retries(lambda: run.create(_path(run, name, 0, "claim"), b"{}"))
+    call_with_retries(lambda: run.create(staging.get_claim_path(run, name, 0), b"{}"))
     return name
 
 
 def take_over_writer(run: RunDir, name: str, since: int = 0) -> set[RowIdentity]:
-    """Seal what a writer has left and fence it off; the rows that it made durable after its claim
-    number `since`, whether it had told of them or not. Doing it again changes nothing."""
-    found: set[RowIdentity] = set()
+    """Seal everything that a writer has staged, and fence the writer off.
+
+    The writer may be dead or merely silent. Repeating the call changes nothing.
+
+    Args:
+        run: The run directory.
+        name: The name of the writer.
+        since: The number of the last claim whose rows the caller already knows.
+
+    Returns:
+        The identities of the rows that the writer made durable after that claim, whether or not it
+        reported them.
+    """
+    identities: set[RowIdentity] = set()
     while True:
-        groups, claims = _listed(run, name)
-        if not claims:  # it has closed or was forgotten: what it staged since is nobody's
-            numbers = [(part, re.search(rf"-{name}-(\d{{6}})", part)) for part in run.list_parts()]
-            later = [part for part, number in numbers if number and int(number[1]) > since]
-            return found.union(*(_identities(run, part) for part in later))
-        last = claims[-1]
-        said = [_read_claim(run, name, n) for n in claims if n > since or n == last]
-        for claim in said:
+        group_numbers, claim_numbers = staging.list_staged_files(run, name)
+        if not claim_numbers:  # The writer has closed or was removed. Later groups do not count.
+            return identities | _read_sealed_identities(run, name, since)
+        last_number = claim_numbers[-1]
+        claims = [
+            staging.read_claim(run, name, number)
+            for number in claim_numbers
+            if number > since or number == last_number
+        ]
+        for claim in claims:
             if "parts" in claim:
-                found |= _settled(run, name, claim, groups)
-        if said[-1].get("closed"):
-            return found
-        done = max((claim["groups"][1] for claim in said if "groups" in claim), default=0)
-        left = {n: _read_group(run, name, n) for n in groups if n > done}
-        with suppress(FencedError):  # the writer itself was quicker: look again
-            _claimed(run, name, last + 1, left, closed=True)
+                identities |= _complete_claim(run, name, claim, group_numbers)
+        if claims[-1].get("closed"):
+            return identities
+        last_claimed = max((claim["groups"][1] for claim in claims if "groups" in claim), default=0)
+        unclaimed = {
+            number: staging.read_group(run, name, number)
+            for number in group_numbers
+            if number > last_claimed
+        }
+        # The writer itself may win this claim. Either way, the next pass completes the claim.
+        with suppress(FencedError):
+            staging.create_claim(run, name, last_number + 1, unclaimed, closed=True)
 
 
 def remove_writer(run: RunDir, name: str) -> None:
-    """Remove a closed writer's folder; what it stages or seals afterwards comes to nothing."""
-    folder = ("staging", run.kind.folder, name)
-    for file in run.list_names(*folder, include_temporary=True):
-        run.remove(run.path(*folder, file))
+    """Remove the staging directory of a closed writer. Its later rows never reach a part.
+
+    Args:
+        run: The run directory.
+        name: The name of the writer.
+    """
+    directory = ("staging", run.kind.folder, name)
+    for file in run.list_names(*directory, include_temporary=True):
+        run.remove(run.path(*directory, file))
     if run.is_local:
         with suppress(OSError):
-            run.fs.rmdir(run.path(*folder))
+            run.fs.rmdir(run.path(*directory))
 
 
 def recover_staging(run: RunDir) -> int:
-    """Finish what earlier runs, which are over, have begun: a rewrite, and parts of all that is
-    staged; the number of their writers.
+    """Finish what earlier runs left behind: a pending rewrite, and all staged rows.
 
-    Writers that were fenced off before have come to nothing since and are forgotten.
+    The earlier runs must have ended. A writer that was already fenced off is removed.
+
+    Args:
+        run: The run directory.
+
+    Returns:
+        The number of writers that were found.
     """
-    there = run.list_names("staging", run.kind.folder)
-    if rewrite.REWRITE_PLAN_FILE in there:
-        rewrite.recover_rewrite(run)
-    if loose := [name for name in there if re.fullmatch(r"[0-9a-f]{24}\.parquet", name)]:
-        _recover_loose(run, loose)
-    names = [name for name in there if "." not in name]
-    for name in names:
-        _, claims = _listed(run, name)
-        closed = not claims or _read_claim(run, name, claims[-1]).get("closed")
-        take_over_writer(run, name)
-        if closed:
-            remove_writer(run, name)
-    return len(names)
+    names = run.list_names("staging", run.kind.folder)
+    if REWRITE_PLAN_FILE in names:
+        recover_rewrite(run)
+    if legacy_files := [name for name in names if _LEGACY_STAGED_FILE.fullmatch(name)]:
+        _recover_legacy_files(run, legacy_files)
+    writers = _filter_writer_names(names)
+    for writer in writers:
+        was_closed = _is_closed(run, writer)
+        take_over_writer(run, writer)
+        if was_closed:
+            remove_writer(run, writer)
+    return len(writers)
 
 
 def iter_staged_paths(run: RunDir) -> Iterator[str]:
-    """Paths of groups that are not sealed."""
-    for name in run.list_names("staging", run.kind.folder):
-        if "." not in name:
-            groups, _ = _listed(run, name)
-            yield from (_path(run, name, number, "parquet") for number in groups)
+    """List the groups of all writers that are staged but not yet sealed.
+
+    Args:
+        run: The run directory.
+
+    Yields:
+        The path of each group. A running writer may remove the file at any moment.
+    """
+    for writer in _filter_writer_names(run.list_names("staging", run.kind.folder)):
+        group_numbers, _ = staging.list_staged_files(run, writer)
+        for number in group_numbers:
+            yield staging.get_group_path(run, writer, number)
 
 
-def _recover_loose(run: RunDir, files: Sequence[str]) -> None:
-    """Parts of what an earlier release has staged: a file an image, of no writer."""
-    ways: dict[bytes, dict[str, pa.Table]] = defaultdict(dict)
+def _filter_writer_names(names: Sequence[str]) -> list[str]:
+    """Keep the names in the staging directory that are writers' directories rather than files."""
+    return [name for name in names if "." not in name]
+
+
+def _is_closed(run: RunDir, writer: str) -> bool:
+    """Return whether a writer has no claim left, or its latest claim has fenced it off."""
+    _, claim_numbers = staging.list_staged_files(run, writer)
+    if not claim_numbers:
+        return True
+    return bool(staging.read_claim(run, writer, claim_numbers[-1]).get("closed"))
+
+
+def _complete_claim(
+    run: RunDir, writer: str, claim: dict[str, Any], group_numbers: list[int]
+) -> set[RowIdentity]:
+    """Write a claim's missing parts, remove its groups, and return the identities of its rows.
+
+    `group_numbers` are the groups that currently exist in the writer's directory.
+    """
+    first, last = claim["groups"]
+    remaining = [number for number in group_numbers if first <= number <= last]
+    # Groups are removed only after all parts are written. So if a group is gone and a part is
+    # missing, that part was rewritten later and must not be restored.
+    claimed = [number for numbers in claim["parts"].values() for number in numbers]
+    has_all_groups = set(remaining).issuperset(claimed)
+    identities: set[RowIdentity] = set()
+    for part, numbers in claim["parts"].items():
+        part_exists = run.fs.exists(run.get_part_path(part))
+        if has_all_groups and not part_exists:
+            tables = [staging.read_group(run, writer, number) for number in numbers]
+            staging.write_part(run, part, tables)
+        if has_all_groups or part_exists:
+            identities |= _read_identities(run, part)
+    for number in remaining:
+        run.remove(staging.get_group_path(run, writer, number))
+    return identities
+
+
+def _read_sealed_identities(run: RunDir, writer: str, since: int) -> set[RowIdentity]:
+    """Return the identities in a writer's parts after claim `since`, found by the parts' names."""
+    identities: set[RowIdentity] = set()
+    for part in run.list_parts():
+        match = re.search(rf"-{writer}-(\d{{6}})", part)
+        if match and int(match[1]) > since:
+            identities |= _read_identities(run, part)
+    return identities
+
+
+def _read_identities(run: RunDir, part: str) -> set[RowIdentity]:
+    """Return the identities of all rows of one part."""
+    columns = run.kind.identity_columns
+    table = parts.read_table(run.fs, run.get_part_path(part), columns)
+    return set(zip(*(table[column].to_pylist() for column in columns), strict=True))
+
+
+def _recover_legacy_files(run: RunDir, files: Sequence[str]) -> None:
+    """Seal the rows of an earlier release, which staged one file per image and had no writers."""
+    tables_by_provenance: dict[bytes, dict[str, pa.Table]] = defaultdict(dict)
     for name in files:
         table = parts.read_table(run.fs, run.path("staging", run.kind.folder, name))
-        ways[table.schema.metadata[parts.METADATA_KEY]][name] = table
-    for tables in ways.values():
-        first = next(iter(tables))
-        if (part := f"{get_part_prefix(tables[first])}-{first}") not in run.list_parts():
-            _make_part(run, part, list(tables.values()))
-        for name in reversed(tables):  # the first, which names the part, is the last to go
+        tables_by_provenance[table.schema.metadata[METADATA_KEY]][name] = table
+    for tables in tables_by_provenance.values():
+        first_name = next(iter(tables))
+        part = f"{parts.get_part_prefix(tables[first_name])}-{first_name}"
+        if part not in run.list_parts():
+            staging.write_part(run, part, list(tables.values()))
+        # The first file names the part. It goes last, so that a repeated recovery finds that part.
+        for name in reversed(tables):
             run.remove(run.path("staging", run.kind.folder, name))
-
-
-def _settled(run: RunDir, name: str, claim: dict[str, Any], groups: list[int]) -> set[RowIdentity]:
-    """See to it that claimed parts are there and their groups are not; their rows. `groups`: those
-    that the folder holds."""
-    first, last = claim["groups"]
-    left = [n for n in groups if first <= n <= last]
-    # groups go once every part is there: whatever part is missing later was rewritten since
-    whole = set(left).issuperset(n for mine in claim["parts"].values() for n in mine)
-    found: set[RowIdentity] = set()
-    for part, mine in claim["parts"].items():
-        path = run.path(run.kind.folder, part)
-        there = run.fs.exists(path)
-        if whole and not there:
-            _make_part(run, part, [_read_group(run, name, n) for n in mine])
-        if whole or there:
-            found |= _identities(run, part)
-    for n in left:
-        run.remove(_path(run, name, n, "parquet"))
-    return found
-
-
-def _identities(run: RunDir, part: str) -> set[RowIdentity]:
-    table = parts.read_table(run.fs, run.path(run.kind.folder, part), run.kind.identity_columns)
-    return set(zip(*(table[c].to_pylist() for c in run.kind.identity_columns), strict=True))
-
-
-def _claimed(
-    run: RunDir, name: str, number: int, tables: Mapping[int, pa.Table], *, closed: bool
-) -> dict[str, list[int]]:
-    """Make a claim to groups, given by number; what becomes of them: a part for each way that they
-    were made, of which a writer of an earlier release may have left several.
-
-    Raises FencedError where somebody else has made this claim or removed the one before.
-    """
-    ways: dict[bytes, list[int]] = defaultdict(list)
-    for n, table in tables.items():
-        ways[table.schema.metadata[parts.METADATA_KEY]].append(n)
-    made = {}
-    for place, groups in enumerate(ways.values()):
-        further = f"-{place}" if place else ""
-        data = get_part_prefix(tables[groups[0]])
-        made[f"{data}-{name}-{number:06d}{further}.parquet"] = groups
-    claim = {"groups": [min(tables), max(tables)], "parts": made} if tables else {}
-    path, content = _path(run, name, number, "claim"), json.dumps(claim | {"closed": closed})
-    call_with_retries(run.fs.invalidate_cache)
-    if not call_with_retries(lambda: run.fs.exists(_path(run, name, number - 1, "claim"))):
-        raise FencedError(f"out={run.out}: writer {name} is over")
-    try:
-        call_with_retries(lambda: run.create(path, content.encode()))
-    except FileExistsError:
-        # a store that answered too late has written it: then it is ours
-        if call_with_retries(lambda: run.fs.cat_file(path)) != content.encode():
-            raise FencedError(f"out={run.out}: writer {name} was taken over") from None
-    return made
-
-
-def _make_part(run: RunDir, part: str, tables: Sequence[pa.Table]) -> None:
-    metadata = tables[0].schema.metadata
-    table = parts.merge_tables([(part, table) for table in tables], pa.schema([])).sort_by(
-        IMAGE_SORT_KEYS
-    )
-    content = parts.serialize_table(table.replace_schema_metadata(metadata))
-    call_with_retries(lambda: run.write(run.path(run.kind.folder, part), content))
-
-
-def _listed(run: RunDir, name: str) -> tuple[list[int], list[int]]:
-    """Numbers of the groups and of the claims in a writer's folder."""
-    found: dict[str, list[int]] = {"parquet": [], "claim": []}
-    for file in call_with_retries(lambda: run.list_names("staging", run.kind.folder, name)):
-        if match := _FILE.fullmatch(file):
-            found[match[2]].append(int(match[1]))
-    return found["parquet"], found["claim"]
-
-
-def _read_claim(run: RunDir, name: str, number: int) -> dict[str, Any]:
-    """What a claim says; nothing where its maker died of writing it, before it could act on it. One
-    that lives has filled it a moment later, on a disk without hard links."""
-    path = _path(run, name, number, "claim")
-    try:
-        return call_with_retries(lambda: json.loads(run.fs.cat_file(path)))  # type: ignore[arg-type]
-    except ValueError:
-        return {}
-
-
-def _read_group(run: RunDir, name: str, number: int) -> pa.Table:
-    return call_with_retries(lambda: parts.read_table(run.fs, _path(run, name, number, "parquet")))
-
-
-def _path(run: RunDir, name: str, number: int, kind: str) -> str:
-    return run.path("staging", run.kind.folder, name, f"{number:06d}.{kind}")

@@ -1,3 +1,5 @@
+"""Reading and writing a run directory, including older parts and failing object stores."""
+
 import errno
 import os
 from unittest.mock import Mock

@@ -1,4 +1,4 @@
-"""Whatever lies among the parts, readers say so in one line or read it."""
+"""Fuzz tests: an arbitrary file among the parts is read, or rejected with a one-line error."""
 
 import io
 import json
@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES, SCHEMA
-from pipeline.storage import METADATA_KEY, CommittedIndex, RunDir, parts, rewrite
-from pipeline.storage.rewrite import PartSizeLimit, compact_parts
+from pipeline.storage import METADATA_KEY, CommittedIndex, RunDir, parts, replacement, rewrite
+from pipeline.storage.compaction import PartSizeLimit, compact_parts
 from pipeline.verification import verify_run
 from tests.support.fuzzing import fuzz_settings
 from tests.support.synthetic import curve, made
@@ -113,7 +113,7 @@ def plan(tmp_path, content) -> None:
     run = holding(tmp_path, PART)
     run.write(run.path("staging", "results", "rewrite.json"), content)
     try:
-        rewrite.recover_rewrite(run)
+        replacement.recover_rewrite(run)
     except UsageError:
         assert len(run.list_parts()) == 2
 

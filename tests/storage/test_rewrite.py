@@ -1,3 +1,5 @@
+"""Discarding rows and compacting parts lose no row, whenever the process dies."""
+
 import shutil
 
 import fsspec
@@ -8,8 +10,8 @@ import pytest
 from jobs import compact as job
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
-from pipeline.storage import CommittedIndex, RunDir, Writer, directory, rewrite
-from pipeline.storage.rewrite import PartSizeLimit, compact_parts, find_duplicate_rows
+from pipeline.storage import CommittedIndex, RunDir, Writer, directory, replacement, rewrite
+from pipeline.storage.compaction import PartSizeLimit, compact_parts, find_duplicate_rows
 from pipeline.storage.writer import recover_staging, register_writer
 from tests.support.synthetic import curve, made, seal
 
@@ -86,8 +88,8 @@ def test_whenever_it_dies_the_rows_are_the_same(work, after, killed_at, tmp_path
         except Killed:
             patch.undo()
             assert [row for row in rows(run) if row["status"] == "ok"] == ok  # to readers now
-            rewrite.recover_rewrite(run)
-            rewrite.recover_rewrite(run)
+            replacement.recover_rewrite(run)
+            replacement.recover_rewrite(run)
             assert [row for row in rows(run) if row["status"] == "ok"] == ok
             assert "rewrite.json" not in run.list_names("staging", "results")
             work(run)
@@ -138,7 +140,7 @@ def test_readers_look_again_where_a_part_has_gone_meanwhile(tmp_path, monkeypatc
     before, listings = rows(run), [run.list_parts()]
     list(compact_parts(run, PartSizeLimit(100)))
     listed = RunDir.list_parts
-    monkeypatch.setattr(RunDir, "sealed", lambda r: listings.pop() if listings else listed(r))
+    monkeypatch.setattr(RunDir, "list_parts", lambda r: listings.pop() if listings else listed(r))
     assert rows(run) == before and not listings
 
 
@@ -154,7 +156,7 @@ def test_a_plan_that_is_none_is_refused(tmp_path):
     for content in (b"{", b"[]", b'{"old": ["../../x"], "new": []}', b'{"old": [1], "new": []}'):
         run.write(run.path("staging", "results", "rewrite.json"), content)
         with pytest.raises(UsageError, match=r"rewrite.json is no plan of a rewrite"):
-            rewrite.recover_rewrite(run)
+            replacement.recover_rewrite(run)
 
 
 def test_an_ok_row_wins_over_a_failed_one(tmp_path):

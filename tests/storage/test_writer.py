@@ -1,4 +1,4 @@
-"""Rows on their way to parts: whoever dies when, every row is there once; no Ray, no processes."""
+"""Staging and sealing store each row exactly once, whenever a writer dies. Ray is not used."""
 
 import json
 import os
@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from pipeline.evaluation.rows import CURVES
-from pipeline.storage import METADATA_KEY, RunDir, Storage, Writer, parts, writer
+from pipeline.storage import METADATA_KEY, RunDir, Storage, Writer, parts, staging, writer
 from pipeline.storage.writer import (
     FencedError,
     recover_staging,
@@ -167,14 +167,14 @@ def test_a_writer_that_was_taken_over_is_fenced_off(run):
 def test_of_a_writer_and_its_heir_that_seal_at_once_one_wins(run, monkeypatch):
     one = begun(run)
     one.stage([curve("a", "f")])
-    before = writer._claimed
+    before = staging.create_claim
 
     def first_the_writer(*claim, closed):
-        monkeypatch.setattr(writer, "_claimed", before)
+        monkeypatch.setattr(staging, "create_claim", before)
         one.seal()
         before(*claim, closed=closed)
 
-    monkeypatch.setattr(writer, "_claimed", first_the_writer)
+    monkeypatch.setattr(staging, "create_claim", first_the_writer)
     assert take_over_writer(run, one.name) == {row("a")}
     assert keys(run) == ["a"]
 
@@ -235,4 +235,4 @@ def test_a_claim_that_is_being_written_is_waited_for(tmp_path, monkeypatch):
     path.parent.mkdir(parents=True)
     path.touch()
     monkeypatch.setattr(retry.time, "sleep", lambda pause: path.write_bytes(b'{"closed": true}'))
-    assert writer._read_claim(run, "w", 1) == {"closed": True}
+    assert staging.read_claim(run, "w", 1) == {"closed": True}

@@ -1,0 +1,188 @@
+"""Remove duplicate rows, and merge many small parts into a few large parts.
+
+The caller must hold the lock of the run directory. `replacement` makes each step safe to interrupt.
+"""
+
+import posixpath
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from pipeline.compat.old_rows import METADATA_KEY
+from pipeline.storage import parts
+from pipeline.storage.directory import RunDir
+from pipeline.storage.replacement import recover_rewrite, remove_rows_from_part, replace_parts
+
+
+@dataclass(frozen=True)
+class PartSizeLimit:
+    """The largest size of a merged part.
+
+    Attributes:
+        rows: The largest number of rows.
+        bytes: The largest size of these rows before compression.
+    """
+
+    rows: int
+    bytes: int = 128 * 2**20
+
+    def allows(self, n_rows: int, n_bytes: int) -> bool:
+        """Check whether a part of a certain size is within the limit.
+
+        Args:
+            n_rows: The number of rows of the part.
+            n_bytes: The size of the part before compression.
+
+        Returns:
+            True if neither number exceeds its limit.
+        """
+        return n_rows <= self.rows and n_bytes <= self.bytes
+
+
+@dataclass(frozen=True)
+class PartSummary:
+    """The facts about a part that its Parquet footer provides.
+
+    Attributes:
+        name: The file name of the part.
+        provenance: The encoded metadata. Only parts with equal provenance can be merged.
+        first_sample: The shard and key of the first row, as far as the statistics reveal them.
+        rows: The number of rows.
+        bytes: The size of the rows before compression.
+    """
+
+    name: str
+    provenance: bytes
+    first_sample: tuple[str, str]
+    rows: int
+    bytes: int
+
+
+def compact_parts(run: RunDir, limit: PartSizeLimit) -> Iterator[int]:
+    """Remove duplicate rows, and then merge small parts that have the same provenance.
+
+    The work is done while the caller iterates. At most one merged part is held in memory.
+
+    Args:
+        run: The run directory.
+        limit: The largest size of a merged part.
+
+    Yields:
+        After each rewrite, the number of parts that it replaced.
+    """
+    recover_rewrite(run)
+    for name, duplicate_R in find_duplicate_rows(run).items():
+        remove_rows_from_part(run, name, duplicate_R)
+        yield 1
+    summaries = run.map_part_paths(lambda path: read_part_summary(run, path))
+    for group in plan_merges(summaries, limit):
+        replace_parts(run, [summary.name for summary in group], _read_merged_rows(run, group))
+        yield len(group)
+
+
+def find_duplicate_rows(run: RunDir) -> dict[str, np.ndarray]:
+    """Find the rows whose identity is also held by a preferred row in the same or another part.
+
+    Args:
+        run: The run directory.
+
+    Returns:
+        For each part that has such rows, by file name, a boolean per row that marks them.
+    """
+    columns = [*run.kind.identity_columns, "status"]
+    tables = dict(run.map_part_tables(columns, lambda name, table: (name, _compress(table))))
+    if not tables:
+        return {}
+    all_rows = pa.concat_tables(tables.values()).unify_dictionaries()
+    is_duplicate = ~parts.mark_preferred_rows(all_rows, run.kind.identity_columns)
+    part_ends = np.cumsum([len(table) for table in tables.values()])[:-1]
+    masks = zip(tables, np.split(is_duplicate, part_ends), strict=True)
+    return {name: duplicate_R for name, duplicate_R in masks if duplicate_R.any()}
+
+
+def plan_merges(summaries: Sequence[PartSummary], limit: PartSizeLimit) -> list[list[PartSummary]]:
+    """Decide which parts are merged with each other.
+
+    Only parts of at most half the limit are merged. Merged parts have the same provenance and are
+    neighbours in the order of their first samples.
+
+    Args:
+        summaries: The summaries of all parts.
+        limit: The largest size of a merged part.
+
+    Returns:
+        Groups of two or more parts. Each group becomes one part.
+    """
+    small_by_provenance: dict[bytes, list[PartSummary]] = defaultdict(list)
+    for summary in sorted(summaries, key=lambda part: (part.first_sample, part.name)):
+        if limit.allows(2 * summary.rows, 2 * summary.bytes):
+            small_by_provenance[summary.provenance].append(summary)
+    groups: list[list[PartSummary]] = []
+    for small_parts in small_by_provenance.values():
+        groups.append([])
+        for summary in small_parts:
+            extended = [*groups[-1], summary]
+            n_rows = sum(part.rows for part in extended)
+            n_bytes = sum(part.bytes for part in extended)
+            if not limit.allows(n_rows, n_bytes):
+                groups.append([])
+            groups[-1].append(summary)
+    return [group for group in groups if len(group) > 1]
+
+
+def read_part_summary(run: RunDir, path: str) -> PartSummary:
+    """Summarise a part from its footer.
+
+    Args:
+        run: The run directory.
+        path: The path of the part.
+
+    Returns:
+        The size, provenance and first sample of the part.
+
+    Raises:
+        UsageError: If the part is damaged or was not written by Pixel Quorum.
+    """
+    with parts.open_part(run.fs, path) as (_, parquet):
+        schema = parquet.schema_arrow
+        footer = parquet.metadata
+    if run.kind.detect_legacy_format(schema) is not None:
+        schema = run.read_part(path, []).schema  # This schema has the migrated provenance.
+    row_groups = [footer.row_group(i) for i in range(footer.num_row_groups)]
+    # Parts are sorted, so the first row group holds the smallest shard and key.
+    minima = _read_column_minima(row_groups[0]) if row_groups else {}
+    return PartSummary(
+        name=posixpath.basename(path),
+        provenance=schema.metadata[METADATA_KEY],
+        first_sample=(minima.get("shard", ""), minima.get("key", "")),
+        rows=footer.num_rows,
+        bytes=sum(row_group.total_byte_size for row_group in row_groups),
+    )
+
+
+def _read_column_minima(row_group: pq.RowGroupMetaData) -> dict[str, str]:
+    """Return, as text, the smallest value of each column of a row group that has statistics."""
+    columns = [row_group.column(i) for i in range(row_group.num_columns)]
+    return {
+        column.path_in_schema: str(column.statistics.min)
+        for column in columns
+        if column.statistics is not None
+    }
+
+
+def _compress(table: pa.Table) -> pa.Table:
+    """Dictionary-encode every column, so that the identities of a whole run fit in memory."""
+    arrays = [column.combine_chunks().dictionary_encode() for column in table.columns]
+    return pa.table([pa.chunked_array([array]) for array in arrays], table.column_names)
+
+
+def _read_merged_rows(run: RunDir, group: Sequence[PartSummary]) -> pa.Table:
+    """Read parts with the same provenance into one sorted table that carries this provenance."""
+    paths = [run.get_part_path(summary.name) for summary in group]
+    tables = [(path, run.read_part(path)) for path in paths]
+    merged = parts.merge_tables(tables, run.kind.schema).sort_by(parts.IMAGE_SORT_KEYS)
+    return merged.replace_schema_metadata({METADATA_KEY: group[0].provenance})

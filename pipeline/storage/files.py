@@ -1,0 +1,194 @@
+"""Write whole files atomically into a directory, on a local disk or in an object store."""
+
+import json
+import logging
+import posixpath
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import fsspec
+
+from pipeline.system.files import write_atomically
+from pipeline.system.retry import call_with_retries
+
+logger = logging.getLogger(__name__)
+
+Container = TypeVar("Container")
+
+TEMPORARY_NAME_PATTERN = re.compile(r"\.(.+)\.[0-9a-f]{32}")
+"""Matches the name of a local file while it is being written. Group 1 is its final name."""
+_AZURE_PROTOCOLS = {"abfs", "abfss", "az"}
+_ALREADY_EXISTS_CODES = {
+    "412",
+    "PreconditionFailed",
+    "ConditionalRequestConflict",
+    "BlobAlreadyExists",
+}
+
+
+@dataclass(frozen=True)
+class Storage:
+    """A directory whose files are always either complete or absent.
+
+    A local file is written under a temporary name and then renamed. In an object store, a file is
+    written with a single request.
+
+    Attributes:
+        out: The path or fsspec URL of the directory.
+        fs: The file system that holds the directory.
+        is_local: Whether that file system is mounted on this machine.
+    """
+
+    out: str
+    fs: fsspec.AbstractFileSystem = field(init=False, repr=False, compare=False)
+    is_local: bool = field(init=False, repr=False, compare=False)
+    _root: str = field(init=False, repr=False, compare=False)
+    _create_options: Mapping[str, Any] = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        fs, root = fsspec.core.url_to_fs(self.out)
+        protocols = {fs.protocol} if isinstance(fs.protocol, str) else {*fs.protocol}
+        # Azure's file system ignores `mode`, and would overwrite an existing file.
+        is_azure = bool(_AZURE_PROTOCOLS & protocols)
+        create_options = {"overwrite": False} if is_azure else {"mode": "create"}
+        object.__setattr__(self, "fs", fs)
+        object.__setattr__(self, "is_local", "file" in protocols)
+        object.__setattr__(self, "_root", root)
+        object.__setattr__(self, "_create_options", create_options)
+
+    def path(self, *parts: str) -> str:
+        """Build the path of a file for use with `fs` and with the methods of this class.
+
+        Args:
+            *parts: The segments of the path below the directory.
+
+        Returns:
+            The path, without a protocol.
+        """
+        return posixpath.join(self._root, *parts)
+
+    def location(self, *parts: str) -> str:
+        """Build the path or URL of a file for display and for passing to other commands.
+
+        Args:
+            *parts: The segments of the path below the directory.
+
+        Returns:
+            An absolute local path, or a URL with its protocol.
+        """
+        return self.path(*parts) if self.is_local else posixpath.join(self.out.rstrip("/"), *parts)
+
+    def list_names(self, *parts: str, include_temporary: bool = False) -> list[str]:
+        """List the current contents of a subdirectory, bypassing fsspec's listing cache.
+
+        Args:
+            *parts: The segments of the subdirectory's path. Without any, the directory is listed.
+            include_temporary: Whether to include files that are still being written, or whose
+                writing was interrupted.
+
+        Returns:
+            The sorted names of files and directories, or an empty list if there is no such
+            subdirectory.
+        """
+        self.fs.invalidate_cache()
+        try:
+            names = sorted(map(posixpath.basename, self.fs.ls(self.path(*parts), detail=False)))
+        except FileNotFoundError:
+            return []
+        if include_temporary:
+            return names
+        return [name for name in names if not TEMPORARY_NAME_PATTERN.fullmatch(name)]
+
+    def read_optional_json(self, name: str, container: Callable[[], Container]) -> Container:
+        """Read a small JSON file that the caller can do without.
+
+        Args:
+            name: The name of the file in the directory.
+            container: The expected type of the content, `dict` or `list`.
+
+        Returns:
+            The content, or an empty container if the file is missing or damaged. A damaged file is
+            logged as a warning.
+        """
+        path = self.path(name)
+        empty = container()
+        try:
+            raw: Any = call_with_retries(lambda: self.fs.cat_file(path))
+            content = json.loads(raw)
+        except FileNotFoundError:
+            return empty
+        except ValueError as error:
+            logger.warning("%s is damaged (%s), so it is ignored.", path, error)
+            return empty
+        if not isinstance(content, type(empty)):
+            logger.warning("%s is damaged, so it is ignored.", path)
+            return empty
+        return content
+
+    def write(self, path: str, content: bytes) -> None:
+        """Write a file atomically and durably, replacing any existing file.
+
+        Args:
+            path: The result of `path`.
+            content: The whole content of the file.
+        """
+        if self.is_local:
+            write_atomically(path, content)
+        else:
+            self.fs.pipe_file(path, content)
+
+    def create(self, path: str, content: bytes) -> None:
+        """Write a file that must not exist yet. Of several simultaneous calls, only one succeeds.
+
+        Args:
+            path: The result of `path`.
+            content: The whole content of the file.
+
+        Raises:
+            FileExistsError: If the file already exists.
+        """
+        if self.is_local:
+            write_atomically(path, content, exclusive=True)
+            return
+        try:
+            self.fs.pipe_file(path, content, **self._create_options)
+        except Exception as error:
+            if not isinstance(error, FileExistsError) and _is_already_exists_error(error):
+                raise FileExistsError(path) from error
+            raise
+
+    def remove(self, path: str) -> None:
+        """Remove a file, retrying while the storage fails.
+
+        Args:
+            path: The result of `path`. The file may already be gone, because another process or an
+                earlier attempt may have removed it.
+        """
+        with suppress(FileNotFoundError):
+            call_with_retries(lambda: self.fs.rm_file(path))
+
+
+def _is_already_exists_error(error: BaseException | None) -> bool:
+    """Return whether an error, or one of its causes, is a store's refusal to overwrite a file.
+
+    AWS names the condition that failed, other stores only send an HTTP status, and each client has
+    its own exception type.
+    """
+    while error is not None:
+        if _collect_error_codes(error) & _ALREADY_EXISTS_CODES:
+            return True
+        error = error.__cause__
+    return False
+
+
+def _collect_error_codes(error: BaseException) -> set[str]:
+    """Collect the status codes and error codes from wherever storage clients put them."""
+    codes = [getattr(error, name, None) for name in ("code", "status", "status_code", "error_code")]
+    response = getattr(error, "response", None)
+    if isinstance(response, dict):
+        codes.append(response.get("ResponseMetadata", {}).get("HTTPStatusCode"))
+        codes.append(response.get("Error", {}).get("Code"))
+    return {str(code) for code in codes}
