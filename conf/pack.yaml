@@ -1,13 +1,13 @@
-# pixel-quorum pack images=/data/photographs dataset.name=photographs
+# pixel-quorum pack images=/data/photos dataset.name=photos
 defaults:
   - pack_schema
   - dataset: folder
-  - source: ${dataset}  # image_folder and csv fit any data set: dataset.name=pets source=image_folder
+  - source: ${dataset}  # image_folder and csv fit any dataset: dataset.name=pets source=image_folder
   - _self_
 
-images: ???  # the folder that holds what is packed; docs/datasets.md shows the layouts
-out: ${dataset.shards}  # folder or fsspec URL for the tars; where dataset=<name> looks for them
-shard_mb: 128  # million bytes of a tar at most; a worker holds one in memory
-samples_per_shard: null  # at most so many images a tar
-workers: 4  # threads, a tar each
-plugins: []  # packages whose readers may be named beside pipeline's: plugins=[mypkg]
+images: ???  # The directory with the images to pack. docs/datasets.md shows the layouts.
+out: ${dataset.shards}  # The directory or fsspec URL for the tars. By default, dataset=<name> finds them there.
+shard_mb: 128  # The largest size of a tar, in millions of bytes. Each worker holds one tar in memory.
+samples_per_shard: null  # The largest number of images in a tar. null means no limit.
+workers: 4  # The number of threads. Each thread writes one tar at a time.
+plugins: []  # Packages whose readers may be used besides the built-in readers: plugins=[mypkg]

@@ -3,8 +3,8 @@ defaults:
   - select_schema
   - _self_
 
-out: ???  # a run over the data set; dataset.limit, players.grid=1 and methods=[random_0] make it cheap
-keys: ???  # the list to write
-per_class: 1
-classes: null  # only these class indices
-mistakes: false  # true: the images that are classified wrongly
+out: ???  # A run on the dataset. dataset.limit, players.grid=1 and methods=[random_0] make it cheap.
+keys: ???  # The file to write the list to.
+per_class: 1  # The largest number of images per class.
+classes: null  # Choose only from these class indices. null means all classes.
+mistakes: false  # true lists the wrongly classified images instead of the correctly classified images.

@@ -1,6 +1,7 @@
-"""Pack the demo: eight photographs from scikit-image and scikit-learn as WebDataset tars.
+"""Pack the demo dataset: eight images from scikit-image and scikit-learn, as WebDataset tars.
 
-With `picture` also explain the first of them, for a first look at what an evaluation is about.
+With `picture=<file>`, the command also explains the first image and saves the figure, which gives a
+first impression of what an evaluation measures.
 
     pixel-quorum demo
     pixel-quorum demo picture=first.png
@@ -13,15 +14,18 @@ from typing import Any
 from omegaconf import MISSING
 
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 
-MODEL = "resnet18"
+MODEL_PRESET = "resnet18"
+EXAMPLE_INPUT_SIZE = (3, 112, 112)
+"""Half of the model's usual side length, which makes the example four times faster."""
 
 
 @dataclass
 class DemoConfig:
-    """Settings: see conf/demo.yaml."""
+    """The settings of `demo`. conf/demo.yaml describes each setting."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     samples_per_shard: int = setting(4, at_least(1))
@@ -30,37 +34,48 @@ class DemoConfig:
 
 @entry_point("demo", DemoConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Write the tars that are not there, and the picture."""
+    """Write the demo tars that are missing, and the example figure if it is requested.
+
+    Args:
+        settings: The resolved settings, as `DemoConfig` defines them.
+    """
     from pipeline.data.packers.demo import Demo
     from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.storage.directory import Storage
+    from pipeline.storage import Storage
 
-    plan = plan_packing(Demo(), name="demo", samples_per_shard=settings["samples_per_shard"])
-    pack_shards(plan, Storage(settings["out"]), source={"packages": "scikit-image, scikit-learn"})
-    print(f"{plan.n_images} photographs in {len(plan.shards)} demo shards in {settings['out']}")
-    if settings["picture"]:
-        photograph = next(Demo().entries())
-        print(
-            f"a first picture: {save_example_figure(str(photograph.image), settings['picture'])}",
-            flush=True,
-        )
+    config = read_options(DemoConfig, settings)
+    plan = plan_packing(Demo(), name="demo", samples_per_shard=config.samples_per_shard)
+    pack_shards(plan, Storage(config.out), source={"packages": "scikit-image, scikit-learn"})
+    # Users' scripts match the phrases "8 photographs" and "a first picture".
+    print(f"Packed {plan.n_images} photographs into {len(plan.shards)} demo shards in {config.out}")
+    if config.picture:
+        first_entry = next(Demo().entries())
+        figure_path = save_example_figure(str(first_entry.image), config.picture)
+        print(f"Saved a first picture: {figure_path}", flush=True)
 
 
-def save_example_figure(photograph: str, file: str) -> str:
-    """Explain a photograph into a PNG, unless it is there; where that is."""
-    if not Path(file).is_file():
-        from pipeline.api import explain
-        from pipeline.api.presets import build_preset
-        from pipeline.methods.fast import Fast
+def save_example_figure(image_path: str, figure_path: str) -> str:
+    """Explain one image with a quick method, and save the figure unless it already exists.
 
-        # half of its input's side: a quarter of the time
-        small = replace(
-            build_preset("model", MODEL), preprocessing={"input_size": (3, 112, 112)}
-        ).load()
-        found = explain(small, photograph, method=Fast(quality="draft"))
-        Path(file).parent.mkdir(parents=True, exist_ok=True)
-        found.figure().savefig(file, format="png", dpi=110)
-    return file
+    Args:
+        image_path: The image file to explain.
+        figure_path: The PNG file to write. Missing directories are created.
+
+    Returns:
+        `figure_path`.
+    """
+    if Path(figure_path).is_file():
+        return figure_path
+    from pipeline.api import explain
+    from pipeline.api.presets import build_preset
+    from pipeline.methods.fast import Fast
+
+    preset = build_preset("model", MODEL_PRESET)
+    model = replace(preset, preprocessing={"input_size": EXAMPLE_INPUT_SIZE}).load()
+    explanation = explain(model, image_path, method=Fast(quality="draft"))
+    Path(figure_path).parent.mkdir(parents=True, exist_ok=True)
+    explanation.figure().savefig(figure_path, format="png", dpi=110)
+    return figure_path
 
 
 if __name__ == "__main__":

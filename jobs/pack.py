@@ -1,8 +1,8 @@
-"""Pack images as WebDataset tars, with labels, splits, boxes and what else is known of them.
+"""Pack images into WebDataset tars, together with their labels, splits and other annotations.
 
-The same command again does what is left after whatever stopped it; the tars are the same each time.
+If the command is interrupted, run it again to finish. It always produces the same tars.
 
-    pixel-quorum pack images=/data/photographs dataset.name=photographs
+    pixel-quorum pack images=/data/photos dataset.name=photos
     pixel-quorum pack images=/data/pets dataset.name=pets source=image_folder
     pixel-quorum pack dataset=cub images=/data/CUB_200_2011
     pixel-quorum pack dataset=celeba images=/data/celeba source.target=Smiling
@@ -13,7 +13,7 @@ The same command again does what is left after whatever stopped it; the tars are
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from shlex import quote
@@ -23,18 +23,19 @@ from omegaconf import MISSING
 
 from pipeline.components import build_component
 from pipeline.components.limits import above, at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 
-NAMED = 5
-"""Files that are told by name where some are left out or cannot be read."""
-SECONDS_PER_LINE = 10.0
-"""Between two lines about progress where there is no terminal."""
+MAX_LISTED_FILES = 5
+"""The number of skipped or unreadable files that are printed by name."""
+PROGRESS_INTERVAL_S = 10.0
+"""The time between two progress lines when the output is not a terminal."""
 
 
 @dataclass
 class PackConfig:
-    """Settings: see conf/pack.yaml."""
+    """The settings of `pack`. conf/pack.yaml describes each setting."""
 
     images: str = MISSING
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
@@ -48,70 +49,100 @@ class PackConfig:
 
 @entry_point("pack", PackConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Look at all images, then write the tars that are missing."""
-    from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.storage.directory import Storage
+    """Inspect all images, write the tars that are missing, and print a summary.
 
-    reader = build_component(settings["source"], "source", settings["plugins"])
-    with show_progress("looked at") as told:
+    Args:
+        settings: The resolved settings, as `PackConfig` defines them.
+    """
+    from pipeline.data.packing import pack_shards, plan_packing
+    from pipeline.storage import Storage
+
+    config = read_options(PackConfig, settings)
+    reader = build_component(config.source, "source", config.plugins)
+    with show_progress("inspected") as on_progress:
         plan = plan_packing(
             reader,
-            name=settings["dataset"]["name"],
-            shard_mb=settings["shard_mb"],
-            samples_per_shard=settings["samples_per_shard"],
-            on_progress=told,
+            name=config.dataset["name"],
+            shard_mb=config.shard_mb,
+            samples_per_shard=config.samples_per_shard,
+            on_progress=on_progress,
         )
-    out = Storage(settings["out"])
-    with show_progress("packed", plan.n_images) as told:
-        held = pack_shards(
-            plan, out, source=settings["source"], workers=settings["workers"], on_progress=told
+    out = Storage(config.out)
+    with show_progress("packed", plan.n_images) as on_progress:
+        manifest = pack_shards(
+            plan, out, source=config.source, workers=config.workers, on_progress=on_progress
         )
-    _tell("left out, no images", getattr(reader, "left_out", ()))
-    unread = [said for shard in held["shards"] for said in shard.get("unread", ())]
-    _tell("packed, but cannot be read", unread)
-    for split, of in held["splits"].items():
-        boxes = f", {of['boxes']:,} with boxes" if of["boxes"] else ""
-        classes = f" of {len(of['classes']):,} classes" if of["classes"] else ""
-        print(f"{split or 'no splits'}: {of['samples']:,} images{classes}{boxes}")
-    packed, size = (sum(shard[name] for shard in held["shards"]) for name in ("samples", "size"))
-    tars = f"{len(held['shards']):,} tars of {size / 1e6:,.1f} MB"
-    print(f"{plan.n_images:,} images expected, {packed:,} packed, 0 duplicates; {tars}: {out.out}")
-    shards = quote(f"dataset.shards={out.out}")
-    print(f"next: pixel-quorum evaluate dataset.name={plan.name} {shards} ...")
+    _print_files("were left out because they are not images", getattr(reader, "left_out", ()))
+    unreadable = [message for shard in manifest["shards"] for message in shard.get("unread", ())]
+    _print_files("were packed but cannot be read", unreadable)
+    _print_summary(manifest, config.out)
 
 
-def _tell(what: str, files: Sequence[str]) -> None:
-    """A count and the first files, each on a line."""
-    if files:
-        print(f"{len(files):,} files {what}:")
-        print(*(f"  {file}" for file in files[:NAMED]), sep="\n")
-        if len(files) > NAMED:
-            print(f"  and {len(files) - NAMED:,} more")
+def _print_files(predicate: str, files: Sequence[str]) -> None:
+    """Print "<count> files <predicate>:" and the first few files, unless there are none."""
+    if not files:
+        return
+    print(f"{len(files):,} files {predicate}:")
+    for file in files[:MAX_LISTED_FILES]:
+        print(f"  {file}")
+    if len(files) > MAX_LISTED_FILES:
+        print(f"  and {len(files) - MAX_LISTED_FILES:,} more")
+
+
+def _print_summary(manifest: Mapping[str, Any], out: str) -> None:
+    """Print the size of each split, the totals, and the command that evaluates the dataset."""
+    for split, counts in manifest["splits"].items():
+        classes = f" of {len(counts['classes']):,} classes" if counts["classes"] else ""
+        boxes = f", {counts['boxes']:,} with boxes" if counts["boxes"] else ""
+        print(f"{split or 'no splits'}: {counts['samples']:,} images{classes}{boxes}")
+    shards = manifest["shards"]
+    n_packed = sum(shard["samples"] for shard in shards)
+    size_mb = sum(shard["size"] for shard in shards) / 1e6
+    print(
+        f"{manifest['samples']:,} images expected, {n_packed:,} packed, 0 duplicates; "
+        f"{len(shards):,} tars of {size_mb:,.1f} MB: {out}"
+    )
+    shards_setting = quote(f"dataset.shards={out}")
+    print(f"next: pixel-quorum evaluate dataset.name={manifest['name']} {shards_setting} ...")
 
 
 @contextmanager
 def show_progress(
     description: str, total: int | None = None, unit: str = "images"
 ) -> Iterator[Callable[[int], None]]:
-    """A bar with the time to go on a terminal, else a line now and then."""
+    """Show a progress bar on a terminal, or else print a progress line from time to time.
+
+    Args:
+        description: The word in front of the count, such as "packed".
+        total: The number of items, if it is known. It enables an estimate of the remaining time.
+        unit: The plural name of the items.
+
+    Yields:
+        A function to call with the number of items that were finished since the previous call.
+    """
     from tqdm import tqdm
 
-    started = said = time.monotonic()
-    done = 0
+    started_at = time.monotonic()
+    printed_at = started_at
+    n_done = 0
 
-    def told(more: int) -> None:
-        nonlocal done, said
-        done += more
-        bar.update(more)
+    def advance(n_items: int) -> None:
+        """Count finished items, and print a line if there is no bar and a line is due."""
+        nonlocal n_done, printed_at
+        n_done += n_items
+        bar.update(n_items)
         now = time.monotonic()
-        if bar.disable and now - said >= SECONDS_PER_LINE:
-            said = now
-            left = (total - done) * (now - started) / done if total else None
-            to_go = "" if left is None else f" of {total:,}, {tqdm.format_interval(left)} to go"
-            print(f"{description} {done:,} {unit}{to_go}", file=sys.stderr, flush=True)
+        if not bar.disable or now - printed_at < PROGRESS_INTERVAL_S:
+            return
+        printed_at = now
+        line = f"{description} {n_done:,} {unit}"
+        if total:
+            remaining_s = (total - n_done) * (now - started_at) / n_done
+            line += f" of {total:,}, {tqdm.format_interval(remaining_s)} to go"
+        print(line, file=sys.stderr, flush=True)
 
     with tqdm(desc=description, total=total, unit=f" {unit}", disable=None) as bar:
-        yield told
+        yield advance
 
 
 if __name__ == "__main__":

@@ -1,12 +1,13 @@
-"""List correctly classified images of a run, or its mistakes, for dataset.keys.
+"""List the correctly or the wrongly classified images of a run, for use as dataset.keys.
 
-Get predictions first:
+The run must already hold predictions. A cheap run is enough:
 
     pixel-quorum evaluate dataset=imagenet model=timm model.name=resnet18.a1_in1k \\
         players.grid=1 methods=[random_0] out=runs/predictions
     pixel-quorum select out=runs/predictions keys=data/imagenet/correct-resnet18.txt
 """
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -14,16 +15,17 @@ from typing import Any
 from omegaconf import MISSING
 
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.errors import UsageError
 
-Place = tuple[str, str]
-"""Shard and key."""
+SampleId = tuple[str, str]
+"""The shard and the key of a sample."""
 
 
 @dataclass
 class SelectConfig:
-    """Settings: see conf/select.yaml."""
+    """The settings of `select`. conf/select.yaml describes each setting."""
 
     out: str = MISSING
     keys: str = MISSING
@@ -34,24 +36,35 @@ class SelectConfig:
 
 @entry_point("select", SelectConfig)
 def main(settings: dict[str, Any]) -> None:
-    """First come, first chosen, in the order of shard and key; `dataset.keys` reads the list."""
+    """Choose images by the predictions in a run, and write them as a list for `dataset.keys`.
+
+    Args:
+        settings: The resolved settings, as `SelectConfig` defines them.
+
+    Raises:
+        UsageError: If the run has no rows, or no image qualifies.
+    """
     import fsspec
 
-    from pipeline.data.selection import format_key_list
+    from pipeline.data.key_lists import format_key_list
     from pipeline.evaluation.rows import CURVES
     from pipeline.storage import RunDir
 
+    config = read_options(SelectConfig, settings)
     columns = ["shard", "key", "label", "prediction", "status"]
-    rows = RunDir(settings["out"], CURVES).read(columns).to_pylist()
-    wanted = {name: settings[name] for name in ("per_class", "classes", "mistakes")}
-    chosen = choose_images(rows, **wanted)
-    if not chosen:
-        how = "wrongly" if settings["mistakes"] else "correctly"
-        raise UsageError(f"out={settings['out']}: no image there is labelled and classified {how}")
-    text = {"mode": "w", "encoding": "utf-8", "newline": "\n"}
-    with fsspec.open(settings["keys"], auto_mkdir=True, **text) as file:
-        file.write(format_key_list(sorted(chosen)))
-    print(f"{len(chosen)} images of {len(set(chosen.values()))} classes in {settings['keys']}")
+    rows = RunDir(config.out, CURVES).read(columns).to_pylist()
+    labels = choose_images(
+        rows, per_class=config.per_class, classes=config.classes, mistakes=config.mistakes
+    )
+    if not labels:
+        outcome = "wrongly" if config.mistakes else "correctly"
+        raise UsageError(
+            f"out={config.out}: No image of this run has a label and is classified {outcome}. "
+            "Evaluate more labelled images, or check the settings classes and mistakes."
+        )
+    with fsspec.open(config.keys, "w", encoding="utf-8", newline="\n", auto_mkdir=True) as file:
+        file.write(format_key_list(sorted(labels)))
+    print(f"Listed {len(labels)} images of {len(set(labels.values()))} classes in {config.keys}")
 
 
 def choose_images(
@@ -60,23 +73,37 @@ def choose_images(
     per_class: int,
     classes: list[int] | None,
     mistakes: bool = False,
-) -> dict[Place, int]:
-    """Labels of the images chosen: those that every row, so every model, classifies correctly, or
-    the others."""
-    labels: dict[Place, int] = {}
-    wrong: set[Place] = set()
+) -> dict[SampleId, int]:
+    """Choose the first few correctly or wrongly classified images of each class.
+
+    An image counts as correct only if all its rows, and thus all models, predict its label. Failed
+    and unlabelled rows are ignored. Images are considered in the order of shard and key.
+
+    Args:
+        rows: Result rows with `shard`, `key`, `label`, `prediction` and `status`.
+        per_class: The largest number of images to choose per class.
+        classes: The class indices to choose from, or None for all classes.
+        mistakes: Whether to choose the wrongly classified images instead of the correct images.
+
+    Returns:
+        The label of each chosen image, by shard and key.
+    """
+    labels: dict[SampleId, int] = {}
+    misclassified: set[SampleId] = set()
     for row in rows:
         if row["status"] == "ok" and row["label"] is not None:
-            labels[row["shard"], row["key"]] = row["label"]
+            sample = (row["shard"], row["key"])
+            labels[sample] = row["label"]
             if row["label"] != row["prediction"]:
-                wrong.add((row["shard"], row["key"]))
-    chosen: dict[Place, int] = {}
-    taken: dict[int, int] = {}
-    for place, label in sorted(labels.items()):
-        wanted = (place in wrong) == mistakes and (classes is None or label in classes)
-        if wanted and taken.get(label, 0) < per_class:
-            chosen[place] = label
-            taken[label] = taken.get(label, 0) + 1
+                misclassified.add(sample)
+    chosen: dict[SampleId, int] = {}
+    n_chosen: Counter[int] = Counter()
+    for sample, label in sorted(labels.items()):
+        has_outcome = (sample in misclassified) == mistakes
+        has_class = classes is None or label in classes
+        if has_outcome and has_class and n_chosen[label] < per_class:
+            chosen[sample] = label
+            n_chosen[label] += 1
     return chosen
 
 

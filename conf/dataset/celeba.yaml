@@ -1,7 +1,7 @@
-# CelebA, packed by `pixel-quorum pack`; the class is the person, or the attribute packed as source.target
+# CelebA, packed by `pixel-quorum pack`. The label is the person, or the attribute chosen by source.target.
 _target_: pipeline.data.shards.Shards
 name: celeba
 shards: data/celeba
 class_names: ${.shards}/classnames.txt
-split: test  # or train, validation
+split: test  # train, validation or test.
 exif: false

@@ -1,4 +1,4 @@
-# Pairs of demo photographs side by side, packed by `pixel-quorum fig5`
+# Pairs of demo images side by side, packed by `pixel-quorum fig5`.
 _target_: pipeline.data.shards.Shards
 name: composite
 shards: data/composite/composite-*.tar

@@ -1,7 +1,7 @@
-# CUB-200-2011, packed by `pixel-quorum pack`
+# CUB-200-2011, packed by `pixel-quorum pack`.
 _target_: pipeline.data.shards.Shards
 name: cub
 shards: data/cub
 class_names: ${.shards}/classnames.txt
-split: test  # or train
+split: test  # train or test.
 exif: false

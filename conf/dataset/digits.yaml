@@ -1,4 +1,4 @@
-# Pictures with two or three handwritten digits, with boxes, masks and words, packed by `pixel-quorum answers`
+# Images of two or three handwritten digits with boxes, masks and words, packed by `pixel-quorum answers`.
 _target_: pipeline.data.shards.Shards
 name: digits
 shards: ${out}/pictures/digits-*.tar

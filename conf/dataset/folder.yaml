@@ -1,4 +1,4 @@
-# What `pixel-quorum pack` made of a folder: dataset.name=pets is packed into data/pets
+# A directory that `pixel-quorum pack` has packed. dataset.name=pets reads the tars in data/pets.
 _target_: pipeline.data.shards.Shards
 name: folder
 shards: data/${.name}

@@ -1,7 +1,7 @@
-# ImageNet, packed by `pixel-quorum pack` or as the hub's timm/imagenet-1k-wds has it
+# ImageNet, packed by `pixel-quorum pack` or downloaded from the hub as timm/imagenet-1k-wds.
 _target_: pipeline.data.shards.Shards
 name: imagenet
 shards: data/imagenet
 class_names: imagenet
-split: validation  # or train
+split: validation  # train or validation.
 exif: false

@@ -1,4 +1,4 @@
-# Images as they lie, without packing: a folder, a pattern, a list, tables of the Hugging Face hub
+# Images read in place, without packing: a directory, a glob, a list, or tables from the Hugging Face hub.
 _target_: pipeline.data.unpacked.Images
 path: ???
 name: ${stem:${.path}}

@@ -1,4 +1,4 @@
-# 2 x 2 composites of digits, labelled with the sum of the distinct ones, packed by `pixel-quorum setsum`
+# 2 x 2 grids of digits, labelled with the sum of the distinct digits, packed by `pixel-quorum setsum`.
 _target_: pipeline.data.shards.Shards
 name: setsum
 shards: ${out}/composites/setsum-*.tar

@@ -1,7 +1,7 @@
-# VGGFace2, packed by `pixel-quorum pack`
+# VGGFace2, packed by `pixel-quorum pack`.
 _target_: pipeline.data.shards.Shards
 name: vggface2
 shards: data/vggface2
 class_names: ${.shards}/classnames.txt
-split: test  # or train
+split: test  # train or test.
 exif: false

@@ -1,4 +1,4 @@
-# Your own images in WebDataset tars: <key>.jpg, and where there are labels <key>.cls
+# Your own images in WebDataset tars: <key>.jpg, and <key>.cls if there are labels.
 _target_: pipeline.data.shards.Shards
 name: ???
 shards: ???

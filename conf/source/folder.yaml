@@ -1,3 +1,3 @@
-# Any folder of images, however deep, without labels
+# All images below a directory, at any depth, without labels.
 _target_: pipeline.data.packers.folder.Folder
 root: ${images}

@@ -1,3 +1,3 @@
-# A folder a class, <class>/..., as torchvision's ImageFolder has them
+# One directory per class, <class>/..., as in torchvision's ImageFolder.
 _target_: pipeline.data.packers.image_folder.ImageFolder
 root: ${images}

@@ -1,3 +1,3 @@
-# ImageNet, ILSVRC2012: folders of classes, or validation images beside the file of their classes
+# ImageNet (ILSVRC2012): class directories, or flat validation images with a file that gives their classes.
 _target_: pipeline.data.packers.imagenet.ImageNet
 root: ${images}

@@ -1,4 +1,4 @@
-"""Which class of a numbered list a name means: by its usual spellings and synonyms."""
+"""Match class names to the classes of another list, allowing for spellings and synonyms."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -7,73 +7,134 @@ from functools import cache
 from hashlib import blake2b
 from unicodedata import normalize
 
-from pipeline.data import Sample
+from pipeline.data.samples import Sample
 
 ClassSpellings = Sequence[Sequence[str]]
-"""Names of classes by index, the usual one first."""
+"""For each class index, all names of the class. The usual name comes first."""
 ClassMapping = Mapping[int, tuple[int, ...]]
-"""Classes of a list by those of another: none, or several of one name."""
+"""For each class of one list, the matching classes of another list: none, one or several."""
 
-
-_NUMBERED = re.compile(r"(n[0-9]{8}|[0-9]+)[\s._-]+(\D.*)")
-"""Names with a number or WordNet's id before them: 001.cat, n02123045-tabby."""
-_BETWEEN = re.compile(r"[\u0300-\u036f]|(?!(?<=[0-9]).[0-9])[\s_.,'\u2019()-]")
+_NUMBERED_NAME = re.compile(r"(n[0-9]{8}|[0-9]+)[\s._-]+(\D.*)")
+"""Matches a name after a number or a WordNet ID, such as `001.cat` or `n02123045-tabby`."""
+_IGNORED_CHARACTERS = re.compile(r"[\u0300-\u036f]|(?!(?<=[0-9]).[0-9])[\s_.,'\u2019()-]")
+"""Matches accents, and word separators unless they stand between two digits."""
 
 
 @cache
 def load_imagenet_spellings() -> ClassSpellings:
-    """Of ImageNet's 1,000 classes: WordNet's names and ids, and torchvision's where it tells two
-    classes of one name apart."""
+    """Load all known names of the 1,000 ImageNet classes from timm and torchvision.
+
+    Returns:
+        For each class: its WordNet synonyms, its full WordNet description, its WordNet ID and
+        torchvision's name. torchvision's name distinguishes classes that share a WordNet name.
+    """
     from timm.data import ImageNetInfo
     from torchvision.models import ResNet18_Weights
 
-    info, others = ImageNetInfo(), ResNet18_Weights.IMAGENET1K_V1.meta["categories"]
-    return [
-        [*said.split(", "), said, info.index_to_label_name(i), others[i]]
-        for i in range(info.num_classes())
-        for said in [info.index_to_description(i)]
-    ]
+    info = ImageNetInfo()
+    torchvision_names = ResNet18_Weights.IMAGENET1K_V1.meta["categories"]
+    spellings = []
+    for label in range(info.num_classes()):
+        description = info.index_to_description(label)
+        wordnet_id = info.index_to_label_name(label)
+        synonyms = description.split(", ")
+        spellings.append([*synonyms, description, wordnet_id, torchvision_names[label]])
+    return spellings
 
 
 def expand_class_spellings(names: Sequence[str]) -> ClassSpellings:
-    """Names as a list or a model has them; ImageNet's with all of their spellings."""
-    known = load_imagenet_spellings()
-    plain = [[name, *name.split(", ")] for name in names]
-    ours = len(names) == len(known) and sum(
-        _plain(name[-1]) in map(_plain, same) for name, same in zip(plain, known, strict=True)
+    """List the spellings by which each class can be recognised.
+
+    Args:
+        names: The class names of a dataset or a model, by class index.
+
+    Returns:
+        For each class, its name and the comma-separated synonyms in that name. If the list is
+        ImageNet's, all other known spellings of each ImageNet class follow.
+    """
+    imagenet = load_imagenet_spellings()
+    spellings = [[name, *name.split(", ")] for name in names]
+    if not _is_imagenet(spellings, imagenet):
+        return spellings
+    return [[*listed, *known] for listed, known in zip(spellings, imagenet, strict=True)]
+
+
+def _is_imagenet(spellings: ClassSpellings, imagenet: ClassSpellings) -> bool:
+    """Return whether more than half of the classes match the ImageNet class of the same index."""
+    if len(spellings) != len(imagenet):
+        return False
+    n_matches = sum(
+        _simplify_name(listed[-1]) in map(_simplify_name, known)
+        for listed, known in zip(spellings, imagenet, strict=True)
     )
-    return [[*a, *b] for a, b in zip(plain, known, strict=True)] if 2 * ours > len(names) else plain
+    return 2 * n_matches > len(spellings)
 
 
 def match_class_names(names: Sequence[str], known: ClassSpellings) -> list[tuple[int, ...]]:
-    """What each name may mean: a class that is called exactly so before one that is in other
-    letters, and one that is mostly called so before one that is so as well."""
-    ranked: list[dict[str, list[int]]] = [{}, {}, {}, {}]
-    for i, same in enumerate(known):
-        of_class = (same[:1], map(_plain, same[:1]), same, map(_plain, same))
-        for rank, spellings in zip(ranked, of_class, strict=True):
-            for name in set(spellings):
-                rank.setdefault(name, []).append(i)
-    found = []
-    for name in names:
-        numbered = _NUMBERED.fullmatch(name)
-        of: list[int] = []
-        for said in (name, *(numbered.groups() if numbered else ())):
-            spellings = zip(ranked, (said, _plain(said)) * 2, strict=True)
-            of = of or next((rank[one] for rank, one in spellings if one in rank), [])
-        found.append(tuple(of))
-    return found
+    """Find the classes that each name may refer to.
+
+    A match with a class's usual name beats a match with a synonym. Within each of these two
+    groups, an exact match beats a match that ignores case, accents and separators. A numbered name
+    such as `001.cat` is tried whole, then by its number, and then by the rest.
+
+    Args:
+        names: The names to look up.
+        known: The spellings of the classes to search.
+
+    Returns:
+        For each name, the indices of the best matching classes in `known`. The tuple is empty if
+        no class matches, and has several indices if classes share the name.
+    """
+    lookups = _build_lookups(known)
+    return [_match_name(name, lookups) for name in names]
 
 
-def remap_sample_label(sample: Sample, places: ClassMapping) -> Sample:
-    """A sample whose class is that of another list. What rows stand on changes where the class
-    does."""
-    if sample.label is None or (of := places.get(sample.label, ())) == (sample.label,):
+def _build_lookups(known: ClassSpellings) -> list[dict[str, list[int]]]:
+    """Index the classes by usual name, simplified usual name, any name and any simplified name."""
+    lookups: list[dict[str, list[int]]] = [{}, {}, {}, {}]
+    for label, spellings in enumerate(known):
+        usual = spellings[:1]
+        variants = (usual, map(_simplify_name, usual), spellings, map(_simplify_name, spellings))
+        for lookup, names in zip(lookups, variants, strict=True):
+            for name in set(names):
+                lookup.setdefault(name, []).append(label)
+    return lookups
+
+
+def _match_name(name: str, lookups: Sequence[Mapping[str, list[int]]]) -> tuple[int, ...]:
+    """Return the classes from the first of the four lookups that contains the name."""
+    numbered = _NUMBERED_NAME.fullmatch(name)
+    candidates = [name, *numbered.groups()] if numbered else [name]
+    for candidate in candidates:
+        simplified = _simplify_name(candidate)
+        queries = (candidate, simplified, candidate, simplified)
+        for lookup, query in zip(lookups, queries, strict=True):
+            if query in lookup:
+                return tuple(lookup[query])
+    return ()
+
+
+def remap_sample_label(sample: Sample, mapping: ClassMapping) -> Sample:
+    """Translate the label of a sample into the numbering of another class list.
+
+    Args:
+        sample: A sample whose label uses the dataset's own numbering.
+        mapping: The new class indices for each of the dataset's classes.
+
+    Returns:
+        The sample with its new label, which is None if its class has no match. If the label
+        changes, the content hash changes too, so that rows with the old label are not reused.
+    """
+    if sample.label is None:
         return sample
-    content = blake2b(f"{sample.content} {of}".encode(), digest_size=8).hexdigest()
-    return replace(sample, label=of[0] if of else None, same_name_labels=of[1:], content=content)
+    labels = mapping.get(sample.label, ())
+    if labels == (sample.label,):
+        return sample
+    content = blake2b(f"{sample.content} {labels}".encode(), digest_size=8).hexdigest()
+    label = labels[0] if labels else None
+    return replace(sample, label=label, same_name_labels=labels[1:], content=content)
 
 
-def _plain(name: str) -> str:
-    """Without case, accents, and what stands between words, but for that between digits."""
-    return _BETWEEN.sub("", normalize("NFD", name.casefold()))
+def _simplify_name(name: str) -> str:
+    """Remove case, accents and word separators, but keep a separator between two digits."""
+    return _IGNORED_CHARACTERS.sub("", normalize("NFD", name.casefold()))

@@ -1,66 +1,106 @@
-"""Names of classes by index, from a file: a JSON list, or a name a line."""
+"""Read class names from a file that is either a JSON list or has one name per line."""
 
 import json
 import re
 
-from pipeline.data.labels import compose_accents, flatten_whitespace, normalize_name, strip_quotes
-from pipeline.data.shard_listing import read_required_text
+from pipeline.data.strings import (
+    FIELD_PADDING,
+    compose_accents,
+    flatten_whitespace,
+    normalize_name,
+    strip_quotes,
+)
+from pipeline.data.text_reading import read_required_text
 from pipeline.errors import UsageError
 
-_HEADERS = {"category", "class", "classes", "classname", "classnames", "label", "labels", "name"}
-_HEADERS |= {"names"}
-_NUMBERED = re.compile(r'"?([0-9]{1,9})"?\s*[,;:|\t]\s*(\S.*)')
-_AROUND = " \t,;|"
-CLASS_NAMES_ADVICE = "give a JSON list, a text file with one name a line, 'imagenet' or null"
+CLASS_NAMES_ADVICE = "Give a JSON list, a text file with one name per line, 'imagenet' or null."
+_HEADER_NAMES = frozenset(
+    {"category", "class", "classes", "classname", "classnames", "label", "labels", "name", "names"}
+)
+"""A first line with one of these words is a column header, not the name of class 0."""
+_NUMBERED_LINE = re.compile(r'"?([0-9]{1,9})"?\s*[,;:|\t]\s*(\S.*)')
 
 
 def read_class_names(option: str, url: str, fix: str) -> list[str] | None:
-    """What the file lists that a setting, `option`, names; `fix`: what to give instead of one that
-    is not there. Raises UsageError as `listed_names`."""
+    """Read the file of class names that a setting names.
+
+    Args:
+        option: The name of the setting, for error messages.
+        url: The path or URL of the file.
+        fix: A sentence that advises the user what to do if the file does not exist.
+
+    Returns:
+        The names by class index, or None if the file is empty.
+
+    Raises:
+        UsageError: If the file cannot be read, or `parse_class_names` rejects it.
+    """
     text = read_required_text(option, url, fix)
     return parse_class_names(text, f"{option}={url}", is_json=url.lower().endswith(".json"))
 
 
 def parse_class_names(text: str, where: str, *, is_json: bool) -> list[str] | None:
-    """What a file lists, None where it is empty. `where`: the setting and the file.
+    """Parse a JSON list of class names, or a text with one name per line.
 
-    Lines may be numbered, `0,cat`, from 0 or from 1, in any order. Raises UsageError for what would
-    give classes the names of others: an empty line between names, a header.
+    Lines may be numbered, as in `0,cat`. The numbers may start at 0 or 1 and come in any order.
+
+    Args:
+        text: The content of the file.
+        where: The name of the file in error messages.
+        is_json: Whether the file must be JSON. A text that starts with `[` is always read as JSON.
+
+    Returns:
+        The names by class index, or None if the text is empty.
+
+    Raises:
+        UsageError: If the JSON is not a list of strings, or if a header, an empty line or a gap in
+            the numbering would shift the names to the wrong classes.
     """
     if is_json or text.lstrip().startswith("["):
-        try:
-            names = json.loads(text)
-        except (ValueError, RecursionError) as error:
-            raise UsageError(f"{where} is no JSON ({error}); {CLASS_NAMES_ADVICE}") from None
-        if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-            raise UsageError(f"{where} is no list of names; {CLASS_NAMES_ADVICE}")
-        return [flatten_whitespace(compose_accents(name)).strip() for name in names]
-    lines = [line.strip(_AROUND) for line in compose_accents(text).split("\n")]
-    while lines and not lines[-1].strip('"' + _AROUND):
+        return _parse_json_names(text, where)
+    lines = [line.strip(FIELD_PADDING) for line in compose_accents(text).split("\n")]
+    while lines and not lines[-1].strip('"' + FIELD_PADDING):
         lines.pop()
     if not lines:
         return None
     if "" in lines:
-        at = lines.index("") + 1
-        raise UsageError(f"{where}:{at}: an empty line; expected a name a line, by class index")
-    lines = _in_order(lines, where)
-    if normalize_name(lines[0]) in _HEADERS:
         raise UsageError(
-            f"{where}:1: {lines[0]!r} reads as the name of a column, not of class 0; remove the "
-            "line, or give a JSON list"
+            f"{where}:{lines.index('') + 1}: The line is empty. Write one name per line, in the "
+            "order of the class indices."
+        )
+    lines = _sort_numbered_lines(lines, where)
+    if normalize_name(lines[0]) in _HEADER_NAMES:
+        raise UsageError(
+            f"{where}:1: {lines[0]!r} looks like a column header, not like the name of class 0. "
+            "Remove the line, or give a JSON list."
         )
     return [flatten_whitespace(strip_quotes(line)) for line in lines]
 
 
-def _in_order(lines: list[str], where: str) -> list[str]:
-    """Lines by the numbers before them, where they have such."""
-    found = [_NUMBERED.fullmatch(line) for line in lines]
-    if len(found) > 2 and found[0] is None:  # names of the two columns
-        found = found[1:]
-    numbered = sorted((int(said[1]), said[2]) for said in found if said)
-    if len(numbered) < len(found):
+def _parse_json_names(text: str, where: str) -> list[str]:
+    """Parse a JSON list of strings into cleaned class names."""
+    try:
+        names = json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise UsageError(f"{where} is not valid JSON ({error}). {CLASS_NAMES_ADVICE}") from None
+    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+        raise UsageError(f"{where} is not a list of names. {CLASS_NAMES_ADVICE}")
+    return [flatten_whitespace(compose_accents(name)).strip() for name in names]
+
+
+def _sort_numbered_lines(lines: list[str], where: str) -> list[str]:
+    """Sort lines such as `0,cat` by number and drop the numbers. Other lines stay as they are."""
+    matches = [_NUMBERED_LINE.fullmatch(line) for line in lines]
+    if len(matches) > 2 and matches[0] is None:  # The first line may name the two columns.
+        matches = matches[1:]
+    numbered = sorted((int(match[1]), match[2]) for match in matches if match)
+    if len(numbered) < len(matches):
         return lines
-    first = numbered[0][0]
-    if first > 1 or [n for n, _ in numbered] != list(range(first, first + len(numbered))):
-        raise UsageError(f"{where}: its lines are numbered, but not from 0 or 1, each number once")
+    numbers = [number for number, _ in numbered]
+    first = numbers[0]
+    if first > 1 or numbers != list(range(first, first + len(numbers))):
+        raise UsageError(
+            f"{where}: The lines are numbered, but not consecutively from 0 or 1. Use each number "
+            "exactly once."
+        )
     return [name for _, name in numbered]

@@ -1,59 +1,68 @@
-"""Images in tables, as the Hugging Face hub has them: which columns are the image and its label.
+"""Index Parquet and Arrow files that contain images, as datasets on the Hugging Face hub do.
 
-`datasets` writes into a file's schema what each column is; else names and types tell.
+The `datasets` library records the role of each column in the file's schema. Without that record,
+the image and label columns are recognised by their names and types.
 """
 
 import json
 import os
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import PurePosixPath
 from typing import Any
 
+import fsspec
 import numpy as np
 import pyarrow as pa
 from pyarrow import types
 
-from pipeline.data import IMAGE_EXTENSIONS
+from pipeline.data.byte_ranges import open_range_reader
+from pipeline.data.file_types import IMAGE_EXTENSIONS
 from pipeline.data.labels import (
     AmbiguousLabelError,
     LabelColumn,
     format_cell,
     interpret_label_column,
-    normalize_name,
 )
-from pipeline.data.members import (
-    TableCell,
-    TableFile,
-    is_binary_type,
-    is_string_type,
-    open_range_reader,
-)
-from pipeline.data.packers import derive_key
-from pipeline.data.packers.table import (
+from pipeline.data.locations import to_local_path, translate_storage_errors
+from pipeline.data.members import TableCell
+from pipeline.data.packers.column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
     collect_class_names,
     find_label_column,
 )
+from pipeline.data.packers.entries import derive_key
+from pipeline.data.packers.metadata_lists import METADATA_FILE_NAMES
 from pipeline.data.path_conventions import parse_label_directory
-from pipeline.data.shard_listing import to_local_path, translate_storage_errors
-from pipeline.data.tar_index import ShardIndex, build_index_from_locations
+from pipeline.data.patterns import escape_existing_prefix, is_glob_pattern
+from pipeline.data.shard_index import ShardIndex, build_index_from_locations
+from pipeline.data.strings import normalize_name
+from pipeline.data.table_files import TABLE_SUFFIXES, TableFile, is_binary_type, is_string_type
 from pipeline.errors import UsageError
 
-IMAGES = ("image", "img", "picture", "photo", "pixels", "jpg", "png", "webp", "bytes")
-"""Names of columns, the likeliest first, without case and punctuation."""
-_PLAIN = (types.is_integer, types.is_floating, types.is_decimal, types.is_boolean, is_string_type)
+IMAGE_COLUMN_NAMES = ("image", "img", "picture", "photo", "pixels", "jpg", "png", "webp", "bytes")
+"""The usual names of the image column, normalised and with the likeliest first."""
+_SCALAR_TYPE_CHECKS = (
+    types.is_integer,
+    types.is_floating,
+    types.is_decimal,
+    types.is_boolean,
+    is_string_type,
+)
 
 
 @dataclass(frozen=True)
 class ImageTables:
-    """Tables of one kind, by URL. `image`: the column with images, where the user names one;
-    `labels`: `names` where numbers are names of classes.
+    """The table files of one dataset, each of which is a shard.
 
-    Without a column of labels, folders such as `label=cat/` say the class.
+    If the tables have no label column, a directory such as `label=cat/` gives the class.
+
+    Attributes:
+        urls: The paths or URLs of the files. The first file defines the label column.
+        image: The name of the image column, or None to detect it.
+        labels: "names" treats every label as a class name, even a number.
     """
 
     urls: Sequence[str]
@@ -61,187 +70,283 @@ class ImageTables:
     labels: str | None = None
 
     def build_index(self, url: str, name: str) -> ShardIndex:
-        """The samples of one of the files, a shard of this name."""
-        with translate_storage_errors("dataset.path", url), open_range_reader(url) as stored:
+        """Index one table without reading its images.
+
+        Args:
+            url: One of `urls`.
+            name: The name of the shard in result rows.
+
+        Returns:
+            An index with one sample per row. A sample has its image, its label as the member
+            `cls`, and the row's other simple columns as the member `json`.
+
+        Raises:
+            UsageError: If the file cannot be read, or its image column or labels are ambiguous.
+        """
+        with translate_storage_errors("dataset.path", url), open_range_reader(url) as reader:
             file = TableFile(url)
-            bytes_of, path_of = self._image_columns(file)
-            rest = self._rest(file)
-            groups = [(g, row) for g, count in enumerate(file.group_sizes) for row in range(count)]
-            paths = self._read(file, path_of) if path_of else []
-        keys, kinds = _keys(paths, len(groups))
-        labels = self._labels(file)
+            bytes_column, path_column = self._find_image_columns(file)
+            json_columns = _list_json_columns(file.schema)
+            paths = _read_column(file, path_column) if path_column else []
+        rows = [(group, row) for group, size in enumerate(file.group_sizes) for row in range(size)]
+        keys, extensions = _derive_keys_and_extensions(paths, len(rows))
+        labels = self._read_labels(file)
 
-        def members(place: int) -> Mapping[str, Any]:
-            group, row = groups[place]
-            found: dict[str, Any] = {kinds[place]: TableCell(url, group, row, (bytes_of,))}
-            if labels[place] >= 0:
-                found["cls"] = str(labels[place]).encode()
-            return found | ({"json": TableCell(url, group, row, rest)} if rest else {})
+        def get_members(position: int) -> Mapping[str, Any]:
+            """Return the locations of the members of one row."""
+            group, row = rows[position]
+            image = TableCell(url, group, row, (bytes_column,))
+            members: dict[str, Any] = {extensions[position]: image}
+            if labels[position] >= 0:
+                members["cls"] = str(labels[position]).encode()
+            if json_columns:
+                members["json"] = TableCell(url, group, row, json_columns)
+            return members
 
-        return build_index_from_locations(
-            name, url, stored.stamp or "", keys, labels, kinds, members
-        )
+        stamp = reader.stamp or ""
+        return build_index_from_locations(name, url, stamp, keys, labels, extensions, get_members)
 
     @cached_property
     def class_names(self) -> list[str]:
-        """Names of classes by index; none where labels are numbers without names."""
-        if known := self._stated(self._first):
-            return known
-        if self._classes is not None and self._classes.names is not None:
-            return self._classes.names
-        beside = next(
-            (
-                name
-                for name in self._first.schema.names
-                if normalize_name(name) in CLASS_NAME_COLUMN_NAMES
-            ),
-            None,
-        )
+        """The class names by index. The list is empty if the labels are numbers without names."""
+        if declared := self._get_declared_class_names(self._first_file):
+            return declared
+        if self._parsed_labels is not None and self._parsed_labels.names is not None:
+            return self._parsed_labels.names
+        for column in self._first_file.schema.names:
+            if normalize_name(column) in CLASS_NAME_COLUMN_NAMES:
+                return self._read_class_name_column(column)
+        return []
+
+    def _read_class_name_column(self, column: str) -> list[str]:
+        """Collect the class names from a column that names the class of each row."""
         rows = (
             (file.url, int(label), format_cell(name))
-            for file in map(TableFile, self.urls if beside else ())
-            for label, name in zip(self._labels(file), self._read(file, str(beside)), strict=True)
+            for file in map(TableFile, self.urls)
+            for label, name in zip(self._read_labels(file), _read_column(file, column), strict=True)
         )
-        return collect_class_names(rows, self._refused)
+        return collect_class_names(rows, _build_value_error)
 
-    def _stated(self, file: TableFile) -> list[str]:
-        """Names of classes that `datasets` has noted in a file."""
-        known = _features(file.schema).get(self._label or "", {}).get("names")
-        return [str(name) for name in known] if isinstance(known, list) else []
-
-    def _refused(self, url: str, said: str, expected: str) -> UsageError:
-        return UsageError(f"dataset.path: {url}: {said!r}: expected {expected}")
+    def _get_declared_class_names(self, file: TableFile) -> list[str]:
+        """Return the class names that the `datasets` library recorded in a file's schema."""
+        names = _parse_features(file.schema).get(self._label_column or "", {}).get("names")
+        return [str(name) for name in names] if isinstance(names, list) else []
 
     @cached_property
-    def _first(self) -> TableFile:
+    def _first_file(self) -> TableFile:
+        """The file whose schema stands for all files."""
         with translate_storage_errors("dataset.path", self.urls[0]):
             return TableFile(self.urls[0])
 
-    def _image_columns(self, file: TableFile) -> tuple[str, str | None]:
-        """The column with the bytes of images, and the one with the names of their files."""
-        schema = file.schema
-        features = _features(schema)
-        fitting = list(filter(_holds_images, schema))
+    def _find_image_columns(self, file: TableFile) -> tuple[str, str | None]:
+        """Return the column with the image bytes, and the column with file names if it exists."""
+        candidates = list(filter(_may_hold_images, file.schema))
         if self.image is not None:
-            fitting = [field for field in fitting if field.name == self.image]
-        marked = [f for f in fitting if features.get(f.name, {}).get("_type") == "Image"]
-        found = marked or sorted(fitting, key=lambda field: _rank(field.name, IMAGES))
-        if not found or (self.image is None and len(marked) > 1):
-            known = ", ".join(f"{field.name} ({field.type})" for field in schema)[:300]
-            several = "several columns with images" if found else "no column with images"
+            candidates = [field for field in candidates if field.name == self.image]
+        declared_names = _list_declared_columns(file.schema, "Image")
+        declared = [field for field in candidates if field.name in declared_names]
+        if not candidates or (self.image is None and len(declared) > 1):
+            problem = "several columns with images" if candidates else "no column with images"
+            columns = ", ".join(f"{field.name} ({field.type})" for field in file.schema)[:300]
             raise UsageError(
-                f"dataset.path: {file.url} has {several}; name one by dataset.image=<column>; "
-                f"its columns: {known}"
+                f"dataset.path: {file.url} has {problem}. Choose one with dataset.image=<column>. "
+                f"Its columns are: {columns}."
             )
-        field = found[0]
+        field = declared[0] if declared else min(candidates, key=_rank_image_column)
         if is_binary_type(field.type):
             return field.name, None
-        path = f"{field.name}.path" if field.type.get_field_index("path") >= 0 else None
-        return f"{field.name}.bytes", path
+        has_path = field.type.get_field_index("path") >= 0
+        return f"{field.name}.bytes", f"{field.name}.path" if has_path else None
 
     @cached_property
-    def _label(self) -> str | None:
-        """The column with labels."""
-        schema = self._first.schema
-        features = _features(schema)
-        marked = [n for n in schema.names if features.get(n, {}).get("_type") == "ClassLabel"]
-        plain = [field.name for field in filter(_is_plain, schema)]
-        return find_label_column(marked or plain) or next(iter(marked), None)
+    def _label_column(self) -> str | None:
+        """The name of the label column, or None if the tables have none."""
+        schema = self._first_file.schema
+        if declared := _list_declared_columns(schema, "ClassLabel"):
+            return find_label_column(declared) or declared[0]
+        return find_label_column(field.name for field in schema if _is_scalar(field))
 
     @cached_property
-    def _classes(self) -> LabelColumn | None:
-        """What labels mean, as in a list; None for whole numbers, which are class indices."""
-        if self._label is not None and self.labels is None:
-            kind = self._first.schema.field(self._label).type
-            if types.is_integer(kind):
+    def _parsed_labels(self) -> LabelColumn | None:
+        """The meaning of the labels in all files, or None if they are integer class indices."""
+        if self._label_column is not None and self.labels is None:
+            label_type = self._first_file.schema.field(self._label_column).type
+            if types.is_integer(label_type):
                 return None
         cells: dict[str, int] = {}
         for url in self.urls:
-            for value in self._cells(TableFile(url)):
-                cells.setdefault(value, len(cells) + 1)
+            for cell in self._read_label_cells(TableFile(url)):
+                cells.setdefault(cell, len(cells) + 1)
         try:
             return interpret_label_column(cells, names_only=self.labels == "names")
         except AmbiguousLabelError as error:
-            said = f"{error.args[0]!r}: expected {error.args[1]}"
+            cell, expected = error.args
             raise UsageError(
-                f"dataset.path: column {self._label}: {said}; dataset.labels=names takes every "
-                "value as the name of a class"
+                f"dataset.path: Expected {expected} in the column {self._label_column}, but found "
+                f"{cell!r}. Set dataset.labels=names to treat every value as a class name."
             ) from None
 
-    def _cells(self, file: TableFile) -> list[str]:
-        """Labels as a list has them."""
-        if self._label is not None:
-            return [format_cell(value) for value in self._read(file, self._label)]
-        folders = PurePosixPath(file.url).parts[:-1]
-        return [next(filter(None, map(parse_label_directory, folders)), "")] * sum(file.group_sizes)
+    def _read_label_cells(self, file: TableFile) -> list[str]:
+        """Return each row's label as text, from the label column or from a `label=` directory."""
+        if self._label_column is not None:
+            return [format_cell(value) for value in _read_column(file, self._label_column)]
+        directories = PurePosixPath(file.url).parts[:-1]
+        label = next(filter(None, map(parse_label_directory, directories)), "")
+        return [label] * sum(file.group_sizes)
 
-    def _labels(self, file: TableFile) -> np.ndarray:
-        """Class indices, -1 where there is none."""
-        if self._classes is None:
-            found = self._read(file, str(self._label))
-            own, known = self._stated(file), self._stated(self._first)
-            if own[: len(known)] != known[: len(own)]:  # another order, or other classes
-                if lost := [name for name in own if name not in known]:
-                    raise self._refused(file.url, lost[0], f"a class that {self._first.url} has")
-                place = dict(enumerate(map(known.index, own)))
-                found = map(place.get, found)
+    def _read_labels(self, file: TableFile) -> np.ndarray:
+        """Return the class index of each row of a file, with -1 for no label."""
+        if self._parsed_labels is None:
+            labels = self._align_labels(file, _read_column(file, str(self._label_column)))
         else:
-            found = [self._classes.index[value] for value in self._cells(file)]
-        return np.array([-1 if value is None else value for value in found], dtype=np.int64)
+            labels = [self._parsed_labels.index[cell] for cell in self._read_label_cells(file)]
+        return np.array([-1 if label is None else label for label in labels], dtype=np.int64)
 
-    def _rest(self, file: TableFile) -> tuple[str, ...]:
-        """Columns that json holds: text, numbers, boxes."""
-        boxes = [f for f in file.schema if types.is_list(f.type) and "box" in f.name.lower()]
-        return tuple(field.name for field in (*filter(_is_plain, file.schema), *boxes))
+    def _align_labels(self, file: TableFile, labels: list[Any]) -> list[Any]:
+        """Renumber a file's labels if it declares its classes differently from the first file."""
+        file_names = self._get_declared_class_names(file)
+        first_names = self._get_declared_class_names(self._first_file)
+        if file_names[: len(first_names)] == first_names[: len(file_names)]:
+            return labels
+        for name in file_names:
+            if name not in first_names:
+                raise _build_value_error(file.url, name, f"a class that {self._first_file.url} has")
+        new_labels = dict(enumerate(map(first_names.index, file_names)))
+        return [new_labels.get(label) for label in labels]
 
-    def _read(self, file: TableFile, column: str) -> list[Any]:
-        return [
-            value
-            for group in range(len(file.group_sizes))
-            for value in file.read_group(group, [column]).column(0).to_pylist()
-        ]
 
+def find_image_tables(path: str) -> list[str]:
+    """List the table files with images that a value of `dataset.path` names.
 
-def _is_plain(field: pa.Field) -> bool:
-    return any(fits(field.type) for fits in _PLAIN)
+    Args:
+        path: A table file, a glob of table files, or a directory, which is searched recursively.
+
+    Returns:
+        The sorted paths or URLs. The list is empty if the path names something other than tables.
+
+    Raises:
+        UsageError: If a glob of tables matches nothing, or the storage cannot be listed.
+    """
+    has_table_suffix = path.lower().endswith(TABLE_SUFFIXES)
+    if is_glob_pattern(path):
+        if not has_table_suffix:
+            return []
+        urls = _glob_tables(path, path)
+        if not urls:
+            raise UsageError(f"dataset.path: No file matches {path}. Check the path.")
+        return urls
+    local_path = to_local_path(path)
+    is_directory = not has_table_suffix if local_path is None else os.path.isdir(local_path)
+    if is_directory:
+        return _glob_tables(f"{path}/**", path)
+    return [path] if has_table_suffix and not is_path_list(path) else []
 
 
 def is_path_list(url: str) -> bool:
-    """Whether a table on a disk names files of images instead of holding any."""
+    """Check whether a local table lists image files instead of containing the images.
+
+    Args:
+        url: The path or URL of a Parquet or Arrow file.
+
+    Returns:
+        True if the file is local, has a column of paths, and has no column that could hold images.
+    """
     if not os.path.isfile(to_local_path(url) or ""):
         return False
     schema = TableFile(url).schema
-    named = any(normalize_name(name) in ("path", *PATH_COLUMN_NAMES) for name in schema.names)
-    return named and not any(map(_holds_images, schema))
+    has_paths = any(normalize_name(name) in ("path", *PATH_COLUMN_NAMES) for name in schema.names)
+    return has_paths and not any(map(_may_hold_images, schema))
 
 
-def _holds_images(field: pa.Field) -> bool:
-    """Whether a column may: of bytes, or of structs with such."""
-    struct = types.is_struct(field.type) and field.type.get_field_index("bytes") >= 0
-    return is_binary_type(field.type) or struct
+def _glob_tables(pattern: str, setting_value: str) -> list[str]:
+    """List the table files that match a glob. Errors quote `setting_value` as the path."""
+    local_pattern = to_local_path(pattern)
+    with translate_storage_errors("dataset.path", setting_value):
+        url = pattern if local_pattern is None else escape_existing_prefix(local_pattern)
+        fs, fs_pattern = fsspec.core.url_to_fs(url)
+        listing: Any = fs.glob(fs_pattern, detail=True)
+        # Spark gives its output directories names that end in .parquet.
+        files = (str(name) for name, info in listing.items() if info.get("type") != "directory")
+        tables = sorted(filter(_is_image_table_name, files))
+    return [fs.unstrip_protocol(name) for name in tables] if local_pattern is None else tables
 
 
-def _features(schema: pa.Schema) -> Mapping[str, Any]:
-    """What `datasets` says of each column."""
+def _is_image_table_name(path: str) -> bool:
+    """Return whether a file is a table other than a metadata list or a cache file of `datasets`."""
+    name = path.rpartition("/")[2]
+    is_auxiliary = name in METADATA_FILE_NAMES or name.startswith("cache-")
+    return name.endswith(TABLE_SUFFIXES) and not is_auxiliary
+
+
+def _build_value_error(url: str, value: str, expected: str) -> UsageError:
+    """Build the error for a label or class name that contradicts the rest of the tables."""
+    return UsageError(
+        f"dataset.path: Expected {expected} in {url}, but found {value!r}. Correct the labels in "
+        "this table."
+    )
+
+
+def _read_column(file: TableFile, column: str) -> list[Any]:
+    """Read all values of one column or struct field."""
+    return [
+        value
+        for group in range(len(file.group_sizes))
+        for value in file.read_group(group, [column]).column(0).to_pylist()
+    ]
+
+
+def _list_json_columns(schema: pa.Schema) -> tuple[str, ...]:
+    """List the columns that form a sample's JSON member: texts, numbers and boxes."""
+    scalars = [field.name for field in schema if _is_scalar(field)]
+    lists = [field.name for field in schema if types.is_list(field.type)]
+    return (*scalars, *(name for name in lists if "box" in name.lower()))
+
+
+def _is_scalar(field: pa.Field) -> bool:
+    """Return whether a column holds single numbers, booleans or texts."""
+    return any(is_type(field.type) for is_type in _SCALAR_TYPE_CHECKS)
+
+
+def _may_hold_images(field: pa.Field) -> bool:
+    """Return whether a column holds bytes, or structs with a field `bytes`."""
+    is_image_struct = types.is_struct(field.type) and field.type.get_field_index("bytes") >= 0
+    return is_binary_type(field.type) or is_image_struct
+
+
+def _parse_features(schema: pa.Schema) -> Mapping[str, Any]:
+    """Return the description that the `datasets` library stored for each column, if any."""
     try:
-        held = json.loads((schema.metadata or {}).get(b"huggingface", b"{}"))
-        found = held.get("info", {}).get("features") or {}
+        metadata = json.loads((schema.metadata or {}).get(b"huggingface", b"{}"))
+        features = metadata.get("info", {}).get("features") or {}
     except (ValueError, AttributeError):
         return {}
-    return {name: of for name, of in found.items() if isinstance(of, dict)}
+    return {name: feature for name, feature in features.items() if isinstance(feature, dict)}
 
 
-def _rank(name: str, known: Sequence[str]) -> int:
-    plain = normalize_name(name)
-    return known.index(plain) if plain in known else len(known)
+def _list_declared_columns(schema: pa.Schema, feature_type: str) -> list[str]:
+    """List the columns that the `datasets` library declared with a type, such as `Image`."""
+    features = _parse_features(schema)
+    return [name for name in schema.names if features.get(name, {}).get("_type") == feature_type]
 
 
-def _keys(paths: Sequence[str | None], count: int) -> tuple[list[str], list[str]]:
-    """A key and an extension for each row: its file's, where all have one of their own."""
+def _rank_image_column(field: pa.Field) -> int:
+    """Return a sort key that is smallest for the likeliest name of an image column."""
+    name = normalize_name(field.name)
+    return IMAGE_COLUMN_NAMES.index(name) if name in IMAGE_COLUMN_NAMES else len(IMAGE_COLUMN_NAMES)
+
+
+def _derive_keys_and_extensions(
+    paths: Sequence[str | None], n_rows: int
+) -> tuple[list[str], list[str]]:
+    """Derive each row's key and image extension from its file name.
+
+    Unless every row has a distinct file name, the keys are row numbers. The default extension is
+    `jpg`, which is harmless because images are decoded by their content.
+    """
     names = [path or "" for path in paths]
-    ends = [name.rpartition(".")[2].lower() for name in names]
-    kinds = [end if end in IMAGE_EXTENSIONS else "jpg" for end in ends] or ["jpg"] * count
-    known = [derive_key(name).lstrip("/") if name else "" for name in names]
-    if not known or "" in known or max(Counter(known).values()) > 1:
-        return [f"{row:06}" for row in range(count)], kinds
-    return known, kinds
+    suffixes = [name.rpartition(".")[2].lower() for name in names]
+    extensions = [suffix if suffix in IMAGE_EXTENSIONS else "jpg" for suffix in suffixes]
+    keys = [derive_key(name).lstrip("/") if name else "" for name in names]
+    if not keys or "" in keys or len(set(keys)) < len(keys):
+        keys = [f"{row:06}" for row in range(n_rows)]
+    return keys, extensions or ["jpg"] * n_rows

@@ -1,115 +1,50 @@
-"""Encoded bytes to an image: 8-bit RGB, whatever the file's mode and depth, or the channels that a
-model reads. A damaged or huge file raises.
+"""Decode the bytes of an image file into 8-bit RGB, or into the channels that a model takes.
 
-What a file calls black becomes 0, what it calls white 255. Colour profiles are left alone.
+Black becomes 0 and white becomes 255, whatever the mode and bit depth of the file. Colour profiles
+are ignored. A damaged or oversized file raises ValueError.
 """
 
 import io
 import logging
-import threading
-import warnings
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
-from functools import partial
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
+from typing import IO
 
 import numpy as np
 from PIL import ExifTags, Image, ImageOps, UnidentifiedImageError
 
-from pipeline import data
-from pipeline.data import Sample, arrays
-from pipeline.data.arrays import SAVE_AS_PNG_ADVICE, describe_tiff
+from pipeline.data import arrays
+from pipeline.data.diagnosis import HAS_HEIF_SUPPORT, describe_unreadable_file
+from pipeline.data.exif import TRANSPOSING_ORIENTATIONS, UPRIGHT, read_orientation, turn_upright
+from pipeline.data.file_types import EXTENSIONS_BY_FORMAT
+from pipeline.data.image_limits import MAX_PIXELS, PixelBudget, check_image_size
+from pipeline.data.pixel_conversion import (
+    choose_exact_reader,
+    choose_special_converter,
+    convert_to_rgb,
+)
+from pipeline.data.samples import Sample
 
-MAX_PIXELS = 100_000_000
-"""Largest image that is decoded, in pixels; also what all threads together decode at a time. A
-pixel takes up to 15 bytes on its way to RGB, so 1.5 GB a process."""
-MAX_RESIZED_SHORT_SIDE = 512
-"""Pixels that a model's resize may give to the short side: no image may pass MOST_PIXELS by it."""
-Image.init()
-if arrays.HAS_HEIF_SUPPORT:
-    import pillow_heif  # type: ignore[import-not-found]
-
-    pillow_heif.register_heif_opener()
-DECODED_FORMATS = tuple(name for name in data.EXTENSIONS_BY_FORMAT if name in Image.OPEN)
-"""What is decoded, whatever the extension says."""
-Read = Callable[[Image.Image], Image.Image]
-_BITS, _PHOTOMETRIC, _PLANES, _COLOURS, _SAMPLES = 258, 262, 284, 320, 339  # tags of TIFF
-_SIGNED, _FLOAT = 2, 3
-_SCALED, _SCALED_DEPTHS = ("PPM", "JPEG2000"), (";2", ";4", ";16B")
-_SIZES = b"\xff\x4f\xff\x51"
-"""What a codestream of JPEG 2000 begins with; 42 bytes on, a byte a channel says its depth."""
-
-# Pillow's own warning comes below MOST_PIXELS
-warnings.filterwarnings("ignore", category=Image.DecompressionBombWarning)
-# it tells of every TIFF of many channels, which `foreign` reads
-logging.getLogger("PIL.TiffImagePlugin").setLevel(logging.CRITICAL)
-
-
-@dataclass
-class PixelBudget:
-    """A number of pixels that threads share: each waits, in turn, until its share is free."""
-
-    free: int
-    _turn: threading.Lock = field(default_factory=threading.Lock, init=False)
-    _changed: threading.Condition = field(default_factory=threading.Condition, init=False)
-
-    @contextmanager
-    def reserve(self, pixels: int) -> Iterator[None]:
-        """Hold `pixels`, at most all there are, while the block runs."""
-        with self._turn, self._changed:  # one waits, the rest behind it: large ones do not starve
-            self._changed.wait_for(lambda: self.free >= pixels)
-            self.free -= pixels
-        try:
-            yield
-        finally:
-            with self._changed:
-                self.free += pixels
-                self._changed.notify_all()
-
-
-_budget = PixelBudget(MAX_PIXELS)
-
-
-def check_image_size(width: int, height: int) -> None:
-    """Raise ValueError for an image that cannot be decoded and resized within MOST_PIXELS."""
-    if width < 1 or height < 1:
-        raise ValueError(f"image of {width} x {height} has no pixels")
-    if width * height > MAX_PIXELS:
-        raise ValueError(f"image of {width} x {height} exceeds {MAX_PIXELS:,} pixels")
-    short, long = sorted((width, height))
-    if MAX_RESIZED_SHORT_SIDE**2 * long > MAX_PIXELS * short:
-        raise ValueError(
-            f"image of {width} x {height} is too long and narrow: with a short side of "
-            f"{MAX_RESIZED_SHORT_SIDE} it would exceed {MAX_PIXELS:,} pixels"
-        )
-
-
-def read_image_size(
-    encoded: bytes, *, exif: bool | None = False, channels: int = 3
-) -> tuple[int, int]:
-    """Height and width of the image that `read` would give for a model of so many channels, from
-    its header. Raises ValueError for what is no image."""
-    found = _array(encoded, channels)
-    if found is not None:
-        return arrays.infer_image_shape(found.shape, channels)[:2]
-    with open_image(encoded) as image:
-        width, height = image.size
-        turned = exif is not False and _orientation(image, encoded) >= 5
-    return (width, height) if turned else (height, width)
-
-
-def check_image_file(path: Path) -> None:
-    """Raise ValueError or OSError for a file that is no image by its header."""
-    with path.open("rb") as file:
-        try:
-            Image.open(file, formats=DECODED_FORMATS)
-        except Exception:  # `size` knows more formats, and why it is none
-            read_image_size(path.read_bytes())
+_GREY_OR_RGB = (1, 3)
+"""The numbers of model channels for which an 8-bit RGB image is enough."""
+_decoding_budget = PixelBudget(MAX_PIXELS)
 
 
 def read_sample_image(sample: Sample, channels: int) -> Image.Image | np.ndarray:
-    """What `read` gives of a sample."""
+    """Decode the image of a sample with the sample's own `exif` and `window` settings.
+
+    Args:
+        sample: The sample whose image is decoded.
+        channels: The number of channels that the model takes.
+
+    Returns:
+        An RGB image or a float32 array (H, W, C), as described for `read_image`.
+
+    Raises:
+        ValueError: If the image cannot be decoded for this model.
+    """
     return read_image(sample.encoded, channels=channels, exif=sample.exif, window=sample.window)
 
 
@@ -120,308 +55,290 @@ def read_image(
     exif: bool | None = False,
     window: Sequence[float] | None = None,
 ) -> Image.Image | np.ndarray:
-    """An image for a model of so many channels: what `decode` gives where 8 bits of grey or colours
-    say all that is asked for, else shares of white (H, W, C), float32 from 0 to 1.
+    """Decode an image file for a model with any number of channels.
 
-    `window`: level and width of the file's numbers that go from black to white. Raises ValueError
-    that says why, as `decode`, and for other channels than the model's.
+    Args:
+        encoded: The content of the file.
+        channels: The number of channels that the model takes.
+        exif: False keeps the stored orientation. True and None turn the image upright.
+        window: The level and width of the value range that is mapped from black to white.
+
+    Returns:
+        An 8-bit RGB image in the usual case. For a `.npy` file, with a window, or for a model with
+        other than 1 or 3 channels, a float32 array (H, W, channels) with values from 0 to 1.
+
+    Raises:
+        ValueError: If the file is not a complete image, is too large, or has channels that cannot
+            be converted to the model's channels.
     """
-    plain = window is None and channels in (1, 3)
-    if plain and not encoded.startswith(arrays.NPY_SIGNATURE):
+    rgb_is_enough = window is None and channels in _GREY_OR_RGB
+    if rgb_is_enough and not encoded.startswith(arrays.NPY_SIGNATURE):
         return decode_image(encoded, exif=exif)
-    found = arrays.open_array(encoded, channels)
-    if found is None:
-        image = open_image(encoded)
-        check_image_size(*image.size)
-        with _budget.reserve(image.width * image.height):
-            numbers = _numbers(image, channels, exif, windowed=window is not None)
-            return arrays.convert_channels(arrays.scale_to_unit_range(numbers, window), channels)
-    height, width, count = arrays.infer_image_shape(found.shape, channels)
-    check_image_size(width, height)
-    if width * height * count > 3 * MAX_PIXELS:
-        raise ValueError(
-            f"image of {width} x {height} x {count} exceeds {3 * MAX_PIXELS:,} numbers"
-        )
-    with _budget.reserve(max(width * height, width * height * count // 3)):
-        return arrays.convert_channels(arrays.scale_to_unit_range(found.load(), window), channels)
+    array = arrays.open_array(encoded, channels)
+    if array is not None:
+        return _read_array_image(array, channels, window)
+    image = open_image(encoded)
+    check_image_size(*image.size)
+    with _decoding_budget.reserve(image.width * image.height):
+        return _decode_to_unit_range(image, channels, exif, window)
 
 
 def decode_image(encoded: bytes, *, exif: bool | None = False) -> Image.Image:
-    """RGB image, by the levels that the file states (`special`), alpha laid on white;
-    of several frames the first. It is turned upright as its EXIF tag says unless `exif` is False.
+    """Decode an image file into 8-bit RGB.
 
-    Raises ValueError that says why for anything that is no complete image, or none that fits
-    `check_size`. Waits while other threads decode MOST_PIXELS.
+    The call waits while other threads are decoding `MAX_PIXELS` pixels.
+
+    Args:
+        encoded: The content of the file. If it has several frames, the first frame is decoded.
+        exif: False keeps the stored orientation. True and None turn the image upright.
+
+    Returns:
+        The RGB image, with transparent regions composited onto white.
+
+    Raises:
+        ValueError: If the file is not a complete image or is too large.
     """
     image = open_image(encoded)
     check_image_size(*image.size)
-    with _budget.reserve(image.width * image.height):
+    with _decoding_budget.reserve(image.width * image.height):
         return decode_opened_image(image, exif=exif)
 
 
 def decode_opened_image(image: Image.Image, *, exif: bool | None = None) -> Image.Image:
-    """What `decode` gives of the file that an opened image is of, its size unchecked."""
+    """Convert a Pillow image to 8-bit RGB as `decode_image` does, but without limiting its size.
+
+    Args:
+        image: An image, preferably straight from `Image.open` and not yet loaded.
+        exif: False keeps the stored orientation. True and None turn the image upright.
+
+    Returns:
+        The RGB image.
+
+    Raises:
+        ValueError: If the image is damaged or of an unsupported kind.
+    """
     try:
-        read = choose_special_converter(image)
-        image.load()
-        image = image if exif is False else _turned(image)
-        return convert_to_rgb(image) if read is None else read(image)
-    except Exception as error:  # damaged files make the decoders raise errors of every kind
-        raise ValueError(f"image cannot be decoded: {error}") from None
+        convert = choose_special_converter(image) or convert_to_rgb
+        return convert(_load_pixels(image, exif))
+    except Exception as error:  # Damaged files make the decoders raise errors of every type.
+        raise _build_decoding_error(error) from None
 
 
 def read_opened_image(image: Image.Image, channels: int) -> Image.Image | np.ndarray:
-    """What `read` gives of the file that an opened image is of, its size unchecked."""
-    if channels in (1, 3):
+    """Convert a Pillow image for a model as `read_image` does, but without limiting its size.
+
+    Args:
+        image: An image, preferably straight from `Image.open` and not yet loaded.
+        channels: The number of channels that the model takes.
+
+    Returns:
+        The upright RGB image for 1 or 3 channels, otherwise a float32 array (H, W, channels).
+
+    Raises:
+        ValueError: If the image is damaged or its channels do not fit the model.
+    """
+    if channels in _GREY_OR_RGB:
         return decode_opened_image(image)
-    return arrays.convert_channels(
-        arrays.scale_to_unit_range(_numbers(image, channels, None), None), channels
-    )
-
-
-def _numbers(
-    image: Image.Image, channels: int, exif: bool | None, *, windowed: bool = False
-) -> np.ndarray:
-    """What a photograph says to a model of so many channels, or within a window."""
-    try:
-        numbers = choose_exact_reader(image, channels, windowed=windowed)
-        if numbers is None:
-            return np.asarray(decode_opened_image(image, exif=exif))
-        image.load()
-        return numbers(image if exif is False else _turned(image))
-    except ValueError:
-        raise
-    except Exception as error:  # damaged files make the decoders raise errors of every kind
-        raise ValueError(f"image cannot be decoded: {error}") from None
+    return _decode_to_unit_range(image, channels, exif=None, window=None)
 
 
 def open_image(encoded: bytes) -> Image.Image:
-    """An image of which only the header is read. Raises ValueError that says why for none."""
+    """Read the header of an image file without decoding its pixels.
+
+    Args:
+        encoded: The content of the file. Its format is detected from the content.
+
+    Returns:
+        A Pillow image that is not yet loaded.
+
+    Raises:
+        ValueError: If the file is not an image in a supported format.
+    """
     try:
-        return Image.open(io.BytesIO(encoded), formats=DECODED_FORMATS)
+        return _open_with_pillow(io.BytesIO(encoded))
     except UnidentifiedImageError:
-        raise ValueError(arrays.describe_unreadable_file(encoded)) from None
+        raise ValueError(describe_unreadable_file(encoded)) from None
     except Exception as error:
-        raise ValueError(f"image cannot be decoded: {error}") from None
+        raise _build_decoding_error(error) from None
+
+
+def read_image_size(
+    encoded: bytes, *, exif: bool | None = False, channels: int = 3
+) -> tuple[int, int]:
+    """Read from a file's header the size of the image that `read_image` would return.
+
+    Args:
+        encoded: The content of the file.
+        exif: False gives the stored size. True and None give the size of the upright image.
+        channels: The number of channels that the model takes. It identifies an array's axes.
+
+    Returns:
+        The height and the width in pixels.
+
+    Raises:
+        ValueError: If the file is not an image.
+    """
+    array = _open_non_pillow_array(encoded, channels)
+    if array is not None:
+        height, width, _ = arrays.infer_image_shape(array.shape, channels)
+        return height, width
+    with open_image(encoded) as image:
+        width, height = image.size
+        if exif is not False and read_orientation(image, encoded) in TRANSPOSING_ORIENTATIONS:
+            return width, height
+    return height, width
+
+
+def check_image_file(path: Path) -> None:
+    """Check by its header that a local file is an image.
+
+    Args:
+        path: The file to check.
+
+    Raises:
+        ValueError: If the file is not an image.
+        OSError: If the file cannot be opened.
+    """
+    with path.open("rb") as file:
+        try:
+            _open_with_pillow(file)
+        except Exception:
+            # This accepts arrays too, and explains the problem with any other file.
+            read_image_size(path.read_bytes())
 
 
 def describe_decoding(encoded: bytes, *, exif: bool | None) -> str:
-    """How an image is read where that differs from what it was when the first rows were made, ""
-    where it does not: rows stand on it as on the image's bytes."""
+    """Name the decoding steps for this image that the first release did not perform.
+
+    The text enters the sample's content hash, so only the affected images of an old run are
+    computed again. For that reason the text must never change.
+
+    Args:
+        encoded: The content of the image file.
+        exif: The setting `dataset.exif`.
+
+    Returns:
+        "levels " if the pixel values need a special converter, followed by "turned <orientation>"
+        if `exif` is None and the image is turned. For most images the text is empty.
+    """
     try:
         image = open_image(encoded)
     except ValueError:
         return ""
-    turn = _orientation(image, encoded) if exif is None else 1
+    orientation = read_orientation(image, encoded) if exif is None else UPRIGHT
     try:
-        own = choose_special_converter(image) is not None
-    except Exception:  # it is refused, or damaged
-        own = True
-    return "levels " * own + f"turned {turn}" * (turn > 1)
+        is_special = choose_special_converter(image) is not None
+    except Exception:  # The image is unsupported or damaged.
+        is_special = True
+    levels = "levels " if is_special else ""
+    turn = f"turned {orientation}" if orientation != UPRIGHT else ""
+    return levels + turn
 
 
 def orient_label_map(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
-    """A map of whole numbers, of 31 bits, over the stored pixels of an image, turned with it."""
-    turn = 1 if _array(encoded, 3) else _orientation(open_image(encoded), encoded)
-    if turn == 1:
+    """Turn a label map in the same way as its image is turned upright.
+
+    Args:
+        map_HW: An integer of at most 31 bits for each stored pixel of the image.
+        encoded: The content of the image file, whose EXIF orientation is applied.
+
+    Returns:
+        The map for the upright image, with the same data type.
+    """
+    if _open_non_pillow_array(encoded, channels=3) is not None:
         return map_HW
-    picture = Image.fromarray(map_HW.astype(np.int32))
-    picture.getexif()[ExifTags.Base.Orientation] = turn
-    return np.asarray(ImageOps.exif_transpose(picture)).astype(map_HW.dtype)
+    orientation = read_orientation(open_image(encoded), encoded)
+    if orientation == UPRIGHT:
+        return map_HW
+    map_image = Image.fromarray(map_HW.astype(np.int32))
+    map_image.getexif()[ExifTags.Base.Orientation] = orientation
+    return np.asarray(ImageOps.exif_transpose(map_image)).astype(map_HW.dtype)
 
 
-def _array(encoded: bytes, channels: int) -> arrays.LazyArray | None:
-    """Numbers that `read` does not leave to Pillow, or that it cannot open, None for others."""
-    if encoded.startswith(arrays.TIFF_SIGNATURES) and channels in (1, 3):
-        try:
+def _read_array_image(
+    array: arrays.LazyArray, channels: int, window: Sequence[float] | None
+) -> np.ndarray:
+    """Check the size of a `.npy` or TIFF array, then decode it to (H, W, channels) from 0 to 1."""
+    height, width, array_channels = arrays.infer_image_shape(array.shape, channels)
+    check_image_size(width, height)
+    n_values = width * height * array_channels
+    if n_values > 3 * MAX_PIXELS:
+        raise ValueError(
+            f"The image of {width} x {height} x {array_channels} exceeds {3 * MAX_PIXELS:,} "
+            "values. Scale it down."
+        )
+    with _decoding_budget.reserve(max(width * height, n_values // 3)):
+        return arrays.convert_channels(arrays.scale_to_unit_range(array.load(), window), channels)
+
+
+def _decode_to_unit_range(
+    image: Image.Image, channels: int, exif: bool | None, window: Sequence[float] | None
+) -> np.ndarray:
+    """Decode an opened Pillow image to (H, W, channels) from 0 to 1, keeping alpha and 16 bits."""
+    try:
+        read_exact = choose_exact_reader(image, channels, windowed=window is not None)
+        if read_exact is None:
+            values = np.asarray(decode_opened_image(image, exif=exif))
+        else:
+            values = read_exact(_load_pixels(image, exif))
+    except ValueError:
+        raise
+    except Exception as error:  # Damaged files make the decoders raise errors of every type.
+        raise _build_decoding_error(error) from None
+    return arrays.convert_channels(arrays.scale_to_unit_range(values, window), channels)
+
+
+def _load_pixels(image: Image.Image, exif: bool | None) -> Image.Image:
+    """Decode the pixels of an opened image, and turn it upright unless `exif` is False."""
+    image.load()
+    return image if exif is False else turn_upright(image)
+
+
+def _build_decoding_error(error: Exception) -> ValueError:
+    """Wrap a decoder's error. Our own messages end in a full stop and already contain a fix."""
+    reason = str(error)
+    if not (isinstance(error, ValueError) and reason.endswith(".")):
+        reason = f"{reason.rstrip('.')}. Replace or remove the file."
+    return ValueError(f"The image cannot be decoded: {reason}")
+
+
+def _open_non_pillow_array(encoded: bytes, channels: int) -> arrays.LazyArray | None:
+    """Open a `.npy` file or TIFF as an array, or return None if the file is left to Pillow."""
+    if encoded.startswith(arrays.TIFF_SIGNATURES) and channels in _GREY_OR_RGB:
+        with suppress(ValueError):
             open_image(encoded)
             return None
-        except ValueError:
-            pass
     return arrays.open_array(encoded, channels)
 
 
-def _orientation(image: Image.Image, encoded: bytes) -> int:
-    """What the EXIF tag of an image that is not loaded says, 1 to 8; 1 where nothing is to be
-    turned, as of a TIFF, which Pillow turns itself."""
-    if image.format == "TIFF":
-        return 1
-    words = " ".join(map(str, image.info)) if image.format == "PNG" else "exif"
-    if "exif" not in words and "xmp" not in words and b"eXIf" not in encoded:
-        return 1  # for the tag Pillow would decode all of a PNG
+def _open_with_pillow(file: IO[bytes]) -> Image.Image:
+    """Call `Image.open`, allowing only the formats in `EXTENSIONS_BY_FORMAT`."""
+    with _mute_tiff_log():
+        return Image.open(file, formats=_load_pillow_formats())
+
+
+@cache
+def _load_pillow_formats() -> tuple[str, ...]:
+    """Load Pillow's format plugins on first use, and return our formats that it can decode."""
+    Image.init()
+    if HAS_HEIF_SUPPORT:
+        import pillow_heif  # type: ignore[import-not-found]
+
+        pillow_heif.register_heif_opener()
+    return tuple(name for name in EXTENSIONS_BY_FORMAT if name in Image.OPEN)
+
+
+@contextmanager
+def _mute_tiff_log() -> Iterator[None]:
+    """Hide the error that Pillow logs for each TIFF with many channels, which `arrays` can read."""
+
+    def drop_record(record: logging.LogRecord) -> bool:
+        """Reject every record. Each call has its own filter, so threads do not interfere."""
+        return False
+
+    tiff_logger = logging.getLogger("PIL.TiffImagePlugin")
+    tiff_logger.addFilter(drop_record)
     try:
-        found = image.getexif().get(ExifTags.Base.Orientation, 1)
-    except Exception:  # the parser raises errors of every kind
-        return 1
-    return found if found in range(2, 9) else 1
-
-
-def _turned(image: Image.Image) -> Image.Image:
-    """As the EXIF tag says; as it is where the tag cannot be read."""
-    try:
-        upright = image.getexif().get(ExifTags.Base.Orientation, 1) == 1
-        return image if upright else ImageOps.exif_transpose(image)  # which copies all others too
-    except Exception:  # the parser raises errors of every kind
-        return image
-
-
-def convert_to_rgb(image: Image.Image) -> Image.Image:
-    """RGB where white is the largest level of the mode; what is transparent lies on white."""
-    if image.mode.startswith("I"):
-        return _grey(image)
-    if image.mode == "La":  # which Pillow converts to LA alone
-        image = image.convert("LA")
-    if image.mode in ("RGBA", "LA", "PA", "RGBa") or "transparency" in image.info:
-        image = image.convert("RGBA")
-        white = Image.new("RGBA", image.size, "white")
-        return Image.alpha_composite(white, image).convert("RGB")
-    return image.convert("RGB")
-
-
-def choose_special_converter(image: Image.Image) -> Read | None:
-    """How to read a kind that `plain` gets wrong, None for all others. To be asked before the image
-    is loaded, which forgets some of it. Raises ValueError for a kind that cannot be read."""
-    if image.format == "TIFF":
-        return _tiff(image)
-    if image.format == "PNG" and "transparency" in image.info:
-        return _png(image)
-    if image.format == "JPEG2000":
-        _check_jpeg2000(image)
-    if image.mode == "F":
-        return _shares
-    if image.mode == "I" and image.format not in ("PNG", "PPM"):  # which open 16 bits as such
-        return _whole_numbers
-    return None
-
-
-def choose_exact_reader(
-    image: Image.Image, channels: int, *, windowed: bool
-) -> Callable[[Image.Image], np.ndarray] | None:
-    """How to read what 8-bit RGB leaves out, None where it says all: grey of 16 bits, and alpha for
-    a model of 2 or 4 channels. To be asked before the image is loaded. Raises ValueError where a
-    window is meant for numbers that Pillow scales."""
-    depth = str(image.tile[0][3]) if image.format == "PNG" and image.tile else ""
-    deep = image.format == "PNG" and image.mode.startswith("I")
-    if windowed and not deep and (image.format in _SCALED or depth.endswith(_SCALED_DEPTHS)):
-        raise ValueError(
-            f"a {image.format} of this depth is read in 8 bits, which dataset.window cannot mean; "
-            "save it as .npy or as a grey PNG of 16 bits"
-        )
-    if deep:
-        return lambda loaded: np.asarray(loaded).astype(np.uint16)
-    alpha = {2: "LA", 4: "RGBA"}.get(channels, "")
-    clear = image.mode in ("RGBA", "RGBa") or (image.mode == "P" and "transparency" in image.info)
-    if image.mode == alpha or (clear and channels == 4):
-        return lambda loaded: np.asarray(loaded.convert(alpha))
-    return None
-
-
-def _tiff(image: Image.Image) -> Read | None:
-    tags = image.tag_v2
-    bits, kind = max(tags.get(_BITS, (1,))), tags.get(_SAMPLES, (1,))[0]
-    inverted = tags.get(_PHOTOMETRIC) == 0
-    compressed = image.info.get("compression") != "raw"
-    if kind == _SIGNED or (bits > 16 and kind != _FLOAT):
-        raise ValueError(
-            f"{describe_tiff(tags)} does not state which level is white; {SAVE_AS_PNG_ADVICE}"
-        )
-    if kind == _FLOAT and tags.prefix == b"MM" and compressed:
-        raise ValueError(
-            f"{describe_tiff(tags)}, big-endian and compressed, cannot be read; {SAVE_AS_PNG_ADVICE}"
-        )
-    if bits > 8 and tags.get(_PLANES) == 2 and not compressed:
-        raise ValueError(
-            f"{describe_tiff(tags)}, a plane a channel, cannot be read; {SAVE_AS_PNG_ADVICE}"
-        )
-    if kind == _FLOAT:
-        return partial(_shares, inverted=inverted)
-    if image.mode.startswith("I") and (bits < 16 or inverted):
-        return partial(_grey, bits=bits, inverted=inverted)
-    if image.mode == "P" and max(tags.get(_COLOURS, (256,))) < 256:
-        return partial(_coloured, colours=tags[_COLOURS])
-    return None
-
-
-def _png(image: Image.Image) -> Read | None:
-    """The transparent level is stated in the file's depth, whatever Pillow makes of the pixels."""
-    clear = image.info["transparency"]
-    depth = image.tile[0][3] if image.tile else ""
-    if image.mode.startswith("I"):
-        return partial(_grey, clear=clear)
-    if depth in ("L;2", "L;4"):
-        most = 3 if depth == "L;2" else 15
-        return partial(_cleared, clear=clear * 255 // most) if 0 < clear < most else None
-    if depth == "RGB;16B" and any(level >> 8 != level & 255 for level in clear):
-        return partial(_cleared, clear=tuple(level >> 8 for level in clear))
-    return None
-
-
-def _check_jpeg2000(image: Image.Image) -> None:
-    """Pillow makes black of white where colours have more than 8 bits."""
-    if image.fp is None:
-        return
-    place = image.fp.tell()
-    image.fp.seek(0)
-    start = image.fp.read(1 << 16)
-    image.fp.seek(place)
-    at = start.find(_SIZES)
-    if at < 0 or len(start) <= at + 42:
-        return
-    signed, bits = start[at + 42] >> 7, (start[at + 42] & 127) + 1
-    if signed or (bits > 8 and not image.mode.startswith("I")):
-        said = "signed " if signed else ""
-        raise ValueError(
-            f"a JPEG 2000 of {said}{bits}-bit colours cannot be read; {SAVE_AS_PNG_ADVICE}"
-        )
-
-
-def _grey(
-    image: Image.Image, *, bits: int = 16, inverted: bool = False, clear: int | None = None
-) -> Image.Image:
-    """Of whole numbers of so many bits; `clear`: the transparent level."""
-    levels_HW = np.asarray(image, dtype=np.uint32)
-    grey_HW = (levels_HW >> (bits - 8)).astype(np.uint8)
-    if inverted:
-        grey_HW = 255 - grey_HW
-    if clear is not None:
-        grey_HW[levels_HW == clear] = 255
-    return Image.fromarray(grey_HW).convert("RGB")
-
-
-def _whole_numbers(image: Image.Image) -> Image.Image:
-    """Of 32 bits that no file explains: 16 of them, if any, are meant."""
-    levels_HW = np.asarray(image)
-    low, high = int(levels_HW.min()), int(levels_HW.max())
-    if low < 0 or high > 65535 or 0 < high < 256:
-        raise ValueError(
-            f"whole numbers of 32 bits, here from {low} to {high}, do not state which level is "
-            f"white; {SAVE_AS_PNG_ADVICE}"
-        )
-    return _grey(image)
-
-
-def _shares(image: Image.Image, *, inverted: bool = False) -> Image.Image:
-    """Of floating-point levels, where 1 is white."""
-    levels_HW = np.asarray(image)
-    if not ((levels_HW >= 0) & (levels_HW <= 1)).all():  # NaN is neither
-        low, high = np.nanmin(levels_HW), np.nanmax(levels_HW)
-        more = ", some no number," if np.isnan(levels_HW).any() else ""
-        raise ValueError(
-            f"floating-point levels from {low:g} to {high:g}{more} do not state which is white; "
-            f"scale them to 0 to 1, or {SAVE_AS_PNG_ADVICE}"
-        )
-    grey_HW = (levels_HW * 255).round().astype(np.uint8)
-    return Image.fromarray(255 - grey_HW if inverted else grey_HW).convert("RGB")
-
-
-def _cleared(image: Image.Image, *, clear: int | tuple[int, ...]) -> Image.Image:
-    image = image.copy()
-    image.info["transparency"] = clear
-    return convert_to_rgb(image)
-
-
-def _coloured(image: Image.Image, *, colours: tuple[int, ...]) -> Image.Image:
-    """A palette in 8 bits where 16 are due: all red, all green, all blue."""
-    image = image.copy()
-    image.putpalette(np.array(colours, np.uint8).reshape(3, -1).T.tobytes())
-    return convert_to_rgb(image)
+        yield
+    finally:
+        tiff_logger.removeFilter(drop_record)

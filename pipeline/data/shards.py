@@ -1,10 +1,10 @@
-"""WebDataset tars as random-access samples: index a tar once, then read members by byte offset."""
+"""A dataset of WebDataset tars with random access: a tar is indexed once, then read by offset."""
 
 import hashlib
 import json
 import logging
 from collections import deque
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from copy import copy
 from dataclasses import dataclass, replace
@@ -15,43 +15,52 @@ from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
-from pipeline.components import limits
-from pipeline.components.limits import at_least, setting
-from pipeline.data import IMAGE_EXTENSIONS, Sample, SampleRef, selection
+from pipeline.components.limits import at_least, check_limits, setting
+from pipeline.data import selection
 from pipeline.data.arrays import check_window
 from pipeline.data.class_matching import load_imagenet_spellings
 from pipeline.data.class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
+from pipeline.data.file_types import IMAGE_EXTENSIONS
 from pipeline.data.images import describe_decoding
+from pipeline.data.key_lists import KeyList
 from pipeline.data.labels import parse_label, parse_label_value
+from pipeline.data.locations import to_local_path
 from pipeline.data.members import read_sample_members
 from pipeline.data.path_conventions import match_split_in_name, match_split_in_path
-from pipeline.data.selection import KeyList, ShardSelection
+from pipeline.data.patterns import expand_braces, expand_glob
+from pipeline.data.samples import Sample, SampleRef
+from pipeline.data.selection import ShardSelection
+from pipeline.data.shard_index import ShardIndex
 from pipeline.data.shard_listing import (
     CLASS_NAMES_FILE,
     derive_shard_names,
-    expand_braces,
-    expand_glob,
     find_tars_below,
     is_directory,
     list_declared_tars,
-    read_optional_text,
-    read_required_text,
-    to_local_path,
 )
-from pipeline.data.tar_index import ShardIndex, load_tar_index
+from pipeline.data.tar_index import load_tar_index
+from pipeline.data.text_reading import read_optional_text, read_required_text
 from pipeline.errors import UsageError
 
 logger = logging.getLogger(__name__)
 
 STAMP_SEPARATOR = "+"
-"""Between the stamp of a shard's file and how its images are read."""
-THREADS_LOCAL, THREADS_REMOTE = 8, 32
-"""Shards indexed at once: a disk keeps few requests busy, a store answers many."""
+"""In a shard's stamp, it separates the file's stamp from the way in which samples are read."""
+LOCAL_READ_THREADS = 8
+"""The number of parallel reads on a disk, which a few requests keep busy."""
+REMOTE_READ_THREADS = 32
+"""The number of parallel reads on an object store, which serves many requests at once."""
+_MAX_LISTED_MEMBERS = 9
 
 
 class ShardLocation(NamedTuple):
-    """Where a shard is, what rows call it, and whether it is known to hold samples of the wanted
-    split alone."""
+    """A shard that has been found but not yet indexed.
+
+    Attributes:
+        url: The path or URL of the shard.
+        name: The name of the shard in result rows.
+        is_within_split: Whether all its samples are known to belong to the requested split.
+    """
 
     url: str
     name: str
@@ -60,324 +69,450 @@ class ShardLocation(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Shards:
-    """A data set made of WebDataset tars.
+    """A dataset made of WebDataset tars.
 
-    `split`: a folder's manifest says it (`pipeline.data.shard_listing`), or each json, or else the tars'
-    names and folders (`pipeline.data.path_conventions`). `keys`: see `ListedSamples`. Of what these leave,
-    `per_class` chooses first, then `limit`, then `slice`. `exif`: None turns boxes and label
-    maps of the stored pixels with the images; True takes these to be upright already; False turns
-    nothing, as published results have it.
+    The samples are filtered in this order: `split` and `keys`, `per_class`, `limit`, `slice`. The
+    split of a sample comes from the directory's manifest (see `shard_listing`), or else from the
+    sample's JSON, or else from the path of its tar (see `path_conventions`). `KeyList` describes
+    the format of `keys`.
+
+    With `exif=None`, boxes and label maps are turned together with their images. With True, they
+    are taken to be upright already. With False, nothing is turned, as in published results.
+
+    The comment at each field describes its setting.
     """
 
-    name: str  # what rows call it
-    # folder, tar, glob, URL, brace pattern, or a list of them; quote braces on the command line
+    name: str  # The name of the dataset in result rows.
+    # A directory, tar, glob, URL or brace pattern, or a list of them. Quote braces in a shell.
     shards: str | list[str]
-    label: str = "cls"  # the member or column with the class index, or json.<field>
-    # imagenet | <file>.json | <file>.txt; null: the names that the data set brings, if any
+    label: str = "cls"  # Where the class index is stored: cls, or json.<field>.
+    # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
     class_names: str | None = None
-    split: str | None = None  # only one split: by folder, manifest, list or json
-    # a list that `pixel-quorum select` wrote, or lines of <path> <label> as papers publish them
+    split: str | None = (
+        None  # Use only this split, as given by a directory, manifest, list or JSON.
+    )
+    # Use only the images in this list: from `pixel-quorum select`, or lines of <path> <label>.
     keys: str | None = None
-    per_class: int | None = setting(None, at_least(1))  # only so many images of each class
-    limit: int | None = setting(None, at_least(1))  # only so many images in all, the first ones
-    seed: int | None = None  # with per_class or limit: a random choice instead of the first
-    slice: str | None = None  # i/n: only one of n parts, i from 0; of arrays of jobs
-    exif: bool | None = None  # upright, as a photograph's EXIF tag says; false: as it is stored
-    # the image's extension, such as png, or a table's column, where there are several
+    per_class: int | None = setting(None, at_least(1))  # Use at most this many images per class.
+    limit: int | None = setting(None, at_least(1))  # Use at most this many images in total.
+    seed: int | None = None  # Makes per_class and limit choose at random, not the first images.
+    slice: str | None = None  # i/n uses only slice i of n, counted from 0. This suits job arrays.
+    exif: bool | None = None  # null turns images upright by their EXIF tag. false does not.
+    # If samples have several images: the extension to use, such as png, or the table's column.
     image: str | None = None
-    # [level, width] of the values from black to white, such as [40, 400] of CT
+    # [level, width] of the value range from black to white, such as [40, 400] for CT.
     window: list[float] | None = None
-    _called: ClassVar[Sequence[str]] = ()
-    """Names of classes that a model has told."""
+    _model_class_names: ClassVar[Sequence[str]] = ()
+    """The class names that `with_model_class_names` has set on this instance."""
 
     def __post_init__(self):
-        limits.check_limits(self, "dataset")
+        check_limits(self, "dataset")
         if self.window is not None:
             check_window(self.window)
         if self.seed is not None and self.limit is None and self.per_class is None:
             raise UsageError(
-                f"dataset.seed={self.seed} draws a choice: give dataset.limit or "
-                "dataset.per_class, its size"
+                f"dataset.seed={self.seed}: The seed draws a random subset, which needs a size. "
+                "Set dataset.limit or dataset.per_class."
             )
         if self.slice is not None:
             selection.parse_slice(self.slice)
         if self.label != "cls" and not self.label.startswith("json."):
-            raise UsageError(f"dataset.label={self.label!r}: use 'cls' or 'json.<field>'")
+            raise UsageError(f"dataset.label={self.label!r}: Use 'cls' or 'json.<field>'.")
 
     def urls(self) -> list[str]:
-        """Every shard, patterns expanded, in the order given."""
+        """Return the path or URL of every shard, with all patterns expanded in their order."""
         return [shard.url for shard in self._list_shards()]
 
     def shard_names(self) -> list[str]:
-        """What rows call every shard, in the order given."""
+        """Return the name that each shard has in result rows, in the order of `urls`."""
         return [shard.name for shard in self._list_shards()]
 
-    def get_stamps(self, names: Collection[str]) -> dict[str, str]:
-        """Of these shards, what changes when their files do, or how their images are read."""
-        indexes = self._load_indexes(
-            [shard for shard in self._list_shards() if shard.name in names]
-        )
-        return {index.shard: self._as_read(index) for index in indexes}
+    def names(self) -> list[str] | None:
+        """Read the class names.
 
-    def _list_shards(self) -> list[ShardLocation]:
-        """Every shard, in the order given."""
-        found: dict[str, bool] = {}  # whether it is known to hold samples of `split` alone
-        urls: list[str] = []
-        for pattern in [self.shards] if isinstance(self.shards, str) else self.shards:
-            for part in expand_braces(pattern):
-                folder, of_split = part.rstrip("/"), True
-                if not is_directory(part):
-                    some, of_split = expand_glob(part), self.split is None
-                elif not (some := list_declared_tars(folder, self.split)):
-                    some, of_split = find_tars_below(folder, self.split)
-                urls += some
-                found |= dict.fromkeys(some, of_split)
-        if not urls:
-            raise UsageError("dataset.shards is empty: name at least one tar, glob or URL")
-        named = zip(urls, derive_shard_names(urls), strict=True)
-        return [ShardLocation(url, name, found[url]) for url, name in named]
+        Returns:
+            The names by class index, from `class_names` or else from the file that packing left
+            beside the tars. None if there are no names.
 
-    def _load_indexes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
-        """Where the samples of each lie, in order; ever more ahead, up to one a thread, so that
-        whoever needs few shards does not begin many."""
-        if not shards:
-            return
-        threads = THREADS_REMOTE if to_local_path(shards[0].url) is None else THREADS_LOCAL
-        pool = ThreadPoolExecutor(threads, thread_name_prefix="index")
-        ahead: deque[Future[ShardIndex]] = deque()
-        most = 1
-        try:
-            for shard in shards:
-                ahead.append(pool.submit(load_tar_index, shard.url, shard.name))
-                if len(ahead) >= most:
-                    yield ahead.popleft().result()
-                    most = min(2 * most, threads)
-            while ahead:
-                yield ahead.popleft().result()
-        finally:  # whoever has seen enough does not wait for what was begun ahead
-            pool.shutdown(wait=False, cancel_futures=True)
-
-    def select_samples(self) -> Iterator[ShardSelection]:
-        """Every shard in order with the places of its chosen samples (int64, ascending).
-
-        Shards are indexed ahead, a bounded number of them; those that `keys` does not name are
-        left out, as are those after the last sample of `limit`.
+        Raises:
+            UsageError: If the file with the names is malformed, or is named but missing.
         """
-        found = self._listed_in()
-        if self.per_class is not None:
-            found = selection.select_per_class(found, self.per_class, self._labels, self.seed)
-        if self.limit is not None and self.seed is not None:
-            found = selection.select_random(found, self.limit, self.seed)
-        elif self.limit is not None:
-            found = selection.select_first(found, self.limit)
-        if self.slice is not None:
-            found = selection.select_slice(found, *selection.parse_slice(self.slice))
-        return found
-
-    def index(self) -> Iterator[SampleRef]:
-        """Locate the samples, shard by shard, in tar order."""
-        for index, places in self.select_samples():
-            yield from index.iter_refs(places)
-
-    def _listed_in(self) -> Iterator[ShardSelection]:
-        """Every shard that `keys` names, with the places of its samples there and in `split`."""
-        shards, listed = self._list_shards(), None
-        if self.keys is not None:
-            text = read_required_text("dataset.keys", self.keys, "pixel-quorum select writes one")
-            listed = KeyList(text, [shard.name for shard in shards], self.keys)
-        wanted = [one for one in shards if listed is None or listed.may_include_shard(one.name)]
-        told, of_split = set[str](), False
-        above = _shared([self._get_split_path(shard.url) for shard in shards]) if self.split else 0
-        for shard, index in zip(wanted, self._load_indexes(wanted), strict=True):
-            places = np.arange(len(index)) if listed is None else listed.find_positions(index)
-            if not shard.is_within_split:
-                places = places[self._in_split(index, places, above)]
-            of_split |= len(places) > 0
-            others = set(index.extensions) & set(IMAGE_EXTENSIONS)
-            others = _others(index) if len(others) > 1 and not self.image else ""
-            for what, said in (("left out", index.skipped_files_warning), ("others", others)):
-                if said and what not in told:  # of files that are not taken, once a data set
-                    told.add(what)
-                    logger.warning("%s: %s", index.shard, said)
-            yield replace(index, stamp=self._as_read(index)), places
-        if self.split is not None and wanted and not of_split:
-            raise UsageError(
-                f"dataset.split={self.split}: no manifest, no field split and no name of a file or "
-                "folder says that a sample is of it; dataset.split=null takes all"
-            )
-        if listed is not None and (missing := list(listed.iter_unmatched())):
-            said = "dataset.keys=%s: %d of its paths are no samples here, the first: %s"
-            logger.warning(said, self.keys, len(missing), missing[0])
-
-    def _in_split(self, index: ShardIndex, places: np.ndarray, shared: int) -> np.ndarray:
-        """Which samples are of `split`, as bools: by their json, or else by the shard's path, of
-        which so many parts are all shards'."""
-        split = str(self.split)
-        by_path = match_split_in_path(self._get_split_path(index.url), split, shared) or False
-        said = _fields(index, places, "split")
-        of_split = [
-            match_split_in_name(str(one), split) or one == split if one else by_path for one in said
-        ]
-        return np.array(of_split, dtype=bool)
-
-    def _get_split_path(self, url: str) -> str:
-        """The path of a shard, whose names may say its split."""
-        return to_local_path(url) or url.partition("?")[0]
-
-    def _labels(self, index: ShardIndex, places: np.ndarray) -> np.ndarray:
-        """Class indices, -1 where there is none."""
-        if self.label == "cls":
-            return index.labels[places]
-        names = self._called or self._class_names
-        found = _fields(index, places, self.label.partition(".")[2])
-        return np.array([_label(value, names) for value in found], dtype=np.int64)
+        if self.class_names is None:
+            return self._read_packed_class_names()
+        if self.class_names == "imagenet":
+            return [spellings[0] for spellings in load_imagenet_spellings()]
+        return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
 
     def with_model_class_names(self, names: Sequence[str]) -> Self:
-        """The same data set, of whose classes only a model has told the names."""
-        named = copy(self)
-        named.__dict__["_called"] = list(names)
-        return named
+        """Copy the dataset, so that labels which are names are looked up among a model's classes.
 
-    @cached_property
-    def _class_names(self) -> list[str]:
-        """Names of classes, none where they cannot be read: whoever needs them is told."""
-        try:
-            return self.names() or []
-        except UsageError:
-            return []
+        Args:
+            names: The model's class names by index.
 
-    def _as_read(self, index: ShardIndex) -> str:
-        """The stamp of a shard, which changes with how its images and classes are read too: rows
-        that were there before are held against its samples once."""
-        kinds = set(index.extensions) & set(IMAGE_EXTENSIONS)
-        how = "upright" if self.exif is None else "levels" if kinds - {"jpg", "jpeg"} else ""
-        if self.class_names != "imagenet" and self._class_names:
-            how += " named"
-        return f"{index.stamp}{STAMP_SEPARATOR}{how}" if index.stamp and how else index.stamp
+        Returns:
+            A dataset with the same settings and samples.
+        """
+        dataset = copy(self)
+        dataset.__dict__["_model_class_names"] = list(names)
+        return dataset
+
+    def get_stamps(self, names: Collection[str]) -> dict[str, str]:
+        """Get the texts by which a resumed run notices that shards have changed.
+
+        Args:
+            names: The names of the shards to index.
+
+        Returns:
+            For each shard, a text that changes with its file and with how its samples are read.
+        """
+        shards = [shard for shard in self._list_shards() if shard.name in names]
+        return {index.shard: self._extend_stamp(index) for index in self._load_indexes(shards)}
+
+    def select_samples(self) -> Iterator[ShardSelection]:
+        """Apply all settings that choose samples.
+
+        Shards are indexed lazily, a bounded number ahead of the consumer. Shards that `keys` does
+        not name and shards after the last sample of `limit` are skipped.
+
+        Returns:
+            An iterator over the shards in order, each with the positions of its chosen samples.
+
+        Raises:
+            UsageError: During iteration, if a shard cannot be indexed or the split has no samples.
+        """
+        selections = self._select_by_split_and_keys()
+        if self.per_class is not None:
+            selections = selection.select_per_class(
+                selections, self.per_class, self._read_labels, self.seed
+            )
+        if self.limit is not None and self.seed is not None:
+            selections = selection.select_random(selections, self.limit, self.seed)
+        elif self.limit is not None:
+            selections = selection.select_first(selections, self.limit)
+        if self.slice is not None:
+            selections = selection.select_slice(selections, *selection.parse_slice(self.slice))
+        return selections
+
+    def index(self) -> Iterator[SampleRef]:
+        """Yield a reference to each chosen sample, shard by shard and in the order of the tar."""
+        for index, positions in self.select_samples():
+            yield from index.iter_refs(positions)
 
     def read(
         self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()
     ) -> Sample:
-        """Bytes and label of one sample, and those of `members` (extensions) that it has; those of
-        `beside` too, but they are not part of the sample's `content`.
+        """Read the image bytes and the label of one sample.
 
-        Raises ValueError with the reason when the sample has no image or a malformed label;
-        Unreadable when the storage fails for longer than some 30 seconds.
+        Args:
+            ref: The location of the sample, from `index`.
+            members: The extensions of further members to read if the sample has them. They enter
+                the sample's content hash.
+            unhashed_members: The extensions of further members that do not enter the hash.
+
+        Returns:
+            The sample, with its image still encoded.
+
+        Raises:
+            ValueError: If the sample is damaged, has no image or has a malformed label.
+            StorageUnavailableError: If the storage fails for more than about 30 seconds.
         """
         if ref.error:
             raise ValueError(ref.error)
-        image = self._choose_image_member(ref, {*members, *unhashed_members})
-        member = self.label.partition(".")[0]
-        found = read_sample_members(ref, (image, member, *members, *unhashed_members))
-        encoded, raw = found[image], found.get(member)
-        label = (
-            -1 if raw is None else parse_label(raw, self.label, self._called or self._class_names)
-        )
-        content = hashlib.blake2b(len(encoded).to_bytes(8, "big"), digest_size=8)
-        for part in (encoded, raw or b"", describe_decoding(encoded, exif=self.exif).encode()):
-            content.update(part)
-        others = {name: found[name] for name in (*members, *unhashed_members) if name in found}
-        for name in dict.fromkeys(members):
-            if name in others:
-                content.update(f"{name} {len(others[name])} ".encode() + others[name])
+        extra_names = (*members, *unhashed_members)
+        image_name = self._choose_image_member(ref, extra_names)
+        label_name = self.label.partition(".")[0]
+        contents = read_sample_members(ref, (image_name, label_name, *extra_names))
+        encoded = contents[image_name]
+        raw_label = contents.get(label_name)
+        label = -1 if raw_label is None else parse_label(raw_label, self.label, self._label_names)
+        hashed_members = {name: contents[name] for name in members if name in contents}
         return Sample(
             shard=ref.shard,
             key=ref.key,
             encoded=encoded,
             label=label if label >= 0 else None,
-            content=content.hexdigest(),
-            members=others,
+            content=_hash_content(encoded, raw_label, hashed_members, self.exif),
+            members={name: contents[name] for name in extra_names if name in contents},
             exif=self.exif,
             window=self.window,
         )
 
-    def _choose_image_member(self, ref: SampleRef, others: Collection[str]) -> str:
-        """The member that is the image, none of `others`. Raises ValueError where there is none."""
+    def _list_shards(self) -> list[ShardLocation]:
+        """Expand the setting `shards` into individual tars, keeping their order."""
+        urls: list[str] = []
+        within_split_by_url: dict[str, bool] = {}
+        patterns = [self.shards] if isinstance(self.shards, str) else self.shards
+        for pattern in patterns:
+            for path in expand_braces(pattern):
+                tars, is_within_split = self._find_tars(path)
+                urls += tars
+                within_split_by_url |= dict.fromkeys(tars, is_within_split)
+        if not urls:
+            raise UsageError("dataset.shards is empty. Give at least one tar, glob or URL.")
+        return [
+            ShardLocation(url, name, within_split_by_url[url])
+            for url, name in zip(urls, derive_shard_names(urls), strict=True)
+        ]
+
+    def _find_tars(self, path: str) -> tuple[list[str], bool]:
+        """Return the tars of a file, glob or directory, and whether they lie within the split."""
+        if not is_directory(path):
+            return expand_glob(path), self.split is None
+        directory = path.rstrip("/")
+        if declared := list_declared_tars(directory, self.split):
+            return declared, True
+        return find_tars_below(directory, self.split)
+
+    def _load_indexes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
+        """Index shards in background threads, and yield the indexes in order.
+
+        The look-ahead starts at one shard and doubles up to one shard per thread, so that a
+        consumer who needs only a few shards does not start many.
+        """
+        if not shards:
+            return
+        n_threads = _count_read_threads(shards[0].url)
+        pool = ThreadPoolExecutor(n_threads, thread_name_prefix="index")
+        pending: deque[Future[ShardIndex]] = deque()
+        max_pending = 1
+        try:
+            for shard in shards:
+                pending.append(pool.submit(load_tar_index, shard.url, shard.name))
+                if len(pending) >= max_pending:
+                    yield pending.popleft().result()
+                    max_pending = min(2 * max_pending, n_threads)
+            while pending:
+                yield pending.popleft().result()
+        finally:  # A consumer that stops early must not wait for the look-ahead.
+            pool.shutdown(wait=False, cancel_futures=True)
+
+    def _select_by_split_and_keys(self) -> Iterator[ShardSelection]:
+        """Yield each relevant shard with the positions of its samples in `keys` and `split`."""
+        shards = self._list_shards()
+        key_list = self._read_key_list(shards)
+        n_shared_directories = 0
+        if self.split:
+            paths = [self._get_split_path(shard.url) for shard in shards]
+            n_shared_directories = _count_shared_directories(paths)
+        if key_list is not None:
+            shards = [shard for shard in shards if key_list.may_include_shard(shard.name)]
+
+        logged_topics: set[str] = set()
+        has_samples = False
+        for shard, index in zip(shards, self._load_indexes(shards), strict=True):
+            if key_list is None:
+                positions = np.arange(len(index))
+            else:
+                positions = key_list.find_positions(index)
+            if not shard.is_within_split:
+                positions = positions[self._match_split(index, positions, n_shared_directories)]
+            has_samples |= len(positions) > 0
+            self._warn_about_unused_files(index, logged_topics)
+            yield replace(index, stamp=self._extend_stamp(index)), positions
+
+        if self.split is not None and shards and not has_samples:
+            raise UsageError(
+                f"dataset.split={self.split}: No manifest, no field split and no file or directory "
+                "name assigns a sample to this split. Choose another split, or set "
+                "dataset.split=null to use all samples."
+            )
+        if key_list is not None and (unmatched := list(key_list.iter_unmatched())):
+            logger.warning(
+                "dataset.keys=%s: %d of its lines match no sample and are ignored, such as: %s",
+                self.keys,
+                len(unmatched),
+                unmatched[0],
+            )
+
+    def _read_key_list(self, shards: Sequence[ShardLocation]) -> KeyList | None:
+        """Read the list that the setting `keys` names, or return None if it is not set."""
+        if self.keys is None:
+            return None
+        fix = "Check the path, or write a list with `pixel-quorum select`."
+        text = read_required_text("dataset.keys", self.keys, fix)
+        return KeyList(text, [shard.name for shard in shards], self.keys)
+
+    def _warn_about_unused_files(self, index: ShardIndex, logged_topics: set[str]) -> None:
+        """Warn about skipped files and about extra images, but only once each per dataset."""
+        warnings = {
+            "skipped files": index.skipped_files_warning,
+            "extra images": "" if self.image else _describe_extra_images(index),
+        }
+        for topic, warning in warnings.items():
+            if warning and topic not in logged_topics:
+                logged_topics.add(topic)
+                logger.warning("%s: %s", index.shard, warning)
+
+    def _match_split(
+        self, index: ShardIndex, positions: np.ndarray, n_shared_directories: int
+    ) -> np.ndarray:
+        """Mark the samples of `split`, judging by their JSON or else by the shard's path."""
+        split = str(self.split)
+        path = self._get_split_path(index.url)
+        path_matches = bool(match_split_in_path(path, split, n_shared_directories))
+        matches = [
+            (match_split_in_name(str(value), split) or value == split) if value else path_matches
+            for value in _read_json_fields(index, positions, "split")
+        ]
+        return np.array(matches, dtype=bool)
+
+    def _get_split_path(self, url: str) -> str:
+        """Return the path of a shard in which to look for the name of a split."""
+        return to_local_path(url) or url.partition("?")[0]
+
+    def _read_labels(self, index: ShardIndex, positions: np.ndarray) -> np.ndarray:
+        """Return the class indices of some samples, with -1 for a missing or malformed label."""
+        if self.label == "cls":
+            return index.labels[positions]
+        names = self._label_names
+        values = _read_json_fields(index, positions, self.label.partition(".")[2])
+        return np.array([_parse_label_or_missing(value, names) for value in values], dtype=np.int64)
+
+    @property
+    def _label_names(self) -> Sequence[str]:
+        """The class names among which a label is looked up if it is a name."""
+        return self._model_class_names or self._readable_class_names
+
+    @cached_property
+    def _readable_class_names(self) -> list[str]:
+        """The class names, or an empty list if they are unreadable. `names` reports that error."""
+        try:
+            return self.names() or []
+        except UsageError:
+            return []
+
+    def _read_packed_class_names(self) -> list[str] | None:
+        """Read the class names that packing left in the directory of the tars, if there are any."""
+        path = self.shards
+        if not isinstance(path, str) or expand_braces(path) != [path] or not is_directory(path):
+            return None
+        url = f"{path.rstrip('/')}/{CLASS_NAMES_FILE}"
+        text = read_optional_text(url)
+        return parse_class_names(text, url, is_json=False) if text else None
+
+    def _extend_stamp(self, index: ShardIndex) -> str:
+        """Append to a shard's stamp how its images and labels are read.
+
+        When the stamp changes, existing rows are compared with the shard's samples once. Runs
+        store the stamps, so the appended words must not change.
+        """
+        if self.exif is None:
+            reading = "upright"
+        elif _get_image_extensions(index) - {"jpg", "jpeg"}:
+            reading = "levels"
+        else:
+            reading = ""
+        if self.class_names != "imagenet" and self._readable_class_names:
+            reading += " named"
+        if index.stamp and reading:
+            return f"{index.stamp}{STAMP_SEPARATOR}{reading}"
+        return index.stamp
+
+    def _choose_image_member(self, ref: SampleRef, excluded: Collection[str]) -> str:
+        """Return the extension of the member that is the image, or raise ValueError."""
         if self.image is not None:
             if self.image.lower() not in ref.members:
-                raise ValueError(f"sample has no member {self.image} (dataset.image)")
+                raise ValueError(
+                    f"The sample has no member {self.image}. Set dataset.image to an extension "
+                    "that every sample has."
+                )
             return self.image.lower()
-        found = next((e for e in IMAGE_EXTENSIONS if e in ref.members and e not in others), None)
-        if found is None:
-            raise ValueError(_imageless(ref.members))
-        return found
-
-    def names(self) -> list[str] | None:
-        """Class names by index, where known."""
-        if self.class_names is None:
-            folder = self.shards
-            if (
-                not isinstance(folder, str)
-                or expand_braces(folder) != [folder]
-                or not is_directory(folder)
-            ):
-                return None
-            place = f"{folder.rstrip('/')}/{CLASS_NAMES_FILE}"  # which jobs.pack has left beside its tars
-            text = read_optional_text(place)
-            return parse_class_names(text, place, is_json=False) if text else None
-        if self.class_names == "imagenet":
-            return [same[0] for same in load_imagenet_spellings()]
-        return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
+        for extension in IMAGE_EXTENSIONS:
+            if extension in ref.members and extension not in excluded:
+                return extension
+        raise ValueError(_describe_missing_image(ref.members))
 
 
-def _shared(places: Sequence[str]) -> int:
-    """How many folders all paths begin with."""
-    folders = [PurePosixPath(place).parts[:-1] for place in places]
-    alike = (len(set(parts)) == 1 for parts in zip(*folders, strict=False))
-    return sum(takewhile(bool, alike))
+def _hash_content(
+    encoded: bytes, raw_label: bytes | None, members: Mapping[str, bytes], exif: bool | None
+) -> str:
+    """Compute `Sample.content`. Rows store this hash, so its recipe must not change."""
+    digest = hashlib.blake2b(len(encoded).to_bytes(8, "big"), digest_size=8)
+    digest.update(encoded)
+    digest.update(raw_label or b"")
+    digest.update(describe_decoding(encoded, exif=exif).encode())
+    for name, content in members.items():
+        digest.update(f"{name} {len(content)} ".encode() + content)
+    return digest.hexdigest()
 
 
-def _label(value: Any, names: Sequence[str]) -> int:
-    """The class index that a json states, -1 where there is none: whoever reads it is told why."""
+def _count_read_threads(url: str) -> int:
+    """Return the number of parallel reads that suits the storage of a file."""
+    return REMOTE_READ_THREADS if to_local_path(url) is None else LOCAL_READ_THREADS
+
+
+def _count_shared_directories(paths: Sequence[str]) -> int:
+    """Count the leading directories that all paths have in common."""
+    directories = [PurePosixPath(path).parts[:-1] for path in paths]
+    is_shared = (len(set(names)) == 1 for names in zip(*directories, strict=False))
+    return sum(takewhile(bool, is_shared))
+
+
+def _parse_label_or_missing(value: Any, names: Sequence[str]) -> int:
+    """Parse a JSON label, giving -1 if it is malformed. Reading the sample reports that error."""
     try:
         return parse_label_value(value, names=names)
     except ValueError:
         return -1
 
 
-def _others(index: ShardIndex) -> str:
-    """Which member is the image where a sample has several that could be."""
-    known = [kind in IMAGE_EXTENSIONS for kind in index.extensions]
-    kinds_n = index.samples.column("extensions")
-    of_image = np.array(known)[kinds_n.flatten().to_numpy()]
-    sample = np.repeat(np.arange(len(index)), kinds_n.value_lengths().to_numpy())
-    several = np.flatnonzero(np.bincount(sample, of_image) > 1)
-    if not len(several):
+def _get_image_extensions(index: ShardIndex) -> set[str]:
+    """Return the image extensions that occur in a shard."""
+    return set(index.extensions) & set(IMAGE_EXTENSIONS)
+
+
+def _describe_extra_images(index: ShardIndex) -> str:
+    """Return a warning about the first sample with several images, or "" if there is none."""
+    if len(_get_image_extensions(index)) < 2:
         return ""
-    ref = index.get_ref(int(several[0]))
-    first, other, *_ = (kind for kind in IMAGE_EXTENSIONS if kind in ref.members)
+    is_image_code = np.array([extension in IMAGE_EXTENSIONS for extension in index.extensions])
+    codes = index.samples.column("extensions")
+    member_is_image = is_image_code[codes.flatten().to_numpy()]
+    member_position = np.repeat(np.arange(len(index)), codes.value_lengths().to_numpy())
+    positions = np.flatnonzero(np.bincount(member_position, member_is_image) > 1)
+    if not len(positions):
+        return ""
+    ref = index.get_ref(int(positions[0]))
+    used, unused, *_ = (extension for extension in IMAGE_EXTENSIONS if extension in ref.members)
     return (
-        f"{ref.key} has the images .{first} and .{other}: .{first} is taken, with others like it; "
-        f"dataset.image={other} takes the other"
+        f"{ref.key} has both a .{used} and a .{unused} image. The .{used} is used, here and in "
+        f"similar samples. Set dataset.image={unused} to use the .{unused} instead."
     )
 
 
-def _imageless(members: Collection[str]) -> str:
-    """Why a sample has no image."""
-    dotted = [e for e in members if e.rpartition(".")[2] in IMAGE_EXTENSIONS]
+def _describe_missing_image(extensions: Collection[str]) -> str:
+    """Explain why a sample with these members has no image, and how to fix that."""
+    dotted = [name for name in extensions if name.rpartition(".")[2] in IMAGE_EXTENSIONS]
     if not dotted:
-        held = ", ".join(list(members)[:9]) or "nothing"
-        return f"sample has no image member (it holds {held}{', ...' * (len(members) > 9)})"
-    named = ", ".join(dotted[:2]) + ", ..." * (len(dotted) > 2)
+        listed = _join_first(list(extensions), _MAX_LISTED_MEMBERS) or "nothing"
+        return (
+            f"The sample has no image member (it holds {listed}). Add its image, or remove the "
+            "sample from the shard."
+        )
     return (
-        f"sample has no image member: a key ends at the first dot of a file's name, so {named} "
-        f"({len(dotted):,} images) are one sample; replace these dots, as `pack` does with a "
-        f"folder, or choose one by dataset.image={dotted[0]}"
+        "The sample has no image member, because a key ends at the first dot of a file name. So "
+        f"{_join_first(dotted, 2)} ({len(dotted):,} images) form one sample. Replace these dots, "
+        f"as `pixel-quorum pack` does, or choose one image with dataset.image={dotted[0]}."
     )
 
 
-def _fields(index: ShardIndex, places: np.ndarray, field: str) -> list[Any]:
-    """A field of each sample's json, None where there is none: as many reads as samples."""
+def _join_first(names: Sequence[str], count: int) -> str:
+    """Join the first `count` names with commas, and add dots if there are more."""
+    return ", ".join(names[:count]) + (", ..." if len(names) > count else "")
 
-    def read(ref: SampleRef) -> Any:
+
+def _read_json_fields(index: ShardIndex, positions: np.ndarray, field: str) -> list[Any]:
+    """Read one field of each sample's JSON, or None if it is missing. Each sample costs a read."""
+
+    def read_field(ref: SampleRef) -> Any:
+        """Read the field of one sample."""
         if "json" not in ref.members:
             return None
         try:
-            held = json.loads(read_sample_members(ref, ["json"])["json"])
-        except (ValueError, RecursionError):  # whoever reads the sample is told
+            record = json.loads(read_sample_members(ref, ["json"])["json"])
+        except (ValueError, RecursionError):  # The error is reported when the sample is read.
             return None
-        return held.get(field) if isinstance(held, dict) else None
+        return record.get(field) if isinstance(record, dict) else None
 
-    threads = THREADS_REMOTE if to_local_path(index.url) is None else THREADS_LOCAL
-    with ThreadPoolExecutor(threads, thread_name_prefix="json") as pool:
-        return list(pool.map(read, index.iter_refs(places)))
+    with ThreadPoolExecutor(_count_read_threads(index.url), thread_name_prefix="json") as pool:
+        return list(pool.map(read_field, index.iter_refs(positions)))

@@ -1,353 +1,231 @@
-"""Samples of an uncompressed tar, found by its headers alone, past whatever is damaged.
+"""Group the members of a tar into samples by WebDataset's naming rule."""
 
-A header is a block of 512 bytes that carries a checksum of itself, so after damage the next good
-one can be told from data.
-"""
-
-import posixpath
-import re
 from collections import Counter
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
-from pipeline.data import IMAGE_EXTENSIONS, JUNK_NAMES
+from pipeline.data.byte_ranges import RangeReader
+from pipeline.data.file_types import IMAGE_EXTENSIONS, JUNK_NAMES
 from pipeline.data.labels import parse_label
-from pipeline.data.members import RangeReader
+from pipeline.data.tar_headers import TarBreak, TarLink, TarMember, walk_tar
 from pipeline.errors import UsageError
 
-TAR_BLOCK_BYTES = 512
-_ZEROS = bytes(TAR_BLOCK_BYTES)
-_COMPRESSED = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
-_FILES = b"0\x007S"
-"""Types of regular files: plain, old, contiguous, sparse."""
-_NO_DATA = b"123456"
-"""Links, devices, folders, FIFOs: their size, if any, is not of data that follows."""
-_LINKS = b"12"
-"""Types of hard and of symbolic links."""
-_ESCAPED = re.compile(rb"\\x[0-9a-f]{2}")
-_RECORD = re.compile(rb"([0-9]{1,9}) ([^=]+)=")
-_CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
-MOST_LINKS = 40
-"""Links that lead to a file one after another."""
-LABEL_BYTES = 32
-"""Longer members hold no class index."""
-
-
-@dataclass(frozen=True, slots=True)
-class TarMember:
-    """A regular file in a tar; `flaw`: why its bytes cannot be used."""
-
-    name: str
-    offset: int
-    size: int
-    flaw: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class TarLink:
-    """A member whose bytes are those of another, `target`, by its name in the tar."""
-
-    name: str
-    target: str
-
-
-@dataclass(frozen=True, slots=True)
-class TarBreak:
-    """A place where the chain of members is broken: the samples next to it may lack some.
-
-    `problem`: what to tell, None where the tar just ends. `cut`: nothing follows.
-    """
-
-    problem: str | None
-    cut: bool
+MAX_LINK_CHAIN = 40
+"""A chain of this many links is taken to be a loop."""
+MAX_LABEL_BYTES = 32
+"""A longer `cls` member holds no class index, so it is not read during the scan."""
 
 
 @dataclass
 class TarScan:
-    """`samples`: offset and size of members by key and extension; `errors` and `labels` by key;
-    `others`: files of no sample, by name; `problems`: what is wrong with the tar."""
+    """The samples of a tar, and everything that is wrong with the tar.
+
+    Attributes:
+        samples: The offset and size of each member, by key and then by extension.
+        errors: The reason why a sample cannot be read, by key.
+        labels: The class index in each sample's `cls` member, by key.
+        skipped_files: The offset and size of each file that belongs to no sample, by name.
+        problems: One message for each damaged point of the tar.
+    """
 
     samples: dict[str, dict[str, tuple[int, int]]] = field(default_factory=dict)
     errors: dict[str, str] = field(default_factory=dict)
     labels: dict[str, int] = field(default_factory=dict)
-    others: dict[str, tuple[int, int]] = field(default_factory=dict)
+    skipped_files: dict[str, tuple[int, int]] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
 
 
 def scan_tar(url: str, file: RangeReader) -> TarScan:
-    """Group the members of a tar by their keys. Raises UsageError where it is none, or holds a
-    member twice."""
-    found = TarScan(problems=[] if file.size else ["empty: a file of 0 bytes"])
-    links: dict[tuple[str, str], TarLink] = {}
-    beside: dict[str, str] = {}  # samples next to a break -> what it was
-    last, broken = None, None
-    for met in walk_tar(url, file):
-        if isinstance(met, TarBreak):
-            found.problems += [met.problem] if met.problem else []
-            broken = "cut off" if met.cut else "damaged"
-            if last is not None:
-                beside[last] = broken
-            continue
-        key, extension = _of_sample(met.name)
-        members = found.samples.get(key, {})
-        near = broken
-        if last is not None:  # only what follows at once is next to a break
-            broken = None
-        if isinstance(met, TarLink):
-            if not extension or met.target == met.name or extension in members:
-                continue  # of no sample, or no other file
-            links[key, extension] = met
-            place = (0, 0)  # its target may come later
+    """Find all samples of a tar by reading its headers and its small label members.
+
+    Args:
+        url: The name of the tar in error messages.
+        file: The opened tar.
+
+    Returns:
+        The samples in their order in the tar. A damaged sample is included, with an error.
+
+    Raises:
+        UsageError: If the file is not a plain tar, or contains a member twice.
+    """
+    scanner = _TarScanner(url, file)
+    for item in walk_tar(url, file):
+        if isinstance(item, TarBreak):
+            scanner.add_break(item)
         else:
-            place = (met.offset, met.size)
-            if not extension:
-                if not key.startswith("__"):
-                    found.others[met.name.removeprefix("./")] = place
-                continue
-            if extension in members:
-                raise UsageError(
-                    f"{url}: member {met.name!r} appears twice (at bytes {members[extension][0]} "
-                    f"and {met.offset}); pack it anew"
-                )
-            if met.flaw:
-                found.errors[key] = met.flaw
-            elif extension == "cls":
-                _read_label(found, key, file, *place)
-        found.samples.setdefault(key, members)[extension] = place
-        last = key
-        if near:
-            beside[key], broken = near, None
-    if links:
-        _follow(found, links, file)
-    if beside:
-        found.errors = find_incomplete_samples(found.samples, beside) | found.errors
-    return found
+            scanner.add_member(item)
+    return scanner.finish()
 
 
-def _read_label(found: TarScan, key: str, file: RangeReader, offset: int, size: int) -> None:
-    if size <= LABEL_BYTES:
-        with suppress(ValueError):  # whoever reads the sample is told
-            found.labels[key] = parse_label(file.read(offset, size), "cls")
+class _TarScanner:
+    """Collects the items of one tar into a `TarScan`, noting which samples lie beside damage."""
 
+    def __init__(self, url: str, file: RangeReader):
+        self._url = url
+        self._file = file
+        self._scan = TarScan()
+        self._links: dict[tuple[str, str], TarLink] = {}
+        self._damage_by_key: dict[str, str] = {}
+        self._last_key: str | None = None
+        self._pending_damage: str | None = None  # A break that no member has followed yet.
+        if not file.size:
+            self._scan.problems.append("The shard is empty (0 bytes). Copy or pack it again.")
 
-def _follow(found: TarScan, links: dict[tuple[str, str], TarLink], file: RangeReader) -> None:
-    """Give links the places of their targets; one that leads nowhere is none, or an error where it
-    should be an image."""
-    for (key, extension), link in links.items():
-        target, steps = link.target, 0
-        while (next_ := links.get(_of_sample(target))) and steps < MOST_LINKS:
-            target, steps = next_.target, steps + 1
-        of, kind = _of_sample(target)
-        place = found.others.get(target) or found.samples.get(of, {}).get(kind)
-        if place is not None and steps < MOST_LINKS:
-            found.samples[key][extension] = place
+    def add_break(self, tar_break: TarBreak) -> None:
+        """Record a damaged point, and mark the sample before it as possibly incomplete."""
+        if tar_break.problem:
+            self._scan.problems.append(tar_break.problem)
+        self._pending_damage = "cut off" if tar_break.is_end else "damaged"
+        if self._last_key is not None:
+            self._damage_by_key[self._last_key] = self._pending_damage
+
+    def add_member(self, member: TarMember | TarLink) -> None:
+        """Add a file or link to its sample, unless it belongs to no sample."""
+        key, extension = _split_sample_member_name(member.name)
+        damage = self._pending_damage
+        if self._last_key is not None:  # Only the member directly after a break is adjacent to it.
+            self._pending_damage = None
+        if isinstance(member, TarLink):
+            span = self._register_link(member, key, extension)
+        else:
+            span = self._register_file(member, key, extension)
+        if span is None:
+            return
+        self._scan.samples.setdefault(key, {})[extension] = span
+        self._last_key = key
+        if damage:
+            self._damage_by_key[key] = damage
+            self._pending_damage = None
+
+    def finish(self) -> TarScan:
+        """Resolve the links, give errors to incomplete samples, and return the scan."""
+        scan = self._scan
+        for (key, extension), link in self._links.items():
+            self._resolve_link(link, key, extension)
+        if self._damage_by_key:
+            scan.errors = find_incomplete_samples(scan.samples, self._damage_by_key) | scan.errors
+        return scan
+
+    def _register_link(self, link: TarLink, key: str, extension: str) -> tuple[int, int] | None:
+        """Remember a link and return a placeholder span, or return None to ignore the link."""
+        is_duplicate = extension in self._scan.samples.get(key, ())
+        if not extension or link.target == link.name or is_duplicate:
+            return None
+        self._links[key, extension] = link
+        return 0, 0  # The target may come later in the tar.
+
+    def _register_file(self, member: TarMember, key: str, extension: str) -> tuple[int, int] | None:
+        """Record a file's error or label and return its span, or None if it is of no sample."""
+        span = (member.offset, member.size)
+        if not extension:
+            if not key.startswith("__"):
+                self._scan.skipped_files[member.name.removeprefix("./")] = span
+            return None
+        if extension in self._scan.samples.get(key, ()):
+            first_offset, _ = self._scan.samples[key][extension]
+            raise UsageError(
+                f"{self._url}: The member {member.name!r} appears twice (at bytes {first_offset} "
+                f"and {member.offset}). Pack the shard again with each file only once."
+            )
+        if member.error:
+            self._scan.errors[key] = member.error
+        elif extension == "cls":
+            self._read_label(key, *span)
+        return span
+
+    def _read_label(self, key: str, offset: int, size: int) -> None:
+        """Store the class index of a sample if its `cls` member holds a valid index."""
+        if size <= MAX_LABEL_BYTES:
+            with suppress(ValueError):  # The error is reported when the sample is read.
+                self._scan.labels[key] = parse_label(self._file.read(offset, size), "cls")
+
+    def _resolve_link(self, link: TarLink, key: str, extension: str) -> None:
+        """Give a link its target's span. Drop a broken link, with an error if it is an image."""
+        members = self._scan.samples[key]
+        span = self._find_link_target(link)
+        if span is not None:
+            members[extension] = span
             if extension == "cls":
-                _read_label(found, key, file, *place)
-            continue
-        del found.samples[key][extension]
+                self._read_label(key, *span)
+            return
+        del members[extension]
         if extension in IMAGE_EXTENSIONS:
-            said = f"{link.name!r} is a link to {link.target!r}, which is not in the shard"
-            found.errors[key] = f"{said}; pack the files themselves (tar --dereference)"
-        elif not found.samples[key]:
-            del found.samples[key]
+            self._scan.errors[key] = (
+                f"{link.name!r} is a link to {link.target!r}, which is not in the shard. Pack the "
+                "files themselves (tar --dereference)."
+            )
+        elif not members:
+            del self._scan.samples[key]
+
+    def _find_link_target(self, link: TarLink) -> tuple[int, int] | None:
+        """Follow a chain of links to a file's span, or return None if the chain leads nowhere."""
+        target = link.target
+        for _ in range(MAX_LINK_CHAIN):
+            key, extension = _split_sample_member_name(target)
+            next_link = self._links.get((key, extension))
+            if next_link is None:
+                sample_span = self._scan.samples.get(key, {}).get(extension)
+                return self._scan.skipped_files.get(target) or sample_span
+            target = next_link.target
+        return None
 
 
-def find_incomplete_samples(samples: dict[str, dict], beside: dict[str, str]) -> dict[str, str]:
-    """Samples beside a break that lack what most others hold: it may be lost, not absent."""
-    held = Counter(e for key, members in samples.items() if key not in beside for e in members)
-    usual = [e for e, count in held.items() if 2 * count > len(samples) - len(beside)]
-    return {
-        key: f"shard is {broken} inside this sample: it has no {', '.join(missing)}"
-        for key, broken in beside.items()
-        if (missing := [e for e in usual if e not in samples.get(key, ())])
-    }
+def find_incomplete_samples(
+    samples: dict[str, dict], damage_by_key: dict[str, str]
+) -> dict[str, str]:
+    """Find the samples beside a damaged point that lack a member which most other samples have.
+
+    Such a member was probably lost, so the sample must fail rather than, say, count as unlabelled.
+
+    Args:
+        samples: The members of all samples of a tar, by key and then by extension.
+        damage_by_key: "cut off" or "damaged" for each sample that lies beside a damaged point.
+
+    Returns:
+        An error message for each incomplete sample, by key.
+    """
+    counts = Counter(
+        extension
+        for key, members in samples.items()
+        if key not in damage_by_key
+        for extension in members
+    )
+    n_intact = len(samples) - len(damage_by_key)
+    usual_extensions = [extension for extension, count in counts.items() if 2 * count > n_intact]
+    errors = {}
+    for key, damage in damage_by_key.items():
+        missing = [name for name in usual_extensions if name not in samples.get(key, ())]
+        if missing:
+            errors[key] = (
+                f"The shard is {damage} inside this sample: it has no {', '.join(missing)}. Copy "
+                "or pack the shard again."
+            )
+    return errors
 
 
 def split_member_name(name: str) -> tuple[str, str]:
-    """Key and extension by WebDataset's rule: the key ends at the first dot of the base name."""
+    """Split the name of a tar member by WebDataset's rule: the key ends at the first dot.
+
+    Args:
+        name: The path inside the tar, such as `cats/01.mask.png`. Dots in directories do not count.
+
+    Returns:
+        The key and the lower-case extension, such as `cats/01` and `mask.png`. A hidden file or a
+        file without an extension gives its whole name and an empty extension.
+    """
     name = name.removeprefix("./")
     if "//" in name or "/./" in name or name.endswith("/"):
         name = str(PurePosixPath(name))
-    folder, slash, base = name.rpartition("/")
-    stem, _, extension = base.partition(".")
+    directory, slash, file_name = name.rpartition("/")
+    stem, _, extension = file_name.partition(".")
     if not stem or not extension:
         return name, ""
-    return folder + slash + stem, extension.lower()
+    return directory + slash + stem, extension.lower()
 
 
-def _of_sample(name: str) -> tuple[str, str]:
-    """The same, without an extension where a file is of no sample: hidden, or what a system leaves
-    beside others."""
+def _split_sample_member_name(name: str) -> tuple[str, str]:
+    """Split a name like `split_member_name`, but give system files an empty extension too."""
     key, extension = split_member_name(name)
-    hidden = key.startswith("__") or not JUNK_NAMES.isdisjoint(name.lower().split("/"))
-    return key, "" if hidden else extension
-
-
-def escape_member_name(name: bytes) -> str:
-    """A member's name as text: itself where it is plain UTF-8, else with backslash escapes.
-
-    Different names stay different: backslashes are doubled wherever one could pass for an escape.
-    """
-    try:
-        if not _ESCAPED.search(name) and not _CONTROL.search(name):
-            return name.decode()
-    except UnicodeDecodeError:
-        pass
-    text = name.replace(b"\\", b"\\\\").decode(errors="backslashreplace")
-    return re.sub(r"[\x00-\x1f\x7f]", lambda found: f"\\x{ord(found[0]):02x}", text)
-
-
-def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarBreak]:
-    """Members of a tar in order, and where it is damaged.
-
-    Raises UsageError for what is no tar, or a compressed one.
-    """
-    magic = file.read(0, 6)
-    if kind := next((kind for start, kind in _COMPRESSED.items() if magic.startswith(start)), None):
-        raise UsageError(
-            f"{url} is {kind}-compressed: members cannot be read by offset; unpack it to a plain "
-            "tar (images are compressed already)"
-        )
-    place = 0
-    named: dict[str, bytes] = {}
-    shared: dict[str, bytes] = {}
-    while place < file.size:
-        block = file.read(place, TAR_BLOCK_BYTES)
-        header = _parse(block)
-        if header is None:
-            following = _next_header(file, place)
-            cut = following in (None, file.size)
-            if cut and place == 0 and block != _ZEROS:
-                raise UsageError(f"{url} is not a tar file; pack it as a plain tar")
-            if len(block) < TAR_BLOCK_BYTES:
-                yield TarBreak(f"cut off at byte {file.size} inside a header", cut=True)
-                return
-            if following is None:
-                return
-            what = f"{following - place} bytes are no tar"
-            if block == _ZEROS and not cut:
-                what = "an end of archive, but more follows"
-            yield TarBreak(f"damaged at byte {place}: {what}, up to byte {following}", cut=cut)
-            if cut:
-                return
-            place, named = following, {}
-            continue
-        data = place + TAR_BLOCK_BYTES
-        while header.kind == ord("S") and header.extended and data < file.size:
-            header.extended = file.read(data, TAR_BLOCK_BYTES)[504:505] not in (b"\0", b"")
-            data += TAR_BLOCK_BYTES
-        if header.kind in b"xgLKX":  # it says more of the next member or, `g`, of all that follow
-            if data + header.size > file.size:
-                yield TarBreak(f"cut off at byte {file.size} inside a header", cut=True)
-                return
-            more = _records(header.kind, file.read(data, min(header.size, 1 << 20)))
-            (shared if header.kind == ord("g") else named).update(more)
-            place = data + -(-header.size // TAR_BLOCK_BYTES) * TAR_BLOCK_BYTES
-            continue
-        known = {**shared, **named} if shared or named else {}
-        named = {}
-        stated = known.get("size", b"")
-        size = int(stated) if stated.isdigit() and len(stated) < 20 else header.size
-        name = known.get("path") or header.name  # the header's own may be cut at any character
-        if header.kind in _FILES and not name.endswith(b"/"):
-            member = _member(header, known, data, size, file.size)
-            yield member
-            if data + size > file.size:
-                yield TarBreak(f"cut off at byte {file.size} inside {member.name!r}", cut=True)
-                return
-        elif header.kind in _LINKS:
-            target = escape_member_name(known.get("linkpath") or header.target)
-            if header.kind == _LINKS[1]:  # hard links name it from the tar's top, others do not
-                target = posixpath.join(posixpath.dirname(escape_member_name(name)), target)
-            yield TarLink(escape_member_name(name), posixpath.normpath(target))
-        place = (
-            data
-            if header.kind in _NO_DATA
-            else data + -(-size // TAR_BLOCK_BYTES) * TAR_BLOCK_BYTES
-        )
-    if named:
-        yield TarBreak(f"cut off at byte {file.size} inside a header", cut=True)
-    else:
-        yield TarBreak(None, cut=True)  # whole members, but none says that it was the last
-
-
-@dataclass(slots=True)
-class _Header:
-    kind: int
-    name: bytes
-    size: int
-    extended: bool
-    target: bytes
-
-
-def _parse(block: bytes) -> _Header | None:
-    """A header, None for a block that is none (its checksum is wrong)."""
-    stated = _number(block[148:156]) if len(block) == TAR_BLOCK_BYTES else None
-    if not stated:
-        return None
-    rest = block[:148] + block[156:]
-    total = sum(rest) + 256
-    if stated != total and stated != total - 256 * sum(byte > 127 for byte in rest):
-        return None  # the second sum is that of old tars, over signed bytes
-    size = _number(block[124:136])
-    if size is None:
-        return None
-    name = block[:100].partition(b"\0")[0]
-    if block[257:263] == b"ustar\0" and (prefix := block[345:500].partition(b"\0")[0]):
-        name = prefix + b"/" + name
-    return _Header(block[156], name, size, block[482] != 0, block[157:257].partition(b"\0")[0])
-
-
-def _number(field: bytes) -> int | None:
-    """Octal digits, or GNU's base 256 for sizes above 8 GiB; None for neither."""
-    if field[0] == 0x80:
-        return int.from_bytes(field[1:], "big")
-    text = field.partition(b"\0")[0].strip()
-    if not text:
-        return 0
-    if not text.isdigit() or b"8" in text or b"9" in text:
-        return None
-    return int(text, 8)
-
-
-def _records(kind: int, data: bytes) -> dict[str, bytes]:
-    """A long name or target; or records `<length> <name>=<value>\\n`, as far as they are well
-    formed."""
-    if kind in b"LK":
-        return {"path" if kind == ord("L") else "linkpath": data.partition(b"\0")[0]}
-    found = {}
-    place = 0
-    while match := _RECORD.match(data, place):
-        end = place + int(match[1])
-        if end > len(data) or end <= match.end() or data[end - 1 : end] != b"\n":
-            break
-        found[match[2].decode(errors="replace")] = data[match.end() : end - 1]
-        place = end
-    return found
-
-
-def _member(header: _Header, known: dict[str, bytes], data: int, size: int, end: int) -> TarMember:
-    name = escape_member_name(known.get("GNU.sparse.name") or known.get("path") or header.name)
-    flaw = None
-    if data + size > end:
-        flaw = f"shard is cut off inside {name!r}"
-    elif header.kind == ord("S") or any(word.startswith("GNU.sparse") for word in known):
-        flaw = f"member {name!r} is a sparse file, which has no plain bytes; pack it anew"
-    return TarMember(name, data, size, flaw)
-
-
-def _next_header(file: RangeReader, place: int) -> int | None:
-    """Where the next good header begins, or else the file ends; None where nothing but zeros
-    follows, as a tar ends."""
-    empty = True
-    while place < file.size:
-        chunk = file.read(place, file.stride)
-        if chunk.count(0) != len(chunk):
-            empty = False
-            for start in range(0, len(chunk) - TAR_BLOCK_BYTES + 1, TAR_BLOCK_BYTES):
-                if _parse(chunk[start : start + TAR_BLOCK_BYTES]):
-                    return place + start
-        place += len(chunk)
-    return None if empty else file.size
+    is_system_file = key.startswith("__") or not JUNK_NAMES.isdisjoint(name.lower().split("/"))
+    return key, "" if is_system_file else extension

@@ -1,246 +1,209 @@
-"""Images as they lie, without packing them: folders, patterns, lists, tables of the hub."""
+"""A dataset that is read in place, without packing: directories, globs, lists or tables."""
 
 import hashlib
 import json
 import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
-from glob import escape, glob
-from itertools import product
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Any
 
-import fsspec
 import numpy as np
 
-from pipeline.data import Sample, SampleRef
 from pipeline.data.class_matching import (
     ClassMapping,
     expand_class_spellings,
     match_class_names,
     remap_sample_label,
 )
-from pipeline.data.image_tables import ImageTables, is_path_list
-from pipeline.data.members import TABLE_SUFFIXES, WholeFile
-from pipeline.data.packers import Entry, Reader, format_missing_images, inspect_entries
+from pipeline.data.image_tables import ImageTables, find_image_tables
+from pipeline.data.locations import to_local_path
+from pipeline.data.members import WholeFile
 from pipeline.data.packers.csv_file import CsvFile
+from pipeline.data.packers.entries import Entry, Reader
 from pipeline.data.packers.image_files import ImageFiles
-from pipeline.data.packers.table import LIST_SUFFIXES
-from pipeline.data.path_conventions import find_split_directory
-from pipeline.data.shard_listing import (
-    derive_shard_names,
-    escape_existing_prefix,
-    expand_braces,
-    is_glob_pattern,
-    to_local_path,
-    translate_storage_errors,
-)
+from pipeline.data.packers.inspection import PlannedSample, format_missing_images, inspect_entries
+from pipeline.data.packers.list_formats import LIST_SUFFIXES
+from pipeline.data.packers.metadata_lists import CombinedLists, find_metadata_lists
+from pipeline.data.patterns import expand_braces
+from pipeline.data.samples import Sample, SampleRef
+from pipeline.data.shard_index import ShardIndex, build_index_from_locations
+from pipeline.data.shard_listing import derive_shard_names
 from pipeline.data.shards import ShardLocation, Shards
-from pipeline.data.tar_index import ShardIndex, build_index_from_locations
 from pipeline.errors import UsageError
-
-METADATA_FILE_NAMES = ("metadata.csv", "metadata.jsonl", "metadata.parquet", "images.csv")
-"""Lists beside images in a folder, or in those of splits: as `datasets` has them, and as
-`jobs.pack` does."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Images(Shards):
-    """A data set of images that are in no tars.
+    """A dataset of images that are not packed into tars.
 
-    A list has a column `path` and any of label, class_name, split. Folders of classes are labels.
-    Rows call a folder or a list by `name`, as if it were one shard, and each table by its file.
+    A list needs a column `path`, and may have `label`, `class_name` and `split`. Without a list,
+    class directories give the labels. In result rows, a directory or a list is one shard with the
+    dataset's `name`, and each table is a shard with its file name.
+
+    The comment at each field describes its setting.
     """
 
-    # folder, photos/**/*.jpg, images.csv or .jsonl, *.parquet, hf://datasets/<org>/<name>, or a
-    # list of them
+    # A directory, a glob (photos/**/*.jpg), a list (images.csv or .jsonl), tables (*.parquet or
+    # hf://datasets/<org>/<name>), or a list of several of these.
     path: str | list[str]
     shards: str | list[str] = field(default="", init=False)
-    # names: every label or folder is the name of a class, be it 7 or none; numbers: folders are
-    # class indices
+    # names treats every label or directory as a class name, even 7 or none. numbers treats
+    # directory names as class indices.
     labels: str | None = None
-    encoding: str | None = None  # of a list in a code page, such as cp1252
+    encoding: str | None = None  # The code page of a list that is not Unicode, such as cp1252.
 
     def names(self) -> list[str] | None:
-        """Class names by index, where known."""
+        """Return the names from `class_names`, or else the names in the data, or else None."""
         if self.class_names is not None:
             return super().names()
-        return self._own_names or None
+        return self._data_class_names or None
 
     def read(
         self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()
     ) -> Sample:
-        """As `Shards.read`; classes count as in `class_names`, where that lists them."""
+        """Read a sample, and renumber its label if `class_names` lists the data's classes."""
         sample = super().read(ref, members, unhashed_members)
-        return sample if self._places is None else remap_sample_label(sample, self._places)
+        if self._class_mapping is None:
+            return sample
+        return remap_sample_label(sample, self._class_mapping)
 
     @cached_property
-    def _places(self) -> ClassMapping | None:
-        """Places in `class_names` of the names that the images bring, None where it only calls
-        them otherwise."""
-        own = self._own_names if self.class_names is not None else []
-        found = match_class_names(own, expand_class_spellings(super().names() or [])) if own else []
-        return dict(enumerate(found)) if any(found) else None
+    def _class_mapping(self) -> ClassMapping | None:
+        """The indices in `class_names` of the data's classes.
+
+        It is None if no name matches, in which case `class_names` only renames the classes.
+        """
+        if self.class_names is None or not self._data_class_names:
+            return None
+        listed = expand_class_spellings(super().names() or [])
+        matches = match_class_names(self._data_class_names, listed)
+        return dict(enumerate(matches)) if any(matches) else None
 
     @property
-    def _own_names(self) -> list[str]:
-        """Those that the images bring."""
+    def _data_class_names(self) -> list[str]:
+        """The class names that the directories, the list or the tables provide."""
         return list(self._tables.class_names if self._tables else self._reader.class_names())
 
     def _list_shards(self) -> list[ShardLocation]:
+        """Return one shard per table, or a single shard for all image files."""
+        is_within_split = self.split is None
         if self._tables is None:
-            return [ShardLocation(self._paths[0], self.name, self.split is None)]
-        urls, of_split = self._tables.urls, self.split is None
+            return [ShardLocation(self._paths[0], self.name, is_within_split)]
+        urls = self._tables.urls
         return [
-            ShardLocation(*of, of_split) for of in zip(urls, derive_shard_names(urls), strict=True)
+            ShardLocation(url, name, is_within_split)
+            for url, name in zip(urls, derive_shard_names(urls), strict=True)
         ]
 
     def _load_indexes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
+        """Index the tables one at a time, or yield the single index of the image files."""
         for shard in shards:
-            yield self._tables.build_index(shard.url, shard.name) if self._tables else self._files
+            if self._tables:
+                yield self._tables.build_index(shard.url, shard.name)
+            else:
+                yield self._file_index
 
-    def _choose_image_member(self, ref: SampleRef, others: Collection[str]) -> str:
+    def _choose_image_member(self, ref: SampleRef, excluded: Collection[str]) -> str:
+        """Return the first member, because our own indexes always put the image first."""
         return next(iter(ref.members))
+
+    def _get_split_path(self, url: str) -> str:
+        """Insert into a table's path the split that `datasets` recorded in `state.json`."""
+        path = super()._get_split_path(url)
+        directory, _, name = path.rpartition("/")
+        try:
+            split = json.loads(Path(directory, "state.json").read_bytes())["_split"]
+        except (OSError, ValueError, KeyError, TypeError):
+            return path
+        return f"{directory}/{split}/{name}"
 
     @cached_property
     def _paths(self) -> list[str]:
-        given = [self.path] if isinstance(self.path, str) else list(self.path)
-        if not given or not all(given):
-            raise UsageError("dataset.path is empty: give a folder, a pattern, a list or tables")
-        return [one.rstrip("/") or "/" for path in given for one in expand_braces(path)]
+        """The values of `path`, with braces expanded and trailing slashes removed."""
+        patterns = [self.path] if isinstance(self.path, str) else list(self.path)
+        if not patterns or not all(patterns):
+            raise UsageError("dataset.path is empty. Give a directory, a glob, a list or tables.")
+        return [path.rstrip("/") or "/" for pattern in patterns for path in expand_braces(pattern)]
 
     @cached_property
     def _tables(self) -> ImageTables | None:
-        """The tables that the paths name, None where they name something else."""
-        urls = [url for path in self._paths for url in _tables_of(path)]
+        """The tables that `path` names, or None if the images are separate files."""
+        urls = [url for path in self._paths for url in find_image_tables(path)]
         return ImageTables(urls, self.image, self.labels) if urls else None
 
     @cached_property
     def _reader(self) -> Reader:
-        place = to_local_path(self._paths[0]) or ""
-        folder, _, name = place.rpartition("/")
-        if name.lower().endswith((*LIST_SUFFIXES, ".parquet")) and not os.path.isdir(place):
+        """The reader for separate image files: a named list, lists in a directory, or globs."""
+        path = to_local_path(self._paths[0]) or ""
+        directory, _, name = path.rpartition("/")
+        if name.lower().endswith((*LIST_SUFFIXES, ".parquet")) and not os.path.isdir(path):
             if len(self._paths) > 1:
-                raise UsageError("dataset.path: give one list of images, or join them")
-            return self._list(folder or "/", name)
-        if len(self._paths) == 1 and (lists := _lists_in(place)):
-            readers = {below: self._list(f"{place}/{below}", name) for below, name in lists}
-            return readers[""] if "" in readers else _Lists(readers=readers)
+                raise UsageError(
+                    "dataset.path: Only one list of images can be read. Merge the lists into one "
+                    "file."
+                )
+            return self._build_list_reader(directory or "/", name)
+        if len(self._paths) == 1 and (lists := find_metadata_lists(path)):
+            readers = {
+                subdirectory: self._build_list_reader(f"{path}/{subdirectory}", list_name)
+                for subdirectory, list_name in lists.items()
+            }
+            return readers[""] if "" in readers else CombinedLists(readers=readers)
         return ImageFiles(patterns=self._paths, labels=self.labels)
 
-    def _list(self, root: str, name: str) -> CsvFile:
-        return _ListAnywhere(root=root, file=name, labels=self.labels, encoding=self.encoding)
-
-    def _get_split_path(self, url: str) -> str:
-        """With the split that `datasets` has noted beside a table that it saved."""
-        place = super()._get_split_path(url)
-        folder, _, name = place.rpartition("/")
-        try:
-            noted = json.loads(Path(folder, "state.json").read_bytes())["_split"]
-        except (OSError, ValueError, KeyError, TypeError):
-            return place
-        return f"{folder}/{noted}/{name}"
+    def _build_list_reader(self, root: str, name: str) -> CsvFile:
+        """Build the reader for the list `name` in the directory `root`."""
+        return _UnrestrictedList(root=root, file=name, labels=self.labels, encoding=self.encoding)
 
     @cached_property
-    def _files(self) -> ShardIndex:
-        """The one shard of images in files of their own."""
-        names, digest = self._reader.class_names(), hashlib.blake2b(digest_size=16)
-        found, missing, errors = list[tuple](), list[Entry](), dict[int, str]()
-        for one in inspect_entries(self._reader, names, in_place=True):
-            entry = one if isinstance(one, Entry) else one.entry
-            held: dict[str, Any] = {entry.extension: WholeFile(str(entry.image))}
-            if isinstance(one, Entry):
-                errors[len(found)] = f"{entry.image} does not exist"
-                missing.append(entry)
+    def _file_index(self) -> ShardIndex:
+        """The index of all separate image files. A missing file is a sample with an error."""
+        stamp = hashlib.blake2b(digest_size=16)
+        entries: list[Entry] = []
+        members: list[dict[str, Any]] = []
+        errors: dict[int, str] = {}
+        for item in inspect_entries(self._reader, self._reader.class_names(), in_place=True):
+            if isinstance(item, PlannedSample):
+                entry = item.entry
+                stamp.update(f"{entry.key} {item.size} {item.stamp}\n".encode() + item.json)
             else:
-                held |= {"cls": one.cls} if one.cls else {}
-                held["json"] = one.json
-                digest.update(f"{entry.key} {one.size} {one.stamp}\n".encode() + one.json)
-            label = -1 if entry.label is None else entry.label
-            found.append((entry.key, label, entry.extension, held))
-        if len(missing) == len(found):
-            said = format_missing_images(missing) if missing else f"{self.path} holds no images"
-            raise UsageError(f"dataset.path: {said}")
-        keys, labels, kinds, members = zip(*found, strict=True)
-        label_n, held_at = np.array(labels, dtype=np.int64), members.__getitem__
-        url, stamp = self._paths[0], digest.hexdigest()
+                entry = item
+                errors[len(entries)] = (
+                    f"{entry.image} does not exist. Restore the file, or remove it from the list."
+                )
+            entries.append(entry)
+            members.append(_locate_members(item))
+        if not entries:
+            raise UsageError(f"dataset.path: {self.path} holds no images. Check the path.")
+        if len(errors) == len(entries):
+            raise UsageError(f"dataset.path: {format_missing_images(entries)}")
+        labels = [-1 if entry.label is None else entry.label for entry in entries]
         return build_index_from_locations(
-            self.name, url, stamp, keys, label_n, kinds, held_at, errors
+            shard=self.name,
+            url=self._paths[0],
+            stamp=stamp.hexdigest(),
+            keys=[entry.key for entry in entries],
+            labels=np.array(labels, dtype=np.int64),
+            extensions=[entry.extension for entry in entries],
+            get_members=members.__getitem__,
+            errors=errors,
         )
 
 
-class _ListAnywhere(CsvFile):
+class _UnrestrictedList(CsvFile):
+    """A list whose paths may be absolute, may lead out of its directory, or may be URLs."""
+
     anywhere = True
 
 
-@dataclass(frozen=True, kw_only=True)
-class _Lists:
-    """`readers` of several lists, each by its folder; classes with names are numbered over all."""
-
-    readers: Mapping[str, Reader]
-
-    def entries(self) -> Iterator[Entry]:
-        """List after list. Raises UsageError where some name classes and others number them."""
-        place = {name: i for i, name in enumerate(self.class_names())}
-        for folder, reader in self.readers.items():
-            names = self._names[folder]
-            for one in reader.entries():
-                if one.label is not None and bool(names) != bool(place):
-                    raise UsageError(
-                        f"{one.origin}: a class's number, where other lists have names"
-                    )
-                label = place[names[one.label]] if names and one.label is not None else one.label
-                split = one.split or find_split_directory(PurePosixPath(folder, "image"))
-                yield replace(one, key=f"{folder}/{one.key}", label=label, split=split)
-
-    def class_names(self) -> list[str]:
-        """Of all lists, sorted."""
-        return sorted({name for names in self._names.values() for name in names})
-
-    @cached_property
-    def _names(self) -> Mapping[str, list[str]]:
-        return {folder: reader.class_names() for folder, reader in self.readers.items()}
-
-
-def _lists_in(folder: str) -> list[tuple[str, str]]:
-    """Folders below one, itself among them as "", with a list of images in each."""
-    found: dict[str, str] = {}
-    for depth, name in product(("", "*/", "*/*/"), METADATA_FILE_NAMES):
-        for path in sorted(glob(f"{escape(folder)}/{depth}{name}")) if folder else ():
-            found.setdefault(os.path.relpath(os.path.dirname(path), folder), name)
-    return [("" if below == "." else below, name) for below, name in found.items()]
-
-
-def _tables_of(path: str) -> list[str]:
-    """Tables that a path names: itself, those of a pattern, or all below a folder."""
-    place, is_named = to_local_path(path), path.lower().endswith(TABLE_SUFFIXES)
-    if is_glob_pattern(path):
-        if not is_named:
-            return []
-        pattern = path
-    elif os.path.isdir(place) if place is not None else not is_named:
-        pattern = f"{path}/**"
-    else:
-        return [path] if is_named and not is_path_list(path) else []
-    with translate_storage_errors("dataset.path", path):
-        inside = to_local_path(pattern)
-        fs, inside = fsspec.core.url_to_fs(
-            pattern if inside is None else escape_existing_prefix(inside)
-        )
-        held: Any = fs.glob(inside, detail=True)  # Spark calls folders of tables as a table
-        files = (str(name) for name, info in held.items() if info.get("type") != "directory")
-        found = sorted(filter(_is_table, files))
-    if not found and pattern == path:
-        raise UsageError(f"dataset.path: nothing matches {path}")
-    return found if place is not None else [fs.unstrip_protocol(name) for name in found]
-
-
-def _is_table(path: str) -> bool:
-    """Whether a file may hold images: no list of them, and nothing that `datasets` keeps beside."""
-    name = path.rpartition("/")[2]
-    return (
-        name.endswith(TABLE_SUFFIXES)
-        and name not in METADATA_FILE_NAMES
-        and not name.startswith("cache-")
-    )
+def _locate_members(item: PlannedSample | Entry) -> dict[str, Any]:
+    """Return the members of an image file's sample, with the image first."""
+    if isinstance(item, Entry):
+        return {item.extension: WholeFile(str(item.image))}
+    members: dict[str, Any] = {item.entry.extension: WholeFile(str(item.entry.image))}
+    if item.cls:
+        members["cls"] = item.cls
+    members["json"] = item.json
+    return members

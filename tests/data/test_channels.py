@@ -1,4 +1,4 @@
-"""Images of any number of channels and of any numbers, from files to what is shown of them."""
+"""Images with any number of channels and any numeric type, from the file to the report."""
 
 import io
 

@@ -1,4 +1,4 @@
-"""Labels of a data set against the classes of a model, by number and by name."""
+"""Matching a dataset's labels to a model's classes, by class index and by name."""
 
 import re
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Whatever bytes arrive, reading data ends with an answer or a ValueError that says why."""
+"""Fuzz tests: reading arbitrary bytes gives a result or a ValueError that explains the cause."""
 
 import io
 import os
@@ -13,13 +13,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from PIL import Image
 
+from pipeline.data.byte_ranges import RangeReader
 from pipeline.data.images import decode_image
 from pipeline.data.labels import parse_label
-from pipeline.data.members import RangeReader
+from pipeline.data.patterns import expand_braces
 from pipeline.data.selection import KeyList
-from pipeline.data.shard_listing import expand_braces, read_required_text
 from pipeline.data.tar_index import deserialize_index, load_tar_index
 from pipeline.data.tar_index import scan_index_content as scanned
+from pipeline.data.text_reading import read_required_text
 from pipeline.errors import UsageError
 from tests.support.files import encode
 from tests.support.fuzzing import fuzz_settings

@@ -1,4 +1,4 @@
-"""Damaged and odd tars, the cache of indexes, names of shards, passing faults of storage."""
+"""Indexing damaged and unusual tars, the index cache, shard names, and transient storage errors."""
 
 import io
 import logging
@@ -11,13 +11,13 @@ import numpy as np
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
-from pipeline.data import StorageUnavailableError, members
+from pipeline.data import StorageUnavailableError, byte_ranges, members
 from pipeline.data import tar_index as indexing
 from pipeline.data.labels import parse_label
 from pipeline.data.shard_listing import derive_shard_names
 from pipeline.data.shards import Shards
+from pipeline.data.tar_headers import escape_member_name
 from pipeline.data.tar_index import load_tar_index
-from pipeline.data.tar_scan import escape_member_name
 from pipeline.errors import UsageError
 from pipeline.system import retry
 from tests.support.files import write_tar
@@ -28,7 +28,7 @@ SAMPLES = [f"{k}.{e}" for k in "abcde" for e in ("jpg", "cls")]
 @pytest.fixture(autouse=True)
 def _own_cache(tmp_path_factory, monkeypatch):
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path_factory.mktemp("cache")))
-    monkeypatch.setattr(members, "RETRY_DELAYS_S", (0.0, 0.0))
+    monkeypatch.setattr(byte_ranges, "RETRY_DELAYS_S", (0.0, 0.0))
 
 
 @pytest.fixture
@@ -271,7 +271,7 @@ def test_a_store_is_asked_once_a_sample_and_for_headers_only(tmp_path, monkeypat
     content = write_tar(tmp_path / "x.tar", held).read_bytes()
     fsspec.filesystem("headers").pipe_file("/x.tar", content)
     assert len(load_tar_index("headers://x.tar", "x.tar")) == 50
-    assert len(asked) <= 53 and max(asked[:51]) == members.READ_AHEAD_BYTES
+    assert len(asked) <= 53 and max(asked[:51]) == byte_ranges.READ_AHEAD_BYTES
     asked.clear()
     load_tar_index("headers://x.tar", "x.tar")
     assert not asked

@@ -1,4 +1,4 @@
-"""Which files of a tar are images: links, several images of a key, dots, what systems leave."""
+"""Choosing the image among the files of a tar: links, several images, dots and system files."""
 
 import hashlib
 import io

@@ -1,4 +1,4 @@
-"""Packers: published layouts to tars and back, resume after kill -9, what malformed files cost."""
+"""Packing published layouts and reading them back, resuming after kill -9, and malformed files."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""Every kind of pixels is as bright as its file states, or refused by name."""
+"""Every pixel format is decoded with the right brightness, or rejected with a clear error."""
 
 import io
 import struct

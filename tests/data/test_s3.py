@@ -1,4 +1,4 @@
-"""Shards in an object store: a server on loopback that speaks S3."""
+"""Reading shards from an object store, using an S3 server on the loopback interface."""
 
 import logging
 import threading

@@ -1,4 +1,4 @@
-"""Which samples of which shards: folders that say what they hold, splits, classes, lists, parts."""
+"""Selecting samples by manifests, splits, classes, key lists and slices."""
 
 import functools
 import hashlib

@@ -1,3 +1,5 @@
+"""Finding, indexing and reading WebDataset shards, and decoding their images."""
+
 import io
 import struct
 import time
@@ -11,9 +13,9 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 from PIL import Image
 
-from pipeline.data import StorageUnavailableError, shard_listing
+from pipeline.data import StorageUnavailableError, patterns
 from pipeline.data.images import PixelBudget, check_image_size, decode_image
-from pipeline.data.shard_listing import expand_braces
+from pipeline.data.patterns import expand_braces
 from pipeline.data.shards import Shards
 from pipeline.data.tar_index import load_tar_index
 from pipeline.data.tar_scan import split_member_name
@@ -51,10 +53,8 @@ def test_braces_expand(monkeypatch):
     assert expand_braces("tar://a.tar::b.tar") == ["tar://a.tar::b.tar"] and expand_braces(
         "{x"
     ) == ["{x"]
-    assert shard_listing.MAX_SHARDS_PER_PATTERN == 1_000_000
-    monkeypatch.setattr(
-        shard_listing, "MAX_SHARDS_PER_PATTERN", 1000
-    )  # a million take seconds to count
+    assert patterns.MAX_SHARDS_PER_PATTERN == 1_000_000
+    monkeypatch.setattr(patterns, "MAX_SHARDS_PER_PATTERN", 1000)  # a million take seconds to count
     for pattern, said in {
         "pipe:cat x.tar": "is a command",
         "{0..9999}": "over 1,000 shards",

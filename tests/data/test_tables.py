@@ -1,4 +1,4 @@
-"""Tables and lists as spreadsheets, editors and Windows save them: read as clean ones, or told."""
+"""Lists saved by spreadsheets, editors and Windows are read correctly or rejected clearly."""
 
 import codecs
 import logging
@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from pipeline.data.class_names import parse_class_names
-from pipeline.data.labels import decode_text, detect_decimal_mark, parse_integer, parse_number
+from pipeline.data.number_parsing import detect_decimal_mark, parse_integer, parse_number
 from pipeline.data.packers.csv_file import CsvFile
 from pipeline.data.shards import Shards
+from pipeline.data.text_encoding import decode_text
 from pipeline.errors import UsageError
 from tests.support.files import write_tar
 

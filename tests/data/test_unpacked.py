@@ -1,4 +1,4 @@
-"""Images without packing: folders, patterns, lists and tables give what packed tars give."""
+"""Unpacked directories, globs, lists and tables give the same samples as packed tars."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""Packed data sets through real Ray: one command, of which only `dataset=` changes."""
+"""Evaluating packed datasets on real Ray, with a command in which only `dataset=` changes."""
 
 import json
 

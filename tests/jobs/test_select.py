@@ -1,3 +1,5 @@
+"""Choosing correctly or wrongly classified images from result rows."""
+
 from jobs.fig5 import _measure_fraction_in_label_half
 from jobs.select import choose_images
 from tests.support.synthetic import curve

@@ -1,4 +1,4 @@
-"""An S3 server on loopback that counts the bytes of tars that it sends."""
+"""An S3 server on the loopback interface that counts the requests and bytes for tars."""
 
 import logging
 import threading
@@ -8,8 +8,14 @@ from moto.server import DomainDispatcherApplication, create_backend_app
 from werkzeug.serving import make_server
 
 
-class Counting:
-    """A WSGI application around moto's."""
+class CountingApp:
+    """A WSGI application that wraps moto's S3 and counts its traffic.
+
+    Attributes:
+        sent: The number of bytes of tars that were sent.
+        gets: The number of GET requests for tars.
+        lists: The number of listing requests.
+    """
 
     def __init__(self):
         self.app = DomainDispatcherApplication(create_backend_app)
@@ -29,9 +35,9 @@ class Counting:
 
 @contextmanager
 def counting_s3():
-    """The application and its URL."""
+    """Run the server in a thread, and yield its `CountingApp` and its URL."""
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
-    app = Counting()
+    app = CountingApp()
     server = make_server("127.0.0.1", 0, app, threaded=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     try:

@@ -8,6 +8,7 @@ from PIL import Image
 
 
 def write_tar(path: Path, members: dict[str, bytes]) -> Path:
+    """Write a tar with the given content for each member name, and return its path."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with tarfile.open(path, "w") as tar:
         for name, content in members.items():
@@ -18,6 +19,7 @@ def write_tar(path: Path, members: dict[str, bytes]) -> Path:
 
 
 def encode(image: Image.Image, format: str = "JPEG", **options) -> bytes:
+    """Encode an image in memory. `options` are passed to Pillow's `save`."""
     buffer = io.BytesIO()
     image.save(buffer, format, **options)
     return buffer.getvalue()

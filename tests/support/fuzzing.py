@@ -1,16 +1,16 @@
-"""How many made-up inputs a test of whatever may come tries; `make fuzz`: thirty times as many."""
+"""Hypothesis settings for the fuzz tests. `make fuzz` runs thirty times as many examples."""
 
 import os
 
 from hypothesis import HealthCheck, settings
 
-TIMES = 30 if os.environ.get("FUZZ") else 1
+EXAMPLE_MULTIPLIER = 30 if os.environ.get("FUZZ") else 1
 
 
 def fuzz_settings(count: int) -> settings:
-    """So many examples, or thirty times as many where FUZZ is set."""
+    """Return settings for `count` examples, or for thirty times as many if FUZZ is set."""
     return settings(
-        max_examples=count * TIMES,
+        max_examples=count * EXAMPLE_MULTIPLIER,
         deadline=None,
         suppress_health_check=list(HealthCheck),
         database=None,

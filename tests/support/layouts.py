@@ -1,4 +1,4 @@
-"""Small trees in the layouts of published data sets, file by file as they are distributed."""
+"""Write miniature versions of published datasets, with the files that their distributions have."""
 
 from pathlib import Path
 
@@ -9,17 +9,17 @@ from tests.support.files import encode
 
 BIRDS = ("001.Black_footed_Albatross", "002.Laysan_Albatross", "003.Sooty_Albatross")
 WNIDS = ("n01440764", "n01443537", "n01484850")
-"""The first three of ImageNet's classes."""
+"""The WordNet IDs of the first three ImageNet classes."""
 
 
 def make_jpeg(number: int, size: tuple[int, int] = (48, 40)) -> bytes:
-    """A JPEG of its own."""
+    """Return a small JPEG of random blocks that differs for each `number`."""
     pixels = np.random.default_rng(number).integers(0, 256, (size[1] // 8, size[0] // 8, 3))
     return encode(Image.fromarray(pixels.astype(np.uint8).repeat(8, 0).repeat(8, 1)))
 
 
 def write_files(root: Path, files: dict[str, str | bytes]) -> Path:
-    """Files below a folder."""
+    """Write each content to its path below `root`, and return `root`."""
     for name, content in files.items():
         path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -28,7 +28,7 @@ def write_files(root: Path, files: dict[str, str | bytes]) -> Path:
 
 
 def cub(root: Path, each: int = 2) -> Path:
-    """`each` birds of three species; the first of each is for training."""
+    """Write CUB with `each` images of three species. The first of each species is for training."""
     names = [f"{b}/{b[4:]}_{i:04}_{i}.jpg" for b in BIRDS for i in range(each)]
     ids = list(enumerate(names, 1))
     return write_files(
@@ -49,7 +49,7 @@ FACES = {"000001.jpg": (2880, "1 -1"), "000002.jpg": (2937, "-1 -1"), "000003.jp
 
 
 def celeba(root: Path) -> Path:
-    """Three faces of two people, in the folders of the distribution."""
+    """Write CelebA with three faces of two people, in the directories Img, Anno and Eval."""
     header = "3\nSmiling Young \n"
     return write_files(
         root,
@@ -70,7 +70,7 @@ def celeba(root: Path) -> Path:
 
 
 def vggface2(root: Path) -> Path:
-    """Two people for training, one, of the smallest id, for testing."""
+    """Write VGGFace2 with two people for training and one, with the smallest ID, for testing."""
     images = ["train/n000002/0001_01", "train/n000002/0002_01", "train/n000003/0001_02"]
     images += ["test/n000001/0001_01"]
     return write_files(
@@ -87,28 +87,29 @@ def vggface2(root: Path) -> Path:
 
 
 def imagenet(root: Path) -> Path:
-    """Two training images a class; four for validation, flat, with every file of their classes.
+    """Write ImageNet with two training images per class and four flat validation images.
 
-    ILSVRC's ids are in reverse order of the class indices, so that no mistake goes unseen.
+    All supported ground truth files are included. ILSVRC's IDs are in reverse order of the class
+    indices, so that confusing the two makes a test fail.
     """
     from scipy.io import savemat
 
-    truth = [3, 1, 2, 3]  # ids; id 3 is WNIDS[0]
+    truth = [3, 1, 2, 3]  # These are ILSVRC's IDs. ID 3 is WNIDS[0].
     rows = [(i, wnid, "", 0) for i, wnid in enumerate(WNIDS[::-1], 1)]
-    rows.append((1001, "n00001740", "entity", 3))  # of the hierarchy, no class
+    rows.append((1001, "n00001740", "entity", 3))  # An inner node, which is not a class.
     kinds = [(n, "O") for n in ("ILSVRC2012_ID", "WNID", "words", "num_children")]
     validation = [f"ILSVRC2012_val_{i:08}" for i in range(1, 5)]
-    found = [WNIDS[3 - i] for i in truth]
+    wordnet_ids = [WNIDS[3 - i] for i in truth]
     write_files(
         root,
         {
             "ILSVRC2012_validation_ground_truth.txt": "".join(f"{i}\n" for i in truth),
             "ids.txt": "".join(f"{w} a name\n" for w in WNIDS[::-1]),
-            "wnids.txt": "".join(f"{w}\n" for w in found),
+            "wnids.txt": "".join(f"{w}\n" for w in wordnet_ids),
             "LOC_val_solution.csv": "ImageId,PredictionString\n"
             + "".join(
                 f"{v},{w} 1 2 30 20 {w} 3 4 9 9 \n"
-                for v, w in list(zip(validation, found, strict=True))[::-1]
+                for v, w in list(zip(validation, wordnet_ids, strict=True))[::-1]
             ),
         }
         | {f"val/{v}.JPEG": make_jpeg(i) for i, v in enumerate(validation)}
@@ -123,7 +124,7 @@ def imagenet(root: Path) -> Path:
 
 
 def pets(root: Path, splits: tuple[str, ...] = ("",)) -> Path:
-    """Two cats and a dog in folders of their names, in each split."""
+    """Write two cats and a dog into class directories, once for each split."""
     names = ("cat/1.jpg", "cat/more/2.PNG", "dog/1.jpeg")
     files = {f"{s}/{n}".lstrip("/"): make_jpeg(i) for s in splits for i, n in enumerate(names)}
     return write_files(root, files | {"cat/._1.jpg": b"of a Mac"} if splits == ("",) else files)

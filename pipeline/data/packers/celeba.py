@@ -1,16 +1,16 @@
-"""CelebA (Liu et al., ICCV 2015): 202,599 faces of 10,177 people, 40 attributes each."""
+"""Read CelebA (Liu et al., ICCV 2015): 202,599 faces of 10,177 people, with 40 attributes each."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import Any
 
-from pipeline.data.labels import parse_integer, parse_number
-from pipeline.data.packers import Entry, derive_key
-from pipeline.data.packers.folder import locate_in_distribution, require_directory
+from pipeline.data.number_parsing import parse_integer, parse_number
+from pipeline.data.packers.directories import locate_in_distribution, require_directory
+from pipeline.data.packers.entries import Entry, derive_key
 from pipeline.data.packers.lines import (
     WORD_PATTERN,
+    FieldParser,
     KeyedAnnotations,
     box_from_xywh,
     build_choice_parser,
@@ -21,92 +21,116 @@ from pipeline.data.packers.lines import (
 from pipeline.errors import UsageError
 
 SPLITS = ("train", "validation", "test")
-"""What 0, 1 and 2 of list_eval_partition.txt stand for."""
-PEOPLE = 10_177
-_FOLDERS = ("Img", "Anno", "Eval")
+"""The splits that 0, 1 and 2 stand for in list_eval_partition.txt."""
+N_PEOPLE = 10_177
 
 
 @dataclass(frozen=True, kw_only=True)
 class CelebA:
-    """The files as they are distributed, in `root` or in its folders Img, Anno and Eval."""
+    """The reader for CelebA as it is distributed.
+
+    Attributes:
+        root: The directory that holds the files, directly or in Img, Anno and Eval.
+        target: "identity", or the attribute that becomes the label.
+        images: The name of the directory with the image files.
+        boxes: The name of the file with the face boxes, or None to pack no boxes.
+    """
 
     root: str
-    # what the class is: identity (the person's number less one), or an attribute such as Smiling (1
-    # where it is there)
+    # The label: identity (the person's number minus one), or an attribute such as Smiling (1 if the
+    # face has it).
     target: str = "identity"
-    images: str = "img_align_celeba"  # folder of the image files
-    # list_bbox_celeba.txt, with images: img_celeba, whose pixels they are of
+    images: str = "img_align_celeba"  # The directory with the image files.
+    # list_bbox_celeba.txt adds face boxes. They refer to the unaligned images in img_celeba.
     boxes: str | None = None
 
     def __post_init__(self):
         if self.boxes is not None and "align" in self.images:
             raise UsageError(
-                f"source.boxes={self.boxes}: these boxes are of the unaligned images; give "
-                "source.images=img_celeba, or source.boxes=null"
+                f"source.boxes={self.boxes}: These boxes refer to the unaligned images. Set "
+                "source.images=img_celeba, or source.boxes=null."
             )
 
     def entries(self) -> Iterator[Entry]:
-        """In the order of list_eval_partition.txt. Raises UsageError for what is wrong."""
-        root = require_directory(self.root)
-        images = require_directory(locate_in_distribution(root, self.images, *_FOLDERS))
-        expected = "<image> <0, 1 or 2>"
-        path = locate_in_distribution(root, "list_eval_partition.txt", *_FOLDERS)
-        splits = read_keyed_annotations(path, (build_choice_parser("0", "1", "2"),), expected)
-        path = locate_in_distribution(root, "identity_CelebA.txt", *_FOLDERS)
-        people = read_keyed_annotations(path, (parse_integer,), "<image> <number of the person>")
-        path = locate_in_distribution(root, "list_attr_celeba.txt", *_FOLDERS)
-        names, attributes = _listed(path, "-1 or 1", _sign)
-        boxes = (
-            self.boxes
-            and _listed(
-                locate_in_distribution(root, self.boxes, *_FOLDERS), "a number", parse_number
-            )[1]
+        """Join the annotation files by image name.
+
+        Yields:
+            An entry for each image, in the order of list_eval_partition.txt.
+
+        Raises:
+            UsageError: If `target` is unknown, or an annotation is missing or malformed.
+        """
+        image_directory = require_directory(self._locate(self.images))
+        splits = read_keyed_annotations(
+            self._locate("list_eval_partition.txt"),
+            (build_choice_parser("0", "1", "2"),),
+            "<image> <0, 1 or 2>",
         )
-        if self.target not in ("identity", *names):
-            known = ", ".join(names)
-            raise UsageError(f"source.target={self.target}: use identity or one of {known}")
+        people = read_keyed_annotations(
+            self._locate("identity_CelebA.txt"), (parse_integer,), "<image> <number of the person>"
+        )
+        attribute_names, attributes = _read_counted_table(
+            self._locate("list_attr_celeba.txt"), "-1 or 1", _parse_sign
+        )
+        boxes = None
+        if self.boxes:
+            _, boxes = _read_counted_table(self._locate(self.boxes), "a number", parse_number)
+        if self.target not in ("identity", *attribute_names):
+            raise UsageError(
+                f"source.target={self.target}: Use identity or one of {', '.join(attribute_names)}."
+            )
         for name, row in splits.rows.items():
             origin = f"{splits.path}:{row.number}"
-            (person,) = people.of(name, origin)
-            if not 1 <= person <= PEOPLE:
-                raise people.refused(name, f"a person's number from 1 to {PEOPLE}")
-            signs = dict(zip(names, attributes.of(name, origin), strict=True))
+            (person,) = people.get_values(name, origin)
+            if not 1 <= person <= N_PEOPLE:
+                raise people.build_error(name, f"a person's number from 1 to {N_PEOPLE}")
+            signs = dict(zip(attribute_names, attributes.get_values(name, origin), strict=True))
             yield Entry.of_file(
-                images / name,
+                image_directory / name,
                 derive_key(name),
                 label=person - 1 if self.target == "identity" else int(signs[self.target] == 1),
                 split=SPLITS[int(row.values[0])],
-                boxes=(box_from_xywh(*boxes.of(name, origin)),) if boxes else (),
+                boxes=(box_from_xywh(*boxes.get_values(name, origin)),) if boxes else (),
                 identity=str(person),
                 attributes=signs,
                 origin=origin,
             )
 
     def class_names(self) -> list[str]:
-        """Numbers of the people, or without and with the attribute."""
+        """Return the numbers of the people, or "not <attribute>" and "<attribute>"."""
         if self.target == "identity":
-            return [str(person) for person in range(1, PEOPLE + 1)]
-        said = self.target.replace("_", " ")
-        return [f"not {said}", said]
+            return [str(person) for person in range(1, N_PEOPLE + 1)]
+        attribute = self.target.replace("_", " ")
+        return [f"not {attribute}", attribute]
+
+    def _locate(self, name: str) -> Path:
+        """Find a file or directory in `root` or in one of the distribution's subdirectories."""
+        return locate_in_distribution(require_directory(self.root), name, "Img", "Anno", "Eval")
 
 
-def _listed(
-    path: Path, each: str, kind: Callable[[str], Any]
+def _read_counted_table(
+    path: Path, expected_value: str, parse_value: FieldParser
 ) -> tuple[list[str], KeyedAnnotations]:
-    """Names of columns, and a row an image, of a file that begins with the number of images."""
-    head = list(islice(read_numbered_lines(path), 2))
-    if len(head) < 2:
-        raise UsageError(f"{path}: expected the number of images, names of columns and a line each")
-    (number_of_count, count), (_, header) = head
-    names = [name for name in WORD_PATTERN.findall(header) if name.lower() != "image_id"]
-    expected = f"<image> and {each} for each of the {len(names)} columns of line 2"
-    rows = read_keyed_annotations(path, (kind,) * len(names), expected, skip=2)
-    if WORD_PATTERN.findall(count) != [str(len(rows.rows))]:
-        raise build_line_error(
-            path, number_of_count, count, f"the number of images, {len(rows.rows)} lines follow"
+    """Read a file that starts with an image count and a header, and return columns and rows."""
+    first_lines = list(islice(read_numbered_lines(path), 2))
+    if len(first_lines) < 2:
+        raise UsageError(
+            f"{path}: Expected the number of images, the column names and one line per image. "
+            "Download the file again."
         )
-    return names, rows
+    (count_line_number, count_line), (_, header) = first_lines
+    columns = [name for name in WORD_PATTERN.findall(header) if name.lower() != "image_id"]
+    expected = f"<image> and {expected_value} for each of the {len(columns)} columns of line 2"
+    table = read_keyed_annotations(path, (parse_value,) * len(columns), expected, skip=2)
+    if WORD_PATTERN.findall(count_line) != [str(len(table.rows))]:
+        expected = f"the number of images ({len(table.rows)} lines follow)"
+        fix = "Download the file again if it is incomplete, or correct the number."
+        raise build_line_error(path, count_line_number, count_line, expected, fix)
+    return columns, table
 
 
-def _sign(text: str) -> int:
-    return int(build_choice_parser("-1", "1")(text))
+def _parse_sign(text: str) -> int:
+    """Parse the value of an attribute, which is 1 if the face has it and -1 otherwise."""
+    if text not in ("-1", "1"):
+        raise ValueError(text)
+    return int(text)

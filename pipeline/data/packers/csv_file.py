@@ -1,11 +1,11 @@
-"""A table with one row per image; unknown columns become attributes."""
+"""Read a list with one row per image. Columns without a known meaning become attributes."""
 
 import logging
 import os
 import unicodedata
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
 from typing import ClassVar
 
@@ -13,53 +13,65 @@ from pipeline.data.labels import (
     AmbiguousLabelError,
     LabelColumn,
     check_labels_setting,
-    detect_decimal_mark,
     group_similar_names,
     interpret_label_column,
-    is_missing_value,
-    parse_number,
 )
-from pipeline.data.packers import Box, Entry, derive_key
-from pipeline.data.packers.folder import require_directory
-from pipeline.data.packers.lines import EXPECTED_UNAMBIGUOUS_NUMBERS, build_line_error
-from pipeline.data.packers.table import (
+from pipeline.data.number_parsing import detect_decimal_mark, is_missing_value, parse_number
+from pipeline.data.packers.column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
-    SourceTable,
     collect_class_names,
     find_label_column,
-    parse_source_table,
-    read_as_csv_text,
 )
+from pipeline.data.packers.directories import require_directory
+from pipeline.data.packers.entries import Box, Entry, derive_key
+from pipeline.data.packers.lines import (
+    EXPECTED_UNAMBIGUOUS_NUMBERS,
+    UNAMBIGUOUS_NUMBERS_ADVICE,
+    build_line_error,
+)
+from pipeline.data.packers.list_formats import read_as_csv_text
+from pipeline.data.packers.table import SourceTable, parse_source_table
 from pipeline.data.path_conventions import find_split_directory
-from pipeline.errors import UsageError
 
 logger = logging.getLogger(__name__)
 
-_SIDES = ("left", "top", "right", "bottom")
-_COLUMNS = {"path": PATH_COLUMN_NAMES} | dict.fromkeys(
-    ("label", "class_name", "split", "identity"), ()
-)
-_COLUMNS |= dict.fromkeys(_SIDES, ()) | {"class_name": CLASS_NAME_COLUMN_NAMES}
+_BOX_COLUMNS = ("left", "top", "right", "bottom")
+_KNOWN_COLUMNS = {
+    "path": PATH_COLUMN_NAMES,
+    "label": (),
+    "class_name": CLASS_NAME_COLUMN_NAMES,
+    "split": (),
+    "identity": (),
+    **dict.fromkeys(_BOX_COLUMNS, ()),
+}
+"""The columns that have a meaning, each with its other accepted names."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class CsvFile:
-    """`file` has a header: path, and any of label, class_name, split, identity, left, top, right,
-    bottom (a box, in pixels); other columns are attributes. JSON, JSON lines, Parquet, and lines of
-    a path and a label are read alike.
+    """The reader for a list of images in CSV, JSON, JSON lines, Parquet or `<path> <label>` lines.
 
-    Where no column says the split, folders do. Labels that are not all whole numbers are names of
-    classes, whose indices are their places among all, sorted. Without a column of labels class_name
-    has them. `anywhere`, of classes derived from this one: paths may be absolute, lead out of
-    `root`, or be URLs.
+    The header needs the column `path`. It may have `label`, `class_name`, `split`, `identity`, and
+    a box in pixels as `left`, `top`, `right` and `bottom`. All other columns become attributes.
+
+    Without a column `split`, the directories in the paths give the splits. Without a label column,
+    `class_name` gives the labels. Labels that are not all integers are class names, which are
+    numbered in alphabetical order.
+
+    Attributes:
+        root: The directory to which `file` and the listed paths are relative.
+        file: The list.
+        labels: "names" treats every label as a class name, even a number.
+        encoding: The code page of a list that is not Unicode.
+        anywhere: Subclasses set it to allow absolute paths, paths outside `root`, and URLs.
     """
 
     root: str
-    file: str = "images.csv"  # below images; so are its paths
-    # names: every label is the name of a class, be it 7 or none; null: numbers are indices
+    file: str = "images.csv"  # The list. It and the paths in it are relative to `images`.
+    # names treats every label as a class name, even 7 or none. null reads numbers as class indices.
     labels: str | None = None
-    # of a file in a code page, such as cp1252; UTF-8 and UTF-16 need none
+    # The code page of the file, such as cp1252. UTF-8 and UTF-16 are detected automatically.
     encoding: str | None = None
     anywhere: ClassVar[bool] = False
 
@@ -67,140 +79,190 @@ class CsvFile:
         check_labels_setting("source.labels", self.labels)
 
     def entries(self) -> Iterator[Entry]:
-        """In the order of lines. Raises UsageError for a line that is wrong."""
+        """Yield one entry per row, in the order of the file."""
         root = require_directory(self.root)
-        held = self._table
-        index, mark = self._classes.index, self._mark
-        label, split, identity = (
-            held.known_columns.get(n) for n in (self._of, "split", "identity")
-        )
-        sides = [held.known_columns[side] for side in _SIDES if side in held.known_columns]
-        for at, fields in held:
-            name = self._image(root, at, fields)
-            said = find_split_directory(PurePosixPath(name)) if split is None else fields[split]
-            entry = _elsewhere(root, name) if self.anywhere else None
+        columns = self._table.known_columns
+        other_columns = self._table.other_columns.items()
+        label_by_cell = self._parsed_labels.index
+        decimal_mark = self._detect_decimal_mark()
+        label_column = columns.get(self._label_column_name)
+        split_column = columns.get("split")
+        identity_column = columns.get("identity")
+        for line_number, fields in self._table:
+            path = self._resolve_image_path(root, line_number, fields[columns["path"]])
+            if self.anywhere:
+                entry = _build_unrestricted_entry(root, path)
+            else:
+                entry = Entry.of_file(root / path, derive_key(path))
+            if split_column is None:
+                split = find_split_directory(PurePosixPath(path))
+            else:
+                split = fields[split_column]
             yield replace(
-                entry or Entry.of_file(root / name, derive_key(name)),
-                label=None if label is None else index[fields[label]],
-                split="" if is_missing_value(said) else said,
-                boxes=self._boxes(at, fields, sides, mark) if sides else (),
-                identity=None if identity is None else fields[identity] or None,
-                attributes={name: fields[i] for name, i in held.other_columns.items() if fields[i]},
-                origin=f"{self._path}:{at}",
+                entry,
+                label=None if label_column is None else label_by_cell[fields[label_column]],
+                split="" if is_missing_value(split) else split,
+                boxes=self._parse_boxes(line_number, fields, decimal_mark),
+                identity=None if identity_column is None else fields[identity_column] or None,
+                attributes={name: fields[i] for name, i in other_columns if fields[i]},
+                origin=f"{self._path}:{line_number}",
             )
 
     def class_names(self) -> list[str]:
-        """Of labels that are names, else of class_name, else none."""
-        if self._classes.names is not None:
-            return self._classes.names
-        label, name = (self._table.known_columns.get(column) for column in ("label", "class_name"))
-        if label is None or name is None:
+        """Return the labels if they are names, or else the column `class_name`, or else nothing."""
+        if self._parsed_labels.names is not None:
+            return self._parsed_labels.names
+        columns = self._table.known_columns
+        if "label" not in columns or "class_name" not in columns:
             return []
-        index = self._classes.index
-        rows = ((at, index[fields[label]], fields[name]) for at, fields in self._table)
-        return collect_class_names(rows, self._refused)
+        label_by_cell = self._parsed_labels.index
+        rows = (
+            (line_number, label_by_cell[fields[columns["label"]]], fields[columns["class_name"]])
+            for line_number, fields in self._table
+        )
+        return collect_class_names(rows, partial(build_line_error, self._path))
 
     @cached_property
     def _path(self) -> Path:
+        """The path of the list."""
         return require_directory(self.root) / self.file
 
     @cached_property
     def _table(self) -> SourceTable:
+        """The list as a table. A column such as `target` stands in for a missing `label`."""
         text = read_as_csv_text(self._path, self.encoding, "source.encoding")
-        found = parse_source_table(self._path, text, _COLUMNS, "path")
-        if "label" not in found.known_columns and (label := find_label_column(found.other_columns)):
-            others = {name: place for name, place in found.other_columns.items() if name != label}
-            places = {**found.known_columns, "label": found.other_columns[label]}
-            found = replace(found, known_columns=places, other_columns=others)
-        if found.other_columns:
-            lacking = (
-                ", ".join(name for name in _COLUMNS if name not in found.known_columns) or "other"
-            )
-            said = "%s: kept as attributes: %s; columns with a meaning that are not there: %s"
-            logger.warning(said, self._path, ", ".join(found.other_columns), lacking)
-        if len(found.known_columns) + len(found.other_columns) < found.width:
-            logger.warning("%s: the column without a name is left out", self._path)
-        return found
+        table = parse_source_table(self._path, text, _KNOWN_COLUMNS, "path")
+        if "label" not in table.known_columns and (name := find_label_column(table.other_columns)):
+            other_columns = dict(table.other_columns)
+            known_columns = {**table.known_columns, "label": other_columns.pop(name)}
+            table = replace(table, known_columns=known_columns, other_columns=other_columns)
+        _warn_about_unknown_columns(table)
+        return table
 
     @property
-    def _of(self) -> str:
-        """The column that says what the class is."""
+    def _label_column_name(self) -> str:
+        """The known column that gives the class of each image."""
         return "label" if "label" in self._table.known_columns else "class_name"
 
     @cached_property
-    def _classes(self) -> LabelColumn:
-        place = self._table.known_columns.get(self._of)
-        if place is None:
-            return LabelColumn({}, None, ())
-        cells: dict[str, int] = {}
-        for at, fields in self._table:
-            cells.setdefault(fields[place], at)
-        try:
-            found = interpret_label_column(cells, names_only=self.labels == "names")
-        except AmbiguousLabelError as error:
-            cell, expected = error.args
-            way = "source.labels=names takes every cell as the name of a class"
-            raise self._refused(cells[cell], cell, f"{expected}; {way}") from None
-        if found.unknown:
-            said = "%s: no label where the column %s says %s; source.labels=names makes it a class"
-            logger.warning(said, self._path, self._of, ", ".join(map(repr, found.unknown)))
-        for same in group_similar_names(found.names or ()):
-            said = "%s: %s count as %d classes; write them alike if they are one"
-            logger.warning(said, self._path, ", ".join(map(repr, same)), len(same))
-        return found
+    def _box_columns(self) -> list[int]:
+        """The indices of the box columns that the table has."""
+        columns = self._table.known_columns
+        return [columns[name] for name in _BOX_COLUMNS if name in columns]
 
     @cached_property
-    def _mark(self) -> str:
-        """What stands before the decimals of boxes."""
-        held = self._table
-        sides = [held.known_columns[side] for side in _SIDES if side in held.known_columns]
-        told = (fields[side] for _, fields in held for side in sides) if sides else ()
+    def _parsed_labels(self) -> LabelColumn:
+        """The class index of each distinct label cell, and the class names."""
+        column = self._table.known_columns.get(self._label_column_name)
+        if column is None:
+            return LabelColumn({}, None, ())
+        first_lines: dict[str, int] = {}
+        for line_number, fields in self._table:
+            first_lines.setdefault(fields[column], line_number)
         try:
-            return detect_decimal_mark(told, points=held.separator == ",")
+            labels = interpret_label_column(first_lines, names_only=self.labels == "names")
+        except AmbiguousLabelError as error:
+            cell, expected = error.args
+            fix = (
+                "Correct the cell, or set source.labels=names to treat every cell as a class name."
+            )
+            raise build_line_error(self._path, first_lines[cell], cell, expected, fix) from None
+        self._warn_about_doubtful_labels(labels)
+        return labels
+
+    def _warn_about_doubtful_labels(self, labels: LabelColumn) -> None:
+        """Warn about cells that are taken as missing labels, and about nearly equal class names."""
+        if labels.unknown:
+            logger.warning(
+                "%s: Rows have no label where the column %s holds %s. Set source.labels=names to "
+                "treat such a value as a class.",
+                self._path,
+                self._label_column_name,
+                ", ".join(map(repr, labels.unknown)),
+            )
+        for group in group_similar_names(labels.names or ()):
+            logger.warning(
+                "%s: %s count as %d classes. If they are one class, spell them the same way.",
+                self._path,
+                ", ".join(map(repr, group)),
+                len(group),
+            )
+
+    def _detect_decimal_mark(self) -> str:
+        """Return the character before the decimals of the box coordinates."""
+        columns = self._box_columns
+        if not columns:
+            return "."
+        cells = (fields[column] for _, fields in self._table for column in columns)
+        try:
+            return detect_decimal_mark(cells, points=self._table.separator == ",")
         except ValueError as error:
             (cell,) = error.args
-            at = next(at for at, fields in held if cell in [fields[side] for side in sides])
-            raise self._refused(at, cell, EXPECTED_UNAMBIGUOUS_NUMBERS) from None
+            line_number = next(
+                number
+                for number, fields in self._table
+                if any(fields[column] == cell for column in columns)
+            )
+            raise build_line_error(
+                self._path,
+                line_number,
+                cell,
+                EXPECTED_UNAMBIGUOUS_NUMBERS,
+                UNAMBIGUOUS_NUMBERS_ADVICE,
+            ) from None
 
-    def _image(self, root: Path, at: int, fields: list[str]) -> str:
-        """The path of an image below `root`, as its file has it."""
-        said = fields[self._table.known_columns["path"]]
-        name = said.removeprefix("./")
-        if "\\" in name and not os.path.lexists(root / name):
-            name = name.replace("\\", "/").removeprefix("./")
-        if name.startswith("/") and Path(name).is_relative_to(root):
-            name = Path(name).relative_to(root).as_posix()
-        outside = "://" in name or name.startswith("/") or ".." in name.split("/")
-        if not name or (outside and not self.anywhere):
-            raise self._refused(at, said, f"a path below {root}")
-        if not name.isascii() and not os.path.lexists(root / name):
-            apart = unicodedata.normalize("NFD", name)  # as macOS names files
-            return apart if os.path.lexists(root / apart) else name
-        return name
+    def _resolve_image_path(self, root: Path, line_number: int, cell: str) -> str:
+        """Convert a listed path into the file's real spelling, relative to `root` if possible."""
+        path = cell.removeprefix("./")
+        if "\\" in path and not os.path.lexists(root / path):  # The list was written on Windows.
+            path = path.replace("\\", "/").removeprefix("./")
+        if path.startswith("/") and Path(path).is_relative_to(root):
+            path = Path(path).relative_to(root).as_posix()
+        is_outside = "://" in path or path.startswith("/") or ".." in path.split("/")
+        if not path or (is_outside and not self.anywhere):
+            raise build_line_error(self._path, line_number, cell, f"a path below {root}")
+        if not path.isascii() and not os.path.lexists(root / path):
+            decomposed = unicodedata.normalize("NFD", path)  # macOS stores accents this way.
+            if os.path.lexists(root / decomposed):
+                return decomposed
+        return path
 
-    def _boxes(self, at: int, fields: list[str], sides: list[int], mark: str) -> tuple[Box, ...]:
-        said = [fields[side] for side in sides]
-        if all(map(is_missing_value, said)):
+    def _parse_boxes(self, line_number: int, fields: list[str], mark: str) -> tuple[Box, ...]:
+        """Return a tuple with the row's box, or an empty tuple if the row has no box."""
+        cells = [fields[column] for column in self._box_columns]
+        if all(map(is_missing_value, cells)):
             return ()
         try:
-            left, top, right, bottom = (parse_number(side, mark) for side in said)
+            left, top, right, bottom = (parse_number(cell, mark) for cell in cells)
         except ValueError:
             expected = "four numbers in left, top, right and bottom"
-            raise self._refused(at, self._table.separator.join(said), expected) from None
+            box_text = self._table.separator.join(cells)
+            raise build_line_error(self._path, line_number, box_text, expected) from None
         return ((left, top, right, bottom),)
 
-    def _refused(self, at: int, said: str, expected: str) -> UsageError:
-        return build_line_error(self._path, at, said, expected)
+
+def _warn_about_unknown_columns(table: SourceTable) -> None:
+    """Warn about columns without a meaning, because such a column may be a misspelled label."""
+    if table.other_columns:
+        absent = [name for name in _KNOWN_COLUMNS if name not in table.known_columns]
+        logger.warning(
+            "%s: These columns are kept as attributes: %s. These known columns are absent: %s.",
+            table.path,
+            ", ".join(table.other_columns),
+            ", ".join(absent) or "none",
+        )
+    if len(table.known_columns) + len(table.other_columns) < table.width:
+        logger.warning("%s: The column without a name is left out.", table.path)
 
 
-def _elsewhere(root: Path, name: str) -> Entry | None:
-    """The entry of an image that is not below `root`; its key is its whole path."""
-    _, found, path = name.partition("://")
-    if found:
-        place = PurePosixPath(path.partition("?")[0])
-        kind = place.suffix[1:].lower()
-        return Entry(key=derive_key(place), image=name, extension=kind, stat=(0, name))
-    place = Path(os.path.normpath(root / name))
-    if place.is_relative_to(root):
-        return Entry.of_file(place, derive_key(place.relative_to(root).as_posix()))
-    return Entry.of_file(place, derive_key(place.as_posix().lstrip("/")))
+def _build_unrestricted_entry(root: Path, path: str) -> Entry:
+    """Build the entry of a URL or of any path. Outside `root`, the whole path forms the key."""
+    _, is_url, url_path = path.partition("://")
+    if is_url:
+        remote_file = PurePosixPath(url_path.partition("?")[0])
+        extension = remote_file.suffix[1:].lower()
+        return Entry(key=derive_key(remote_file), image=path, extension=extension, stat=(0, path))
+    file = Path(os.path.normpath(root / path))
+    if file.is_relative_to(root):
+        return Entry.of_file(file, derive_key(file.relative_to(root).as_posix()))
+    return Entry.of_file(file, derive_key(file.as_posix().lstrip("/")))

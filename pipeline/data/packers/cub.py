@@ -1,12 +1,12 @@
-"""CUB-200-2011 (Wah et al., 2011): 11,788 birds of 200 species, each with the box of the bird."""
+"""Read CUB-200-2011 (Wah et al., 2011): 11,788 images of 200 bird species, each with a box."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from pipeline.data.labels import parse_integer, parse_number
-from pipeline.data.packers import Entry, derive_key
-from pipeline.data.packers.folder import require_directory
+from pipeline.data.number_parsing import parse_integer, parse_number
+from pipeline.data.packers.directories import require_directory
+from pipeline.data.packers.entries import Entry, derive_key
 from pipeline.data.packers.lines import (
     KeyedAnnotations,
     box_from_xywh,
@@ -17,16 +17,26 @@ from pipeline.data.packers.lines import (
 
 @dataclass(frozen=True, kw_only=True)
 class Cub:
-    """The folder CUB_200_2011 as it is distributed.
+    """The reader for the directory CUB_200_2011 as it is distributed.
 
-    Labels are class ids less one, 0 to 199; splits are train and test; a box is the one of
-    bounding_boxes.txt, x, y, width and height, as corners.
+    A label is the class ID minus one, from 0 to 199. The splits are `train` and `test`. The box
+    from bounding_boxes.txt is converted from x, y, width and height to corners.
+
+    Attributes:
+        root: The directory CUB_200_2011.
     """
 
     root: str
 
     def entries(self) -> Iterator[Entry]:
-        """In the order of images.txt. Raises UsageError for a file or line that is wrong."""
+        """Join the annotation files by image ID.
+
+        Yields:
+            An entry for each image, in the order of images.txt.
+
+        Raises:
+            UsageError: If an annotation file is missing, or a line is missing or malformed.
+        """
         root = require_directory(self.root)
         images = read_keyed_annotations(
             root / "images.txt", (str,), "<image id> <path below images>"
@@ -34,36 +44,42 @@ class Cub:
         labels = read_keyed_annotations(
             root / "image_class_labels.txt", (parse_integer,), "<image id> <class id>"
         )
-        expected = "<image id> <1 where it is for training, else 0>"
         splits = read_keyed_annotations(
-            root / "train_test_split.txt", (build_choice_parser("0", "1"),), expected
+            root / "train_test_split.txt",
+            (build_choice_parser("0", "1"),),
+            "<image id> <1 for train, 0 for test>",
         )
-        expected = "<image id> <x> <y> <width> <height>"
-        boxes = read_keyed_annotations(root / "bounding_boxes.txt", (parse_number,) * 4, expected)
-        classes = len(self._classes(root).rows)
-        for image, row in images.rows.items():
+        boxes = read_keyed_annotations(
+            root / "bounding_boxes.txt", (parse_number,) * 4, "<image id> <x> <y> <width> <height>"
+        )
+        n_classes = len(_read_classes(root).rows)
+        for image_id, row in images.rows.items():
             (path,) = row.values
             origin = f"{images.path}:{row.number}"
-            (label,) = labels.of(image, origin)
-            if not 1 <= label <= classes:
-                raise labels.refused(image, f"a class id from 1 to {classes}, as classes.txt has")
+            (class_id,) = labels.get_values(image_id, origin)
+            if not 1 <= class_id <= n_classes:
+                expected = f"a class id from 1 to {n_classes}, as in classes.txt"
+                raise labels.build_error(image_id, expected)
+            (is_training,) = splits.get_values(image_id, origin)
             yield Entry.of_file(
                 root / "images" / path,
                 derive_key(path),
-                label=label - 1,
-                split="train" if splits.of(image, origin) == ("1",) else "test",
-                boxes=(box_from_xywh(*boxes.of(image, origin)),),
+                label=class_id - 1,
+                split="train" if is_training == "1" else "test",
+                boxes=(box_from_xywh(*boxes.get_values(image_id, origin)),),
                 origin=origin,
             )
 
     def class_names(self) -> list[str]:
-        """Of classes.txt, `001.Black_footed_Albatross` as `Black footed Albatross`."""
-        rows = self._classes(require_directory(self.root)).rows.values()
+        """Return the species in classes.txt, without their numbers and underscores."""
+        rows = _read_classes(require_directory(self.root)).rows.values()
         return [row.values[0].partition(".")[2].replace("_", " ") for row in rows]
 
-    def _classes(self, root: Path) -> KeyedAnnotations:
-        found = read_keyed_annotations(root / "classes.txt", (str,), "<class id> <number>.<name>")
-        for place, class_id in enumerate(found.rows, 1):
-            if class_id != str(place):
-                raise found.refused(class_id, f"class id {place}: ids count up from 1")
-        return found
+
+def _read_classes(root: Path) -> KeyedAnnotations:
+    """Read classes.txt, and check that its IDs count up from 1."""
+    classes = read_keyed_annotations(root / "classes.txt", (str,), "<class id> <number>.<name>")
+    for expected_id, class_id in enumerate(classes.rows, 1):
+        if class_id != str(expected_id):
+            raise classes.build_error(class_id, f"class id {expected_id} (ids count up from 1)")
+    return classes

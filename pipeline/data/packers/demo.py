@@ -1,40 +1,50 @@
-"""Eight photographs that ship inside scikit-image and scikit-learn, with their ImageNet classes."""
+"""Read the eight sample images that ship with scikit-image and scikit-learn."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 
-from pipeline.data.packers import Entry
+from pipeline.data.packers.entries import Entry
 from pipeline.errors import UsageError
 
-# (package, file below it, ImageNet class of what the photograph shows)
 DEMO_IMAGES = (
     ("skimage", "data/chelsea.png", 282),  # tiger cat
     ("skimage", "data/coffee.png", 967),  # espresso
-    ("skimage", "data/camera.png", 872),  # tripod; greyscale
+    ("skimage", "data/camera.png", 872),  # tripod, in greyscale
     ("skimage", "data/rocket.jpg", 657),  # missile
     ("skimage", "data/motorcycle_left.png", 665),  # moped
     ("sklearn", "datasets/images/china.jpg", 698),  # palace
     ("sklearn", "datasets/images/flower.jpg", 985),  # daisy
-    ("skimage", "data/clock_motion.png", 892),  # wall clock, blurred by motion
+    ("skimage", "data/clock_motion.png", 892),  # wall clock, with motion blur
 )
+"""For each image: its package, its path in the package, and the ImageNet class that it shows."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Demo:
-    """The photographs where their packages are installed."""
+    """The reader for the demo images, which it takes from the installed packages."""
 
     def entries(self) -> Iterator[Entry]:
-        """Raises UsageError when a package that holds them is missing."""
+        """Locate the demo images without importing their packages.
+
+        Yields:
+            An entry for each image, labelled with its ImageNet class.
+
+        Raises:
+            UsageError: If one of the packages is not installed.
+        """
         for package, file, label in DEMO_IMAGES:
             spec = find_spec(package)
             if spec is None or spec.origin is None:
-                raise UsageError(f"the demo needs {package!r}: pip install 'pixel-quorum[demo]'")
+                raise UsageError(
+                    f"The demo needs the package {package!r}. Run "
+                    "`pip install 'pixel-quorum[demo]'`."
+                )
             path = Path(spec.origin).parent / file
             details = {"source": f"{package}/{file}"}
             yield Entry.of_file(path, path.stem, label=label, details=details)
 
     def class_names(self) -> list[str]:
-        """None of their own: dataset.class_names=imagenet knows them."""
+        """Return an empty list, because `dataset.class_names=imagenet` provides the names."""
         return []

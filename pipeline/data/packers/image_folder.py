@@ -1,4 +1,4 @@
-"""Images in folders that are named after their classes, as torchvision's ImageFolder has them."""
+"""Read images from directories named after their classes, like torchvision's ImageFolder."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -6,63 +6,83 @@ from functools import cached_property
 from pathlib import Path
 
 from pipeline.data.labels import check_labels_setting, index_class_directories, list_class_names
-from pipeline.data.packers import Entry, derive_key
-from pipeline.data.packers.folder import find_images_below, list_subdirectories, require_directory
+from pipeline.data.packers.directories import (
+    find_images_below,
+    list_subdirectories,
+    require_directory,
+)
+from pipeline.data.packers.entries import Entry, derive_key
 from pipeline.data.path_conventions import are_split_directories
 from pipeline.errors import UsageError
 
 
 @dataclass(frozen=True, kw_only=True)
 class ImageFolder:
-    """A class index is the place of the class's name among all of them, sorted, over all splits;
-    folders that are numbers may need `labels` (`of_folders`)."""
+    """The reader for the layouts `<class>/...` and `<split>/<class>/...`.
+
+    The classes of all splits together are numbered in alphabetical order. Directory names that are
+    numbers may need the setting `labels`; see `index_class_directories`.
+
+    Attributes:
+        root: The directory that holds the class directories or the split directories.
+        splits: The split directories to read. If it is empty, splits are detected by their names.
+        labels: How to interpret directory names that are numbers.
+        left_out: The files that are not images. It is complete once `entries` is exhausted.
+    """
 
     root: str
-    # [train, val]: only these of the folders above those of classes, <split>/<class>/...
+    # The split directories to pack, such as [train, val], in the layout <split>/<class>/...
     splits: list[str] = field(default_factory=list)
-    # where folders are numbers: numbers, which are class indices, or names
+    # If directory names are numbers: numbers uses them as class indices, names as class names.
     labels: str | None = None
     left_out: list[str] = field(init=False, default_factory=list, compare=False, repr=False)
-    """Files that are no images, once `entries` has ended."""
 
     def __post_init__(self):
         check_labels_setting("source.labels", self.labels)
 
     def entries(self) -> Iterator[Entry]:
-        """Split after split, class after class. Raises UsageError where a folder is missing."""
-        index = self._index
-        for split, place in self._places:
-            for of_class in list_subdirectories(place):
-                for name in find_images_below(of_class, self.left_out):
-                    path = of_class / name
-                    key = derive_key(path.relative_to(require_directory(self.root)).as_posix())
-                    yield Entry.of_file(path, key, label=index[of_class.name], split=split)
+        """Yield the images split by split, and class by class within each split."""
+        root = require_directory(self.root)
+        label_by_name = self._label_by_name
+        for split, split_directory in self._split_directories:
+            for class_directory in list_subdirectories(split_directory):
+                label = label_by_name[class_directory.name]
+                for name in find_images_below(class_directory, self.left_out):
+                    path = class_directory / name
+                    key = derive_key(path.relative_to(root).as_posix())
+                    yield Entry.of_file(path, key, label=label, split=split)
 
     def class_names(self) -> list[str]:
-        """Names of the folders."""
-        return list_class_names(self._index)
+        """Return the names of the class directories, unless they are just the class indices."""
+        return list_class_names(self._label_by_name)
 
     @cached_property
-    def _index(self) -> dict[str, int]:
+    def _label_by_name(self) -> dict[str, int]:
+        """The class index for each class directory of any split."""
         names = {
-            of_class.name for _, place in self._places for of_class in list_subdirectories(place)
+            class_directory.name
+            for _, split_directory in self._split_directories
+            for class_directory in list_subdirectories(split_directory)
         }
         if not names:
             raise UsageError(
-                f"images: {self.root} holds no folders of classes; source=folder takes images "
-                "without labels, source.splits names folders of splits"
+                f"images: {self.root} has no class directories. Use source=folder for images "
+                "without labels, or set source.splits to the split directories."
             )
         return index_class_directories(names, "source.labels", self.labels)
 
     @cached_property
-    def _places(self) -> list[tuple[str, Path]]:
+    def _split_directories(self) -> list[tuple[str, Path]]:
+        """The name and directory of each split. Without splits, it is the root with no name."""
         root = require_directory(self.root)
-        if not self.splits:
-            inside = {place.name: list_subdirectories(place) for place in list_subdirectories(root)}
-            above = [[top, "x"][: 2 if below else 1] for top, below in inside.items()]
-            return (
-                [(top, root / top) for top in inside]
-                if are_split_directories(set(inside), above)
-                else [("", root)]
-            )
-        return [(split, require_directory(root / split, "source.splits")) for split in self.splits]
+        if self.splits:
+            return [(name, require_directory(root / name, "source.splits")) for name in self.splits]
+        top_directories = list_subdirectories(root)
+        # One example path per directory shows whether that directory has subdirectories.
+        examples = [
+            [top.name, *(child.name for child in list_subdirectories(top)[:1])]
+            for top in top_directories
+        ]
+        if are_split_directories({top.name for top in top_directories}, examples):
+            return [(top.name, top) for top in top_directories]
+        return [("", root)]

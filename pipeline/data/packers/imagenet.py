@@ -1,7 +1,7 @@
-"""ImageNet, ILSVRC2012: 1,000 classes, 1.28 million training and 50,000 validation images.
+"""Read ImageNet (ILSVRC2012): 1,000 classes, 1.28 million training and 50,000 validation images.
 
-A class index is the place of the class's WordNet id among all 1,000, sorted, as released models
-have it. ILSVRC's own ids, 1 to 1,000, are in another order; meta.mat says which id is which class.
+A class index is the rank of the class's WordNet ID among all 1,000 sorted IDs, as in released
+models. ILSVRC's own IDs, from 1 to 1,000, are in a different order, which meta.mat defines.
 """
 
 import re
@@ -9,12 +9,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from pipeline.data.class_matching import load_imagenet_spellings
-from pipeline.data.labels import flatten_whitespace, parse_number
-from pipeline.data.packers import Box, Entry, derive_key
-from pipeline.data.packers.folder import find_images_below, list_subdirectories, require_directory
+from pipeline.data.number_parsing import parse_number
+from pipeline.data.packers.directories import (
+    find_images_below,
+    list_subdirectories,
+    require_directory,
+)
+from pipeline.data.packers.entries import Box, Entry, derive_key
 from pipeline.data.packers.lines import (
     WORD_PATTERN,
     build_line_error,
@@ -22,184 +26,252 @@ from pipeline.data.packers.lines import (
     read_numbered_lines,
     split_fields,
 )
+from pipeline.data.strings import flatten_whitespace
 from pipeline.errors import UsageError
 from pipeline.system.error_messages import translate_errors
 
-_WNID = re.compile(r"n[0-9]{8}")
-_CLASS = re.compile(r'"?(n[0-9]{8})"?(?:[\s,;|]+"?(.*?)[",;|\s]*)?')
-"""A WordNet id and names, with what a spreadsheet puts around them."""
-Truth = Mapping[str, tuple[str, tuple[Box, ...], str]]
-"""By the name of an image, without extension: its WordNet id, boxes, and the line that says so."""
+_WORDNET_ID = re.compile(r"n[0-9]{8}")
+_CLASS_LINE = re.compile(r'"?(n[0-9]{8})"?(?:[\s,;|]+"?(.*?)[",;|\s]*)?')
+"""Matches a WordNet ID and its names, with any quotes and separators from a spreadsheet."""
+
+
+class _Annotation(NamedTuple):
+    """The class and boxes of one validation image, and the `file:line` that gives them."""
+
+    wordnet_id: str
+    boxes: tuple[Box, ...]
+    origin: str
+
+
+_GroundTruth = Mapping[str, _Annotation]
+"""The annotation of each image, by its file name without the extension."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ImageNet:
-    """`train` and `val` hold a folder a class (`n01440764`), or `val` the images themselves, as it
-    is distributed. Then `truth` says their classes: LOC_val_solution.csv, whose boxes are taken
-    too, or a line an image, in their order. `classes` may be LOC_synset_mapping.txt.
+    """The reader for ImageNet, with one directory per class or with flat validation images.
+
+    Attributes:
+        root: The directory to which all other paths are relative.
+        val: The directory of validation images. It holds class directories such as `n01440764`, or
+            the images themselves, as distributed.
+        train: The directory of training images, which holds class directories.
+        truth: The classes of the validation images: LOC_val_solution.csv, whose boxes are packed
+            too, or a text file with one line per image in the order of the images.
+        synsets: The file that translates ILSVRC's own IDs into WordNet IDs.
+        classes: A class list such as LOC_synset_mapping.txt, to replace the usual 1,000 classes.
     """
 
     root: str
-    val: str | None = "val"  # folder below images; null leaves it out
-    train: str | None = None  # train: pack the training images too
-    # where val has no folders: ILSVRC2012_validation_ground_truth.txt, LOC_val_solution.csv
+    val: str | None = "val"  # The directory of validation images below `images`. null skips them.
+    train: str | None = None  # The directory of training images, such as train. null skips them.
+    # The labels if val has no class directories: ILSVRC2012_validation_ground_truth.txt or
+    # LOC_val_solution.csv.
     truth: str | None = None
-    # of ILSVRC's own ids in the former: meta.mat, or WordNet ids in their order
+    # If truth holds ILSVRC's own IDs: meta.mat, or a list of WordNet IDs in the order of those IDs.
     synsets: str | None = None
-    # <WordNet id> <name> by class index, for other than the 1,000 classes
+    # For other classes than the usual 1,000: a file with <WordNet id> <name> lines by class index.
     classes: str | None = None
 
     def __post_init__(self):
         if self.val is None and self.train is None:
-            raise UsageError("source.val and source.train are null: name the folder of one")
+            raise UsageError(
+                "source.val and source.train are both null. Set at least one of them to a "
+                "directory."
+            )
 
     def entries(self) -> Iterator[Entry]:
-        """The training images, then those for validation. Raises UsageError for what is wrong."""
+        """Yield the training images, and then the validation images."""
         root = require_directory(self.root)
         if self.train is not None:
-            yield from self._in_folders(
-                require_directory(root / self.train, "source.train"), "train", {}
-            )
+            train_directory = require_directory(root / self.train, "source.train")
+            yield from self._read_class_directories(train_directory, "train", {})
         if self.val is None:
             return
-        val = require_directory(root / self.val, "source.val")
-        truth = self._truth(root)
-        if list_subdirectories(val):
-            yield from self._in_folders(val, "validation", truth)
+        val_directory = require_directory(root / self.val, "source.val")
+        truth = self._read_ground_truth(root)
+        if list_subdirectories(val_directory):
+            yield from self._read_class_directories(val_directory, "validation", truth)
         else:
-            yield from self._flat(val, truth)
+            yield from self._read_flat_directory(val_directory, truth)
 
     def class_names(self) -> list[str]:
-        """The first name of each class."""
-        return [name for _, name in self._known]
+        """Return the first WordNet name of each class."""
+        return list(self._name_by_wordnet_id.values())
 
-    def _in_folders(self, place: Path, split: str, truth: Truth) -> Iterator[Entry]:
-        for of_class in list_subdirectories(place):
-            label = self._label(of_class.name, str(of_class))
-            for name in find_images_below(of_class):
-                wnid, boxes, line = truth.get(Path(name).stem, (of_class.name, (), ""))
-                if wnid != of_class.name:
-                    raise UsageError(f"{line}: {name} is {wnid} there, but lies in {of_class}")
+    def _read_class_directories(
+        self, directory: Path, split: str, truth: _GroundTruth
+    ) -> Iterator[Entry]:
+        """Yield the images in class directories, checked against the ground truth if it exists."""
+        for class_directory in list_subdirectories(directory):
+            wordnet_id = class_directory.name
+            label = self._get_label(wordnet_id, str(class_directory))
+            for name in find_images_below(class_directory):
+                annotation = truth.get(Path(name).stem)
+                if annotation is not None and annotation.wordnet_id != wordnet_id:
+                    raise UsageError(
+                        f"{annotation.origin}: This line assigns {name} to "
+                        f"{annotation.wordnet_id}, but the image lies in {class_directory}. Move "
+                        "the image, or correct source.truth."
+                    )
                 yield Entry.of_file(
-                    of_class / name,
-                    derive_key(f"{of_class.name}/{name}"),
+                    class_directory / name,
+                    derive_key(f"{wordnet_id}/{name}"),
                     label=label,
                     split=split,
-                    boxes=boxes,
-                    details={"synset": wnid},
+                    boxes=() if annotation is None else annotation.boxes,
+                    details={"synset": wordnet_id},
                 )
 
-    def _flat(self, place: Path, truth: Truth) -> Iterator[Entry]:
+    def _read_flat_directory(self, directory: Path, truth: _GroundTruth) -> Iterator[Entry]:
+        """Yield validation images that lie in one directory, labelled by the ground truth."""
         if not truth:
             raise UsageError(
-                f"source.truth: {place} has no folders of classes; name the file that says "
-                "them, such as ILSVRC2012_validation_ground_truth.txt or LOC_val_solution.csv"
+                f"source.truth: {directory} has no class directories, so a file must give the "
+                "classes. Set source.truth to ILSVRC2012_validation_ground_truth.txt or "
+                "LOC_val_solution.csv."
             )
-        for name in find_images_below(place):
-            if Path(name).stem not in truth:
-                raise UsageError(f"source.truth={self.truth}: no line for {place / name}")
-            wnid, boxes, line = truth[Path(name).stem]
-            known = {"label": self._label(wnid, line), "boxes": boxes, "details": {"synset": wnid}}
-            yield Entry.of_file(place / name, derive_key(name), split="validation", **known)
+        for name in find_images_below(directory):
+            annotation = truth.get(Path(name).stem)
+            if annotation is None:
+                raise UsageError(
+                    f"source.truth={self.truth}: The file has no line for {directory / name}. Add "
+                    "the line, or remove the image."
+                )
+            yield Entry.of_file(
+                directory / name,
+                derive_key(name),
+                label=self._get_label(annotation.wordnet_id, annotation.origin),
+                split="validation",
+                boxes=annotation.boxes,
+                details={"synset": annotation.wordnet_id},
+            )
 
-    def _label(self, wnid: str, where: str) -> int:
-        if wnid not in self._index:
+    def _get_label(self, wordnet_id: str, origin: str) -> int:
+        """Return the class index of a WordNet ID, or raise an error that names its origin."""
+        labels = self._label_by_wordnet_id
+        if wordnet_id not in labels:
             raise UsageError(
-                f"{where}: {wnid} is none of the {len(self._index)} classes; source.classes names "
-                "a file of others"
+                f"{origin}: {wordnet_id} is not one of the {len(labels)} classes. For other "
+                "classes, set source.classes to a file that lists them."
             )
-        return self._index[wnid]
+        return labels[wordnet_id]
 
     @cached_property
-    def _index(self) -> dict[str, int]:
-        return {wnid: label for label, (wnid, _) in enumerate(self._known)}
+    def _label_by_wordnet_id(self) -> dict[str, int]:
+        """The class index of each WordNet ID."""
+        return {wordnet_id: label for label, wordnet_id in enumerate(self._name_by_wordnet_id)}
 
     @cached_property
-    def _known(self) -> list[tuple[str, str]]:
-        """WordNet ids and names by class index."""
+    def _name_by_wordnet_id(self) -> dict[str, str]:
+        """The first name of each class, in the order of the class indices."""
         if self.classes is None:
-            return [(wnid, name) for name, *_, wnid, _ in load_imagenet_spellings()]
+            return {wordnet_id: name for name, *_, wordnet_id, _ in load_imagenet_spellings()}
         path = require_directory(self.root) / self.classes
-        found: dict[str, str] = {}
-        for at, line in read_numbered_lines(path):
-            said = _CLASS.fullmatch(line.strip())
-            if said is None or said[1] in found:
-                raise build_line_error(path, at, line, "<WordNet id> <name>, each id once")
-            found[said[1]] = flatten_whitespace(said[2] or said[1]).split(",")[0]
-        return list(found.items())
+        names: dict[str, str] = {}
+        for line_number, line in read_numbered_lines(path):
+            match = _CLASS_LINE.fullmatch(line.strip())
+            if match is None or match[1] in names:
+                expected = "<WordNet id> <name>, with each id only once"
+                raise build_line_error(path, line_number, line, expected)
+            wordnet_id, synonyms = match.groups()
+            names[wordnet_id] = flatten_whitespace(synonyms or wordnet_id).split(",")[0]
+        return names
 
-    def _truth(self, root: Path) -> Truth:
+    def _read_ground_truth(self, root: Path) -> _GroundTruth:
+        """Read the file that `truth` names, or return an empty mapping if it is not set."""
         if self.truth is None:
             return {}
         path = root / self.truth
         if path.suffix.lower() == ".csv":
-            return _solution(path)
-        found: dict[str, tuple[str, tuple[Box, ...], str]] = {}
-        order = None
-        for at, line in read_numbered_lines(path):
-            words = WORD_PATTERN.findall(line)
-            said = words[0] if len(words) == 1 else ""
-            if said.isascii() and said.isdigit():
-                order = order or _synsets(root, self.synsets)
-                if not 1 <= int(said) <= len(order):
-                    raise build_line_error(
-                        path, at, line, f"an ILSVRC2012 id from 1 to {len(order)}"
-                    )
-                said = order[int(said) - 1]
-            if not _WNID.fullmatch(said):
-                raise build_line_error(path, at, line, "an ILSVRC2012 id or a WordNet id alone")
-            found[f"ILSVRC2012_val_{len(found) + 1:08}"] = (said, (), f"{path}:{at}")
-        return found
+            return _read_solution_csv(path)
+        return _read_ground_truth_lines(path, root, self.synsets)
 
 
-def _solution(path: Path) -> Truth:
-    """Kaggle's LOC_val_solution.csv: `<image>,<WordNet id> <left> <top> <right> <bottom> ...`."""
-    found: dict[str, tuple[str, tuple[Box, ...], str]] = {}
-    expected = "<image>,<WordNet id> <left> <top> <right> <bottom>, the last five once a box"
-    numbered = list(read_numbered_lines(path))
-    separator = detect_separator([line for _, line in numbered[:3]], 2, ",")
-    for place, (at, line) in enumerate(numbered):
+def _read_ground_truth_lines(path: Path, root: Path, synsets: str | None) -> _GroundTruth:
+    """Read a file whose n-th line is the ILSVRC ID or WordNet ID of the n-th validation image."""
+    truth: dict[str, _Annotation] = {}
+    wordnet_ids = None  # They are read only if a line needs them.
+    for line_number, line in read_numbered_lines(path):
+        words = WORD_PATTERN.findall(line)
+        class_id = words[0] if len(words) == 1 else ""
+        if class_id.isascii() and class_id.isdigit():
+            wordnet_ids = wordnet_ids or _read_synsets(root, synsets)
+            if not 1 <= int(class_id) <= len(wordnet_ids):
+                expected = f"an ILSVRC2012 id from 1 to {len(wordnet_ids)}"
+                raise build_line_error(path, line_number, line, expected)
+            class_id = wordnet_ids[int(class_id) - 1]
+        if not _WORDNET_ID.fullmatch(class_id):
+            raise build_line_error(path, line_number, line, "only an ILSVRC2012 id or a WordNet id")
+        image_name = f"ILSVRC2012_val_{len(truth) + 1:08}"
+        truth[image_name] = _Annotation(class_id, (), f"{path}:{line_number}")
+    return truth
+
+
+def _read_solution_csv(path: Path) -> _GroundTruth:
+    """Read the classes and boxes in Kaggle's LOC_val_solution.csv."""
+    expected = "<image>,<WordNet id> <left> <top> <right> <bottom>, with the last five once per box"
+    lines = list(read_numbered_lines(path))
+    separator = detect_separator([line for _, line in lines[:3]], 2, ",")
+    truth: dict[str, _Annotation] = {}
+    for row_index, (line_number, line) in enumerate(lines):
         fields = split_fields(line, separator, 2)
         words = fields[1].split() if len(fields) == 2 else []
-        if place == 0 and words and not re.search("[0-9]", fields[1]):
-            continue  # names of the columns
+        is_header = row_index == 0 and words and not re.search("[0-9]", fields[1])
+        if is_header:
+            continue
         try:
-            groups = [words[i : i + 5] for i in range(0, len(words), 5)]
-            boxes = tuple(
-                (parse_number(a), parse_number(b), parse_number(c), parse_number(d))
-                for _, a, b, c, d in groups
-            )
+            wordnet_id, boxes = _parse_solution(words)
         except ValueError:
-            raise build_line_error(path, at, line, expected) from None
-        if not groups or len({group[0] for group in groups}) > 1 or not _WNID.match(words[0]):
-            raise build_line_error(path, at, line, expected)
-        found[fields[0].removesuffix(".JPEG")] = (words[0], boxes, f"{path}:{at}")
-    return found
+            raise build_line_error(path, line_number, line, expected) from None
+        image_name = fields[0].removesuffix(".JPEG")
+        truth[image_name] = _Annotation(wordnet_id, boxes, f"{path}:{line_number}")
+    return truth
 
 
-def _synsets(root: Path, name: str | None) -> list[str]:
-    """WordNet ids in the order of ILSVRC's own ids."""
+def _parse_solution(words: list[str]) -> tuple[str, tuple[Box, ...]]:
+    """Parse groups of a WordNet ID and four coordinates. All groups must have the same ID."""
+    if len(set(words[::5])) != 1 or not _WORDNET_ID.match(words[0]):
+        raise ValueError(words)
+    boxes = []
+    for start in range(0, len(words), 5):
+        left, top, right, bottom = map(parse_number, words[start + 1 : start + 5])
+        boxes.append((left, top, right, bottom))
+    return words[0], tuple(boxes)
+
+
+def _read_synsets(root: Path, name: str | None) -> list[str]:
+    """Read the WordNet IDs in the order of ILSVRC's own IDs, from meta.mat or from a text file."""
     if name is None:
         raise UsageError(
-            "source.synsets is not set: source.truth holds ILSVRC's own ids, whose order is not "
-            "that of class indices; give source.synsets=<meta.mat of the development kit>"
+            "source.synsets is not set, but source.truth holds ILSVRC's own IDs, whose order "
+            "differs from the class indices. Set source.synsets to meta.mat from the development "
+            "kit."
         )
     path = root / name
-    if path.suffix == ".mat":  # of the development kit, whose leaves are the classes
-        from scipy.io import loadmat
+    if path.suffix == ".mat":
+        return _read_meta_mat(path)
+    wordnet_ids = []
+    for line_number, line in read_numbered_lines(path):
+        wordnet_id = WORD_PATTERN.findall(line)[0]
+        if not _WORDNET_ID.fullmatch(wordnet_id):
+            raise build_line_error(path, line_number, line, "a WordNet id (n and eight digits)")
+        wordnet_ids.append(wordnet_id)
+    return wordnet_ids
 
-        with translate_errors(f"source.synsets: {path} is no meta.mat of ILSVRC2012"):
-            table: Any = loadmat(path, squeeze_me=True)["synsets"]
-            leaves = {
-                int(row["ILSVRC2012_ID"]): str(row["WNID"])
-                for row in table
-                if int(row["num_children"]) == 0
-            }
-            return [leaves[place] for place in sorted(leaves)]
-    found = []
-    for at, line in read_numbered_lines(path):
-        wnid = WORD_PATTERN.findall(line)[0]
-        if not _WNID.fullmatch(wnid):
-            raise build_line_error(path, at, line, "a WordNet id, n and eight digits")
-        found.append(wnid)
-    return found
+
+def _read_meta_mat(path: Path) -> list[str]:
+    """Read the WordNet IDs of the classes, which are the leaves of the hierarchy in meta.mat."""
+    from scipy.io import loadmat
+
+    with translate_errors(
+        f"source.synsets: {path} is not the meta.mat of ILSVRC2012",
+        "Use the file from the development kit.",
+    ):
+        synsets: Any = loadmat(path, squeeze_me=True)["synsets"]
+        leaves = {
+            int(row["ILSVRC2012_ID"]): str(row["WNID"])
+            for row in synsets
+            if int(row["num_children"]) == 0
+        }
+        return [leaves[ilsvrc_id] for ilsvrc_id in sorted(leaves)]

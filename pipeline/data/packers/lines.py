@@ -1,4 +1,4 @@
-"""Read annotation files line by line; errors name file, line and remedy."""
+"""Read annotation files line by line, with errors that name the file, the line and the fix."""
 
 import csv
 import io
@@ -10,55 +10,97 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from pipeline.data.labels import (
-    compose_accents,
-    decode_text,
-    detect_decimal_mark,
-    parse_integer as parse_integer,
-    parse_number,
-    strip_quotes,
-)
-from pipeline.data.packers import Box
+from pipeline.data.number_parsing import detect_decimal_mark, parse_number
+from pipeline.data.packers.entries import Box
+from pipeline.data.strings import compose_accents, strip_quotes
+from pipeline.data.text_encoding import decode_text
 from pipeline.errors import UsageError
 from pipeline.system.error_messages import translate_errors
 
-SEPARATORS = (",", ";", "\t", "|")
-_BARE = ' \t\n,;|"'
-"""All that a spreadsheet writes of an empty row."""
+FieldParser = Callable[[str], Any]
+"""Converts the text of one field into a value, and raises ValueError if the text is invalid."""
+
 WORD_PATTERN = re.compile(r'[^\s,;|"]+')
-"""Words of a line, whatever a spreadsheet has put between them."""
-EXPECTED_UNAMBIGUOUS_NUMBERS = (
-    "numbers that can be read in one way: 1.234 may have thousands or decimals; write 1234 or "
-    "1.2340, and the same mark before all decimals"
+"""Matches the words of a line, whichever separators and quotes a spreadsheet has added."""
+EXPECTED_UNAMBIGUOUS_NUMBERS = "a number that can be read in only one way"
+UNAMBIGUOUS_NUMBERS_ADVICE = (
+    "In 1.234 the point may mark thousands or decimals, so write 1234 or 1.2340, and use the same "
+    "decimal mark throughout the file."
 )
+_EMPTY_ROW_CHARACTERS = ' \t\n,;|"'
+"""All characters that a spreadsheet may write for an empty row."""
+_DECIMAL_COMMA_HINTS = {None: r"[0-9],[0-9]", ",": r'"[+-]?[0-9]*,'}
+"""For the separators whitespace and comma, a pattern that any file with decimal commas matches."""
 
 
 def read_annotation_text(path: Path, *, encoding: str | None = None, option: str = "") -> str:
-    """The text of a file; `encoding` and `option` as `decoded` takes them. Raises UsageError."""
-    with translate_errors(str(path), "docs/datasets.md shows the layout"):
+    """Read a local annotation file as text.
+
+    Args:
+        path: The file to read.
+        encoding: The encoding to use if the file does not reveal its own. The default is UTF-8.
+        option: The setting with which the user can give `encoding`, if there is such a setting.
+
+    Returns:
+        The text, with normalised line endings and accents.
+
+    Raises:
+        UsageError: If the file cannot be read or decoded.
+    """
+    with translate_errors(str(path), "See docs/datasets.md for the expected layout."):
         raw = path.read_bytes()
     return compose_accents(decode_text(raw, str(path), encoding=encoding, option=option))
 
 
 def read_numbered_lines(path: Path) -> Iterator[tuple[int, str]]:
-    """Numbers, from 1, and texts of the lines that are not blank. Raises UsageError."""
-    return _numbered(read_annotation_text(path))
+    """Read the lines of an annotation file, skipping blank lines.
+
+    Args:
+        path: The file to read.
+
+    Returns:
+        An iterator over the line number, counted from 1, and the text of each line.
+
+    Raises:
+        UsageError: If the file cannot be read or decoded.
+    """
+    return _iter_numbered_lines(read_annotation_text(path))
 
 
-def _numbered(text: str) -> Iterator[tuple[int, str]]:
-    for number_of_line, line in enumerate(io.StringIO(text), 1):
-        if line.strip(_BARE):
-            yield number_of_line, line.rstrip("\n")
+def _iter_numbered_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Yield the number and text of each line that is neither blank nor an empty table row."""
+    for line_number, line in enumerate(io.StringIO(text), 1):
+        if line.strip(_EMPTY_ROW_CHARACTERS):
+            yield line_number, line.rstrip("\n")
 
 
-def build_line_error(path: Path, number: int, line: str, expected: str) -> UsageError:
-    """What to raise for a line."""
-    return UsageError(f"{path}:{number}: {line.strip()[:80]!r}: expected {expected}")
+def build_line_error(
+    path: Path, number: int, line: str, expected: str, fix: str = "Correct this line."
+) -> UsageError:
+    """Build the error for a malformed line of an annotation file.
+
+    Args:
+        path: The annotation file.
+        number: The line number, counted from 1.
+        line: The offending line or field. The message quotes its start.
+        expected: A phrase that completes "Expected ...", such as `<image> <class>`.
+        fix: A sentence that advises the user.
+
+    Returns:
+        The error, for the caller to raise.
+    """
+    excerpt = line.strip()[:80]
+    return UsageError(f"{path}:{number}: Expected {expected}, but found {excerpt!r}. {fix}")
 
 
 @dataclass(frozen=True)
 class AnnotationRow:
-    """A line of annotations: its number and its converted fields."""
+    """One parsed line of an annotation file.
+
+    Attributes:
+        number: The line number, counted from 1.
+        values: The parsed fields that follow the key.
+    """
 
     number: int
     values: tuple[Any, ...]
@@ -66,97 +108,178 @@ class AnnotationRow:
 
 @dataclass(frozen=True)
 class KeyedAnnotations:
-    """Annotations by the first field of their lines."""
+    """The lines of an annotation file, indexed by their first field.
+
+    Attributes:
+        path: The annotation file.
+        rows: The parsed line for each key, in the order of the file.
+    """
 
     path: Path
     rows: dict[str, AnnotationRow]
 
-    def of(self, key: str, asked: str) -> tuple[Any, ...]:
-        """The fields after the first. Raises UsageError where no line has the key; `asked`: who
-        names it."""
+    def get_values(self, key: str, origin: str) -> tuple[Any, ...]:
+        """Look up the annotation of a key that must be present.
+
+        Args:
+            key: The first field of the wanted line.
+            origin: The `file:line` or directory that refers to the key, for the error message.
+
+        Returns:
+            The parsed fields that follow the key.
+
+        Raises:
+            UsageError: If the file has no line for the key.
+        """
         row = self.rows.get(key)
         if row is None:
-            raise UsageError(f"{self.path}: no line for {key!r}, which {asked} names")
+            raise UsageError(
+                f"{self.path}: There is no line for {key!r}, which {origin} refers to. Add the "
+                "line, or download the file again."
+            )
         return row.values
 
-    def refused(self, key: str, expected: str) -> UsageError:
-        """What to raise where a key's fields fit nothing."""
+    def build_error(self, key: str, expected: str) -> UsageError:
+        """Build the error for a line that is well formed but has an invalid value.
+
+        Args:
+            key: The first field of the line.
+            expected: A phrase that completes "Expected ...".
+
+        Returns:
+            The error, for the caller to raise.
+        """
         row = self.rows[key]
-        return build_line_error(
-            self.path, row.number, " ".join(map(str, (key, *row.values))), expected
-        )
+        line = " ".join(map(str, (key, *row.values)))
+        return build_line_error(self.path, row.number, line, expected)
+
+    # Plugins that were modelled on our readers call the methods by these names.
+    of = get_values
+    refused = build_error
 
 
 def read_keyed_annotations(
     path: Path,
-    kinds: Sequence[Callable[[str], Any]],
+    kinds: Sequence[FieldParser],
     expected: str,
     *,
     skip: int = 0,
     comma: bool = False,
     header: bool = False,
 ) -> KeyedAnnotations:
-    """A file of lines `<key> <field> ...`: a field of each of `kinds`, which raise ValueError.
+    """Read a file whose lines have the form `<key> <field> ...`.
 
-    `skip`: lines that say something else first; `header`: names of columns may come first.
-    `comma`: fields are separated by commas instead of blanks; files that a spreadsheet has saved
-    with other separators are read as well. Raises UsageError for a line of other fields, and for a
-    key that two lines have.
+    A file that a spreadsheet has saved with other separators or with decimal commas is read too.
+
+    Args:
+        path: The annotation file.
+        kinds: The parser for each field after the key, such as `str` or `parse_number`.
+        expected: A description of a correct line, for error messages.
+        skip: The number of leading lines to ignore, not counting blank lines.
+        comma: Whether the fields are normally separated by commas instead of whitespace.
+        header: Whether the first line may hold column names.
+
+    Returns:
+        The parsed lines by key.
+
+    Raises:
+        UsageError: If a line is malformed, or two lines have the same key.
     """
     text = read_annotation_text(path)
     width = len(kinds) + 1
-    sample = [line for _, line in islice(_numbered(text), skip, skip + 3)]
-    separator = detect_separator(sample, width, "," if comma else None)
-
-    def rows() -> Iterator[tuple[int, str, list[str]]]:
-        for at, line in islice(_numbered(text), skip, None):
-            yield at, line, split_fields(line, separator, width)
-
-    inside = {None: r"[0-9],[0-9]", ",": r'"[+-]?[0-9]*,'}.get(separator, "")
-    if parse_number in kinds and re.search(
-        inside, text
-    ):  # its numbers have the file's decimal mark
-        pairs = (pair for _, _, row in rows() for pair in zip(kinds, row[1:], strict=False))
+    first_lines = [line for _, line in islice(_iter_numbered_lines(text), skip, skip + 3)]
+    separator = detect_separator(first_lines, width, "," if comma else None)
+    lines = _SplitLines(text, skip, separator, width)
+    parsers = _apply_decimal_mark(path, lines, kinds)
+    rows: dict[str, AnnotationRow] = {}
+    for row_index, (line_number, line, fields) in enumerate(lines):
         try:
-            told = (field for kind, field in pairs if kind is parse_number)
-            mark = detect_decimal_mark(told, points=separator in (None, ","))
-        except ValueError as error:
-            at, line = next((at, line) for at, line, row in rows() if error.args[0] in row)
-            raise build_line_error(path, at, line, EXPECTED_UNAMBIGUOUS_NUMBERS) from None
-        kinds = [
-            partial(parse_number, mark=mark) if kind is parse_number else kind for kind in kinds
-        ]
-    found: dict[str, AnnotationRow] = {}
-    for place, (at, line, fields) in enumerate(rows()):
-        try:
-            values = tuple(kind(f) for kind, f in zip(kinds, fields[1:], strict=True))
+            values = tuple(parse(field) for parse, field in zip(parsers, fields[1:], strict=True))
         except ValueError:
-            if header and place == 0 and _names(fields[1:], kinds):
+            if header and row_index == 0 and _are_column_names(fields[1:], parsers):
                 continue
-            raise build_line_error(path, at, line, expected) from None
-        if fields[0] in found:
-            first = found[fields[0]].number
-            raise build_line_error(path, at, line, f"{fields[0]!r} once; it is on line {first} too")
-        found[fields[0]] = AnnotationRow(at, values)
-    return KeyedAnnotations(path, found)
+            raise build_line_error(path, line_number, line, expected) from None
+        key = fields[0]
+        if key in rows:
+            fix = f"It is also on line {rows[key].number}. Remove one of the two lines."
+            raise build_line_error(path, line_number, line, f"{key!r} only once", fix)
+        rows[key] = AnnotationRow(line_number, values)
+    return KeyedAnnotations(path, rows)
+
+
+@dataclass(frozen=True)
+class _SplitLines:
+    """The data lines of a file as (line number, line, fields), split anew on each iteration."""
+
+    text: str
+    skip: int
+    separator: str | None
+    width: int
+
+    def __iter__(self) -> Iterator[tuple[int, str, list[str]]]:
+        for line_number, line in islice(_iter_numbered_lines(self.text), self.skip, None):
+            yield line_number, line, split_fields(line, self.separator, self.width)
+
+
+def _apply_decimal_mark(
+    path: Path, lines: _SplitLines, parsers: Sequence[FieldParser]
+) -> Sequence[FieldParser]:
+    """Detect the file's decimal mark, and return the parsers with `parse_number` bound to it."""
+    # The search spares most large files a second pass. Other separators always need the pass.
+    hint = _DECIMAL_COMMA_HINTS.get(lines.separator, "")
+    if parse_number not in parsers or not re.search(hint, lines.text):
+        return parsers
+    numbers = (
+        field
+        for _, _, fields in lines
+        for parse, field in zip(parsers, fields[1:], strict=False)
+        if parse is parse_number
+    )
+    try:
+        mark = detect_decimal_mark(numbers, points=lines.separator in (None, ","))
+    except ValueError as error:
+        line_number, line, _ = next(row for row in lines if error.args[0] in row[2])
+        raise build_line_error(
+            path, line_number, line, EXPECTED_UNAMBIGUOUS_NUMBERS, UNAMBIGUOUS_NUMBERS_ADVICE
+        ) from None
+    return [partial(parse, mark=mark) if parse is parse_number else parse for parse in parsers]
 
 
 def detect_separator(sample: Iterable[str], width: int, usual: str | None) -> str | None:
-    """What cuts one of some lines into so many fields, None for blanks; `usual` where nothing."""
-    sample = list(sample)
-    for separator in (usual, "\t", ";", "|", ","):  # a comma last: it may be in numbers
-        if any(len(split_fields(line, separator, width)) == width for line in sample):
+    """Find the separator that splits a line into the expected number of fields.
+
+    Args:
+        sample: A few lines of the file. It is enough if one of them fits.
+        width: The expected number of fields.
+        usual: The separator that this kind of file normally has. None means whitespace.
+
+    Returns:
+        The first separator that fits, or `usual` if none fits.
+    """
+    lines = list(sample)
+    for separator in (usual, "\t", ";", "|", ","):  # The comma is last, as numbers may contain it.
+        if any(len(split_fields(line, separator, width)) == width for line in lines):
             return separator
     return usual
 
 
 def split_fields(line: str, separator: str | None, width: int = 0) -> list[str]:
-    """Fields of a line; empty ones behind the first `width` are a spreadsheet's."""
+    """Split one line into fields, honouring CSV quotes.
+
+    Args:
+        line: The text of the line.
+        separator: The separating character, or None for any whitespace.
+        width: The expected number of fields. If it is positive, empty fields beyond it are
+            dropped, because spreadsheets pad their rows.
+
+    Returns:
+        The fields without quotes and surrounding whitespace.
+    """
     if separator is None:
         return line.split()
     try:
         row = next(csv.reader([line], delimiter=separator, skipinitialspace=True))
-    except csv.Error:  # a field of more than 131,072 characters
+    except csv.Error:  # A field has more than 131,072 characters.
         return [line]
     fields = [strip_quotes(field) for field in row]
     while len(fields) > width > 0 and not fields[-1]:
@@ -164,13 +287,13 @@ def split_fields(line: str, separator: str | None, width: int = 0) -> list[str]:
     return fields
 
 
-def _names(fields: Sequence[str], kinds: Sequence[Callable[[str], Any]]) -> bool:
-    """Whether fields are names of columns: none of them is what stands below."""
-    if len(fields) != len(kinds):
+def _are_column_names(fields: Sequence[str], parsers: Sequence[FieldParser]) -> bool:
+    """Return whether a line is a header, which means that no typed field parses as a value."""
+    if len(fields) != len(parsers):
         return False
-    for kind, field in zip(kinds, fields, strict=True):
+    for parse, field in zip(parsers, fields, strict=True):
         try:
-            if kind is not str and kind(field) is not None:
+            if parse is not str and parse(field) is not None:
                 return False
         except ValueError:
             continue
@@ -178,16 +301,34 @@ def _names(fields: Sequence[str], kinds: Sequence[Callable[[str], Any]]) -> bool
 
 
 def build_choice_parser(*words: str) -> Callable[[str], str]:
-    """One of these words. Raises ValueError for others."""
+    """Build a field parser that accepts only certain words.
 
-    def chosen(text: str) -> str:
+    Args:
+        *words: The allowed values of the field.
+
+    Returns:
+        A function that returns an allowed word unchanged, and raises ValueError for other text.
+    """
+
+    def parse_choice(text: str) -> str:
+        """Return the text if it is one of the allowed words."""
         if text not in words:
             raise ValueError(text)
         return text
 
-    return chosen
+    return parse_choice
 
 
 def box_from_xywh(left: float, top: float, width: float, height: float) -> Box:
-    """Corners of a box that is given by one corner and its size."""
+    """Convert a box from its upper left corner and size into its two corners.
+
+    Args:
+        left: The x coordinate of the left edge, in pixels.
+        top: The y coordinate of the top edge, in pixels.
+        width: The width in pixels.
+        height: The height in pixels.
+
+    Returns:
+        The left, top, right and bottom coordinates.
+    """
     return (left, top, left + width, top + height)

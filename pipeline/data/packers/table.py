@@ -1,228 +1,163 @@
-"""Lists of images with names of columns, as spreadsheets and programs save them: where the header
-is, what separates fields, what columns are called. JSON, Parquet and lines of a path and a label
-become CSV first, so that one reader decides what their columns mean."""
+"""Parse delimited text as spreadsheets and programs save it: find the separator and the header."""
 
 import csv
 import io
-import json
-import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import NamedTuple
 
-import pyarrow.parquet as pq
-
-from pipeline.data import IMAGE_EXTENSIONS
-from pipeline.data.labels import flatten_whitespace, format_cell, normalize_name, strip_quotes
-from pipeline.data.packers.lines import (
-    SEPARATORS,
-    build_line_error,
-    read_annotation_text,
-    read_numbered_lines,
-)
+from pipeline.data.packers.lines import build_line_error
+from pipeline.data.strings import normalize_name, strip_quotes
 from pipeline.errors import UsageError
-from pipeline.system.error_messages import translate_errors
 
-PATH_COLUMN_NAMES = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
-"""Other names of the column `path`, without case and punctuation."""
-CLASS_NAME_COLUMN_NAMES = ("classname", "labelname", "labeltext", "categoryname")
-"""Those of the column `class_name`."""
-LABEL_COLUMN_NAMES = (
-    "label",
-    "labels",
-    "cls",
-    "classid",
-    "classindex",
-    "labelid",
-    "class",
-    "classlabel",
-)
-LABEL_COLUMN_NAMES += ("classname", "target", "finelabel", "category", "categoryid", "y")
-"""Names of columns with classes, the likeliest first, without case and punctuation."""
-MOST_NAMED = 1_000_000
-"""Names of classes are a list by index: numbers beyond it are ids."""
-
-
-def find_label_column(names: Iterable[str]) -> str | None:
-    """Which of these columns says what the class is; `y` beside `x` is a place."""
-    known = {normalize_name(name): name for name in reversed([*names])}
-    if "x" in known:
-        known.pop("y", None)
-    return next((known[name] for name in LABEL_COLUMN_NAMES if name in known), None)
-
-
-def collect_class_names(
-    rows: Iterable[tuple[Any, int | None, str]], refused: Callable[[Any, str, str], UsageError]
-) -> list[str]:
-    """Names by index, of rows with a place, a class index and its name; `refused` makes the error
-    about a place, what is there and what was expected."""
-    named: dict[int, str] = {}
-    for at, found, said in rows:
-        if found is None or found < 0 or not said:
-            continue
-        if found >= MOST_NAMED:
-            expected = f"a class index below {MOST_NAMED:,}; source.labels=names counts ids"
-            raise refused(at, str(found), expected)
-        if named.setdefault(found, flatten_whitespace(said)) != flatten_whitespace(said):
-            raise refused(at, said, f"{named[found]!r} as the name of class {found}")
-    return [named.get(label, str(label)) for label in range(max(named, default=-1) + 1)]
-
-
-LIST_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
-"""Endings of files that list images."""
-_LINE = re.compile(
-    rf'"?(?P<path>[^,;|\t]*?\.(?:{"|".join(IMAGE_EXTENSIONS)}))"?(?:[\s,;|]+(?P<label>.*))?', re.I
-)
-
-
-def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
-    """The text of a list, with names of columns. Raises UsageError."""
-    kind = path.suffix.lower()
-    if kind == ".parquet":
-        with translate_errors(f"{path} cannot be read"):
-            return _written(pq.read_table(path).to_pylist())
-    if kind in (".jsonl", ".ndjson"):
-        objects = (
-            _parsed(path, at, line, dict, "a JSON object") for at, line in read_numbered_lines(path)
-        )
-        return _written(objects)
-    text = read_annotation_text(path, encoding=encoding, option=option)
-    if kind == ".json":
-        expected = "a list of objects, one an image"
-        held = _parsed(path, 1, text, list, expected)
-        if not all(isinstance(one, dict) for one in held):
-            raise build_line_error(path, 1, text, expected)
-        return _written(held)
-    if kind in (".txt", ".lst"):
-        said = [_LINE.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
-        if said and said[0]:
-            found = (one.groupdict() for one in said if one)
-            return _written(found) if all(said) else text
-    return text
-
-
-def _parsed(path: Path, at: int, text: str, kind: type, expected: str) -> Any:
-    try:
-        held = json.loads(text)
-    except (ValueError, RecursionError):
-        raise build_line_error(path, at, text, "JSON") from None
-    if not isinstance(held, kind):
-        raise build_line_error(path, at, text, expected)
-    return held
-
-
-def _written(records: Iterable[Mapping[str, Any]]) -> str:
-    held = [dict(record) for record in records]
-    names = list(dict.fromkeys(name for record in held for name in record))
-    text = io.StringIO()
-    table = csv.writer(text, lineterminator="\n")
-    table.writerow(names)
-    for record in held:
-        cells = (record.get(name) for name in names)
-        table.writerow(
-            json.dumps(one, default=str) if isinstance(one, dict | list) else format_cell(one)
-            for one in cells
-        )
-    return text.getvalue()
-
-
-LOOKED_AT = 30
-"""Rows among which the header is looked for: titles and notes may stand above."""
+SEPARATORS = (",", ";", "\t", "|")
+MAX_HEADER_SEARCH_ROWS = 30
+"""The number of rows that are searched for the header, because titles and notes may precede it."""
 Row = tuple[int, list[str]]
-"""Number of the line where it begins, and its fields, without blanks around them."""
+"""The number of the line on which a row starts, and its fields without surrounding whitespace."""
 
 
 @dataclass(frozen=True)
 class SourceTable:
-    """Rows below a header. `places`: where the columns that a reader knows are, by its names for
-    them; `others`: the remaining names, as they are written, and their places."""
+    """A delimited text whose header has been found. Iterating over it yields the data rows.
+
+    Attributes:
+        path: The file that the text comes from, for error messages.
+        text: The whole text, including the header.
+        separator: The character between fields.
+        header_line: The line number of the header.
+        width: The number of columns.
+        known_columns: The index of each column that the reader knows, by the reader's name for it.
+        other_columns: The index of every other named column, by its name in the header.
+    """
 
     path: Path
     text: str = field(repr=False)
     separator: str
-    header: int
+    header_line: int
     width: int
     known_columns: Mapping[str, int]
     other_columns: Mapping[str, int]
 
     def __iter__(self) -> Iterator[Row]:
-        """Rows that are not empty, as wide as the header. Raises UsageError for others."""
-        found = iter_csv_rows(self.path, self.text, self.separator)
-        names = next(fields for at, fields in found if at == self.header)
-        for at, fields in found:
+        """Yield the non-empty rows below the header. A row of another width raises UsageError."""
+        rows = iter_csv_rows(self.path, self.text, self.separator)
+        header = next(fields for line_number, fields in rows if line_number == self.header_line)
+        for line_number, fields in rows:
             while len(fields) > self.width and not fields[-1]:
                 fields.pop()
             if len(fields) != self.width:
-                shown = self.separator.join(fields)
-                told = ", ".join(name for name in names if name)
-                raise build_line_error(self.path, at, shown, f"{self.width} fields: {told}")
-            if fields != names[: self.width]:  # again where files were put one behind the other
-                yield at, fields
+                expected = f"{self.width} fields ({', '.join(filter(None, header))})"
+                raise build_line_error(
+                    self.path, line_number, self.separator.join(fields), expected
+                )
+            if fields != header[: self.width]:  # Concatenated files repeat the header.
+                yield line_number, fields
+
+
+class _Header(NamedTuple):
+    """A row that contains the required column when the text is split with `separator`."""
+
+    separator: str
+    line_number: int
+    names: list[str]
 
 
 def iter_csv_rows(path: Path, text: str, separator: str) -> Iterator[Row]:
-    """Every row with something in it; quoted fields may hold line breaks. Raises UsageError."""
+    """Split delimited text into rows. A quoted field may contain line breaks.
+
+    Args:
+        path: The file that the text comes from, for error messages.
+        text: The content of the file.
+        separator: The character between fields.
+
+    Yields:
+        The line number and the fields of every row that is not empty.
+
+    Raises:
+        UsageError: If the quotes of a row are malformed.
+    """
     reader = csv.reader(io.StringIO(text), delimiter=separator, skipinitialspace=True, strict=True)
-    before = 0
-    while True:
-        try:
-            fields = [strip_quotes(found) for found in next(reader)]
-        except StopIteration:
-            return
-        except csv.Error as error:
-            line = next(islice(io.StringIO(text), before, None), "")
-            expected = f"fields whose quotes are closed, and doubled inside ({error})"
-            raise build_line_error(path, before + 1, line, expected) from None
-        if any(fields):
-            yield before + 1, fields
-        before = reader.line_num
+    n_lines_read = 0
+    try:
+        for raw_fields in reader:
+            fields = [strip_quotes(raw_field) for raw_field in raw_fields]
+            if any(fields):
+                yield n_lines_read + 1, fields
+            n_lines_read = reader.line_num
+    except csv.Error as error:
+        line = next(islice(io.StringIO(text), n_lines_read, None), "")
+        fix = f"Close each quoted field, and double the quotes inside it ({error})."
+        raise build_line_error(path, n_lines_read + 1, line, "valid CSV quotes", fix) from None
 
 
 def parse_source_table(
     path: Path, text: str, known: Mapping[str, Collection[str]], needed: str
 ) -> SourceTable:
-    """The table of a text whose header has the column `needed`.
+    """Find the separator and the header of a delimited text, and identify its columns.
 
-    `known`: names that a reader uses for columns, with other names of the same; letter case,
-    blanks and punctuation do not count. Raises UsageError where there is no such header, or two
-    columns fit one name.
+    Args:
+        path: The file that the text comes from, for error messages.
+        text: The content of the file.
+        known: The reader's name for each column that it understands, with other accepted names.
+            Case, spaces and punctuation are ignored.
+        needed: The column in `known` by which the header is recognised.
+
+    Returns:
+        The table, whose data rows have not been parsed yet.
+
+    Raises:
+        UsageError: If there is no such header, or two columns have the same name or meaning.
     """
-    found: list[tuple[int, str, int, list[str]]] = []
-    for separator in SEPARATORS:
-        try:
-            for at, names in islice(iter_csv_rows(path, text, separator), LOOKED_AT):
-                if _place(names, needed, known[needed]):
-                    found.append((len(names), separator, at, names))
-                    break
-        except UsageError:  # of text that is cut where it should not be
-            continue
-    if not found:
-        first = next((line.strip() for line in io.StringIO(text) if line.strip()), "")
-        raise build_line_error(path, 1, first, f"names of columns, {needed} among them")
-    _, separator, at, names = max(found, key=lambda one: one[0])
+    separator, line_number, names = _find_header(path, text, needed, known[needed])
     while not names[-1]:
         names.pop()
-    places: dict[str, int] = {}
-    for name, same in known.items():
-        fitting = _place(names, name, same)
-        if len(fitting) > 1:
-            two = " and ".join(repr(names[place]) for place in fitting[:2])
-            raise build_line_error(path, at, separator.join(names), f"one column {name}, not {two}")
-        if fitting:
-            places[name] = fitting[0]
-    others = {n: i for i, n in enumerate(names) if n and i not in places.values()}
-    if len(others) + len(places) < sum(map(bool, names)):
-        raise build_line_error(path, at, separator.join(names), "names of columns, each once")
-    return SourceTable(path, text, separator, at, len(names), places, others)
+    header_text = separator.join(names)
+    known_columns: dict[str, int] = {}
+    for name, synonyms in known.items():
+        matches = _find_columns(names, name, synonyms)
+        if len(matches) > 1:
+            rivals = " and ".join(repr(names[column]) for column in matches[:2])
+            fix = f"The columns {rivals} both fit. Rename or remove one of them."
+            raise build_line_error(path, line_number, header_text, f"one column {name}", fix)
+        if matches:
+            known_columns[name] = matches[0]
+    other_columns = {
+        name: column
+        for column, name in enumerate(names)
+        if name and column not in known_columns.values()
+    }
+    if len(other_columns) + len(known_columns) < sum(map(bool, names)):
+        raise build_line_error(path, line_number, header_text, "each column name only once")
+    return SourceTable(path, text, separator, line_number, len(names), known_columns, other_columns)
 
 
-def _place(names: list[str], name: str, same: Collection[str]) -> list[int]:
-    """Where a column is: under its very name, else under one that reads the same."""
-    alike = [normalize_name(said) for said in names]
+def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) -> _Header:
+    """Try every separator, and return the widest header that has the required column."""
+    candidates: list[_Header] = []
+    for separator in SEPARATORS:
+        rows = islice(iter_csv_rows(path, text, separator), MAX_HEADER_SEARCH_ROWS)
+        try:
+            for line_number, names in rows:
+                if _find_columns(names, needed, synonyms):
+                    candidates.append(_Header(separator, line_number, names))
+                    break
+        except UsageError:  # The wrong separator can make valid quotes look malformed.
+            continue
+    if not candidates:
+        first_line = next((line for line in io.StringIO(text) if line.strip()), "")
+        fix = "Add a first line with the column names."
+        raise build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
+    return max(candidates, key=lambda header: len(header.names))
+
+
+def _find_columns(header: list[str], name: str, synonyms: Collection[str]) -> list[int]:
+    """Return the columns with exactly this name, or else another spelling, or else a synonym."""
+    normalized = [normalize_name(title) for title in header]
     return (
-        [place for place, said in enumerate(names) if said == name]
-        or [place for place, said in enumerate(alike) if said == normalize_name(name)]
-        or [place for place, said in enumerate(alike) if said in same]
+        [column for column, title in enumerate(header) if title == name]
+        or [column for column, title in enumerate(normalized) if title == normalize_name(name)]
+        or [column for column, title in enumerate(normalized) if title in synonyms]
     )

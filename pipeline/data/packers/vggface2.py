@@ -1,17 +1,17 @@
-"""VGGFace2 (Cao et al., FG 2018): 3.3 million faces of 9,131 people, 500 of them for testing."""
+"""Read VGGFace2 (Cao et al., FG 2018): 3.3 million faces of 9,131 people, 500 for testing."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pipeline.data.labels import parse_integer, parse_number
-from pipeline.data.packers import Entry, derive_key
-from pipeline.data.packers.folder import (
+from pipeline.data.number_parsing import parse_integer, parse_number
+from pipeline.data.packers.directories import (
     find_images_below,
     list_subdirectories,
     locate_in_distribution,
     require_directory,
 )
+from pipeline.data.packers.entries import Entry, derive_key
 from pipeline.data.packers.lines import (
     KeyedAnnotations,
     box_from_xywh,
@@ -23,71 +23,90 @@ from pipeline.errors import UsageError
 
 @dataclass(frozen=True, kw_only=True)
 class VggFace2:
-    """`<root>/<split>/n000001/0001_01.jpg` and identity_meta.csv, in `root` or in its folder meta.
+    """The reader for VGGFace2 as it is distributed: `<root>/<split>/n000001/0001_01.jpg`.
 
-    People for training come first, sorted by id, 0 to 8,630 as recognisers of 8,631 people have
-    them; people for testing follow. `boxes`: CSV files, relative to `root`, of lines
-    `n000001/0001_01,x,y,width,height`, such as bb_landmark/loose_bb_test.csv. A first line with
-    names of columns, and extensions of images, may be there or not.
+    The people for training come first, sorted by ID. They get the labels 0 to 8,630, as in models
+    that recognise 8,631 people. The people for testing follow.
+
+    Attributes:
+        root: The directory with the splits, and with identity_meta.csv directly or in `meta`.
+        splits: The split directories to read.
+        boxes: CSV files, relative to `root`, with lines `n000001/0001_01,x,y,width,height`. The
+            header line and the extensions of the images are optional.
     """
 
     root: str
-    splits: list[str] = field(default_factory=lambda: ["train", "test"])  # folders to pack
-    # CSV files such as bb_landmark/loose_bb_train.csv
+    # The split directories to pack.
+    splits: list[str] = field(default_factory=lambda: ["train", "test"])
+    # CSV files with face boxes, such as bb_landmark/loose_bb_train.csv.
     boxes: list[str] = field(default_factory=list)
 
     def entries(self) -> Iterator[Entry]:
-        """Split after split, person after person. Raises UsageError for what is wrong."""
+        """Walk through the directories of the people.
+
+        Yields:
+            An entry for each image, split by split and person by person.
+
+        Raises:
+            UsageError: If an annotation is missing or malformed, or no box matches any image.
+        """
         root = require_directory(self.root)
-        people = self._people(root)
-        index = {person: label for label, person in enumerate(_in_order(people))}
-        boxes = [self._boxes(root / path) for path in self.boxes]
-        boxed = 0
+        people = _read_people(root)
+        label_by_person = {person: label for label, person in enumerate(_sort_people(people))}
+        box_tables = [_read_boxes(root / path) for path in self.boxes]
+        has_matched_box = False
         for split in self.splits:
-            for of_person in list_subdirectories(require_directory(root / split, "source.splits")):
-                name, _, _, gender = people.of(of_person.name, str(of_person))
-                for image in find_images_below(of_person):
-                    key = derive_key(f"{of_person.name}/{image}")
-                    found = next((held[key] for held in boxes if key in held), None)
-                    boxed += found is not None
+            for directory in list_subdirectories(require_directory(root / split, "source.splits")):
+                person = directory.name
+                name, _, _, gender = people.get_values(person, str(directory))
+                for image in find_images_below(directory):
+                    key = derive_key(f"{person}/{image}")
+                    xywh = next((table[key] for table in box_tables if key in table), None)
+                    has_matched_box |= xywh is not None
                     yield Entry.of_file(
-                        of_person / image,
+                        directory / image,
                         key,
-                        label=index[of_person.name],
+                        label=label_by_person[person],
                         split=split,
-                        boxes=() if found is None else (box_from_xywh(*found),),
-                        identity=of_person.name,
+                        boxes=() if xywh is None else (box_from_xywh(*xywh),),
+                        identity=person,
                         attributes={"name": name.replace("_", " "), "gender": gender},
                     )
-        if boxes and not boxed:
-            first = next((key for held in boxes for key in held), "none")
+        if box_tables and not has_matched_box:
+            first_key = next((key for table in box_tables for key in table), "none")
             raise UsageError(
-                f"source.boxes={self.boxes}: no box of an image in {', '.join(self.splits)}; the "
-                f"first image there is {first!r}"
+                f"source.boxes={self.boxes}: No box belongs to an image in "
+                f"{', '.join(self.splits)}. The first listed image is {first_key!r}. Give the box "
+                "files of these splits."
             )
 
     def class_names(self) -> list[str]:
-        """Names of the people."""
-        people = self._people(require_directory(self.root))
-        return [people.rows[person].values[0].replace("_", " ") for person in _in_order(people)]
-
-    def _people(self, root: Path) -> KeyedAnnotations:
-        path = locate_in_distribution(root, "identity_meta.csv", "meta")
-        expected = "<id>, <name>, <number of images>, <1 train, 0 test>, <m or f>"
-        kinds = (str, parse_integer, build_choice_parser("0", "1"), build_choice_parser("m", "f"))
-        return read_keyed_annotations(path, kinds, expected, header=True, comma=True)
-
-    def _boxes(self, path: Path) -> Mapping[str, tuple[float, float, float, float]]:
-        """Boxes by the keys of their images."""
-        if not path.exists():
-            raise UsageError(f"source.boxes: {path} does not exist; give [] for none")
-        expected = "<id>/<image>,<x>,<y>,<width>,<height>"
-        rows = read_keyed_annotations(
-            path, (parse_number,) * 4, expected, header=True, comma=True
-        ).rows
-        return {derive_key(name.replace("\\", "/")): row.values for name, row in rows.items()}
+        """Return the names of the people, in the order of their labels."""
+        people = _read_people(require_directory(self.root))
+        return [people.rows[person].values[0].replace("_", " ") for person in _sort_people(people)]
 
 
-def _in_order(people: KeyedAnnotations) -> list[str]:
-    """Ids of those for training, then of the others."""
-    return sorted(people.rows, key=lambda person: (people.rows[person].values[2] == "0", person))
+def _read_people(root: Path) -> KeyedAnnotations:
+    """Read each person's name, number of images, training flag and gender, by person ID."""
+    path = locate_in_distribution(root, "identity_meta.csv", "meta")
+    expected = "<id>, <name>, <number of images>, <1 train, 0 test>, <m or f>"
+    parsers = (str, parse_integer, build_choice_parser("0", "1"), build_choice_parser("m", "f"))
+    return read_keyed_annotations(path, parsers, expected, header=True, comma=True)
+
+
+def _read_boxes(path: Path) -> Mapping[str, tuple[float, float, float, float]]:
+    """Read the x, y, width and height of each face box, by the key of its image."""
+    if not path.exists():
+        raise UsageError(
+            f"source.boxes: {path} does not exist. Check the path, or set source.boxes=[] to pack "
+            "no boxes."
+        )
+    expected = "<id>/<image>,<x>,<y>,<width>,<height>"
+    table = read_keyed_annotations(path, (parse_number,) * 4, expected, header=True, comma=True)
+    return {derive_key(name.replace("\\", "/")): row.values for name, row in table.rows.items()}
+
+
+def _sort_people(people: KeyedAnnotations) -> list[str]:
+    """Return the sorted IDs of the people for training, followed by the IDs for testing."""
+    is_test = {person: row.values[2] == "0" for person, row in people.rows.items()}
+    return sorted(people.rows, key=lambda person: (is_test[person], person))

@@ -1,0 +1,214 @@
+"""Read byte ranges of local and remote files, and retry while the storage fails."""
+
+import datetime
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import fsspec
+
+from pipeline.data.locations import to_local_path
+from pipeline.data.samples import StorageUnavailableError
+from pipeline.errors import UsageError
+from pipeline.system.error_messages import end_sentence, format_one_line
+from pipeline.system.retry import call_with_retries
+
+Result = TypeVar("Result")
+
+RETRY_DELAYS_S: tuple[float, ...] = (0.5, 1, 2, 4, 8, 15)
+"""The delays between attempts. About 30 seconds outlast a remount, a rename or a busy store."""
+READ_AHEAD_BYTES = 1536
+"""The smallest read. It covers a tar header, the data of a small member and the next header."""
+_LOCAL_STRIDE_BYTES = 1 << 20
+_REMOTE_STRIDE_BYTES = 4 << 20
+_PERMANENT_ERRORS = (ValueError, PermissionError, IsADirectoryError, NotADirectoryError)
+_STAMP_FIELDS = (
+    "ETag",
+    "etag",
+    "md5Hash",
+    "LastModified",
+    "Last-Modified",
+    "last_modified",
+    "mtime",
+    "blob_id",  # This field and the next come from hf://.
+    "xet_hash",
+)
+"""The fields of fsspec's file information that change when the file changes."""
+
+
+def read_range(fs: fsspec.AbstractFileSystem, path: str, start: int, end: int) -> bytes:
+    """Read exactly one byte range of a file, in a single request.
+
+    Args:
+        fs: The file system that holds the file.
+        path: The path of the file in `fs`.
+        start: The offset of the first byte.
+        end: The offset after the last byte.
+
+    Returns:
+        `end - start` bytes.
+
+    Raises:
+        ValueError: If the file is too short, or the server ignores range requests.
+    """
+    if start == end:  # Object stores reject a request for an empty range.
+        return b""
+    # hf:// reads through a file object, which would otherwise fetch 5 MB ahead.
+    options = {"cache_type": "none"} if fs.protocol == "hf" else {}
+    content: Any = fs.cat_file(path, start=start, end=end, **options)
+    if len(content) != end - start:
+        raise ValueError(
+            f"{path}: Requested {end - start} bytes at offset {start}, but got {len(content)}. "
+            "Check that the file is complete and that its server supports range requests."
+        )
+    return content
+
+
+def read_with_retries(action: Callable[[], Result], url: str) -> Result:
+    """Run a read, and repeat it after each of `RETRY_DELAYS_S` while the storage fails.
+
+    Args:
+        action: The function that reads.
+        url: The path or URL that it reads.
+
+    Returns:
+        The result of the first successful call.
+
+    Raises:
+        StorageUnavailableError: If the last attempt fails too, or a retry cannot help.
+        ValueError: At once, if `action` raises it. It concerns the data, not the storage.
+    """
+    # A missing local file may return after a remount, but a missing remote object will not.
+    is_local = to_local_path(url) is not None
+    permanent = _PERMANENT_ERRORS if is_local else (*_PERMANENT_ERRORS, FileNotFoundError)
+    try:
+        return call_with_retries(
+            action,
+            delays_s=RETRY_DELAYS_S,
+            is_transient=lambda error: not isinstance(error, permanent),
+        )
+    except ValueError:
+        raise
+    except Exception as error:  # Each storage client defines its own error types.
+        cause = end_sentence(f"{type(error).__name__}: {format_one_line(error)}")
+        raise StorageUnavailableError(
+            f"{url} cannot be read now: {cause} Check the storage, then run again with "
+            "retry=failed."
+        ) from error
+
+
+@dataclass
+class RangeReader:
+    """A file that is read at arbitrary offsets, with a small read-ahead buffer.
+
+    Attributes:
+        size: The size of the file in bytes.
+        stamp: A text that changes when the file changes, or None if the storage offers none.
+        fetch: Reads the bytes from a start offset up to an end offset.
+        stride: The number of bytes per read that suits a scan through the whole file.
+    """
+
+    size: int
+    stamp: str | None
+    fetch: Callable[[int, int], bytes]
+    stride: int
+    _buffer_offset: int = field(default=0, init=False)
+    _buffer: bytes = field(default=b"", init=False)
+
+    def read(self, offset: int, length: int) -> bytes:
+        """Read bytes, from the buffer if it already holds them.
+
+        Args:
+            offset: The offset of the first byte in the file.
+            length: The number of bytes to read.
+
+        Returns:
+            `length` bytes, or fewer at the end of the file.
+
+        Raises:
+            ValueError: If the file has become shorter than `size`.
+        """
+        length = max(0, min(length, self.size - offset))
+        start = offset - self._buffer_offset
+        if start >= 0 and start + length <= len(self._buffer):
+            return self._buffer[start : start + length]
+        end = min(offset + max(length, READ_AHEAD_BYTES), self.size)
+        self._buffer = self.fetch(offset, end) if end > offset else b""
+        self._buffer_offset = offset
+        if len(self._buffer) < length:
+            raise ValueError(
+                f"Only {len(self._buffer)} of {length} bytes could be read at byte {offset}. "
+                "Check that no other program is changing the file."
+            )
+        return self._buffer[:length]
+
+
+@contextmanager
+def open_range_reader(url: str) -> Iterator[RangeReader]:
+    """Open a local or remote shard for reading byte ranges.
+
+    Args:
+        url: The path or URL of the shard.
+
+    Yields:
+        A reader that is valid inside the `with` block.
+
+    Raises:
+        UsageError: If the shard is not a regular file, or its size is unknown. The errors of the
+            storage itself pass through unchanged.
+    """
+    path = to_local_path(url)
+    if path is None:
+        yield _build_remote_reader(url)
+        return
+    mode = os.stat(path).st_mode
+    if not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):  # Opening a FIFO would block.
+        raise UsageError(f"dataset.shards: {url} is not a regular file. Give the path of a tar.")
+    with open(path, "rb", buffering=0) as file:
+        descriptor = file.fileno()
+        status = os.fstat(descriptor)
+        yield RangeReader(
+            size=status.st_size,
+            stamp=f"{status.st_size}-{status.st_mtime_ns}",
+            fetch=lambda start, end: os.pread(descriptor, end - start, start),
+            stride=_LOCAL_STRIDE_BYTES,
+        )
+
+
+def _build_remote_reader(url: str) -> RangeReader:
+    """Look up the size and stamp of a remote file, and return a reader that retries its reads."""
+    fs, path = fsspec.core.url_to_fs(url)
+    info = fs.info(path)
+    if info.get("type") == "directory":
+        raise IsADirectoryError(errno.EISDIR, "Is a directory")
+    if info.get("size") is None:
+        raise UsageError(
+            f"dataset.shards: The server does not report the size of {url}. Copy the file to a "
+            "local disk."
+        )
+
+    def fetch(start: int, end: int) -> bytes:
+        """Read one byte range, retrying while the storage fails."""
+        return read_with_retries(lambda: read_range(fs, path, start, end), url)
+
+    return RangeReader(info["size"], get_file_stamp(info), fetch, _REMOTE_STRIDE_BYTES)
+
+
+def get_file_stamp(info: Mapping[str, Any]) -> str | None:
+    """Derive a text that changes whenever a file changes.
+
+    Args:
+        info: The file's entry in an fsspec listing.
+
+    Returns:
+        The size together with the file's ETag, checksum or modification time, or None if the
+        listing has none of these.
+    """
+    markers = [info[name] for name in _STAMP_FIELDS if info.get(name)]
+    if not markers and isinstance(info.get("created"), datetime.datetime):
+        markers = [info["created"].isoformat()]
+    return "-".join(map(str, [info["size"], *markers])) if markers else None

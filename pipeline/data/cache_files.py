@@ -1,0 +1,50 @@
+"""Locate the cache directory, and protect cache files with a checksum."""
+
+import hashlib
+import os
+from pathlib import Path
+
+from pipeline.system.files import get_writable_directory
+
+_CHECKSUM_BYTES = 16
+
+
+def get_cache_directory(kind: str = "index") -> Path:
+    """Return the directory for one kind of cache file, without creating it.
+
+    Args:
+        kind: The name of the subdirectory.
+
+    Returns:
+        A subdirectory of `$PIXEL_QUORUM_CACHE` if that is set, otherwise of the user's cache.
+    """
+    if configured := os.environ.get("PIXEL_QUORUM_CACHE"):
+        return Path(configured) / kind
+    user_cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    return Path(get_writable_directory(user_cache)) / "pixel-quorum" / kind
+
+
+def prepend_checksum(content: bytes) -> bytes:
+    """Prefix bytes with their hash, so that `strip_checksum` can detect a damaged file.
+
+    Args:
+        content: The bytes to be cached.
+
+    Returns:
+        The bytes to write to the cache file.
+    """
+    return hashlib.blake2b(content, digest_size=_CHECKSUM_BYTES).digest() + content
+
+
+def strip_checksum(raw: bytes) -> memoryview | None:
+    """Verify and remove the hash that `prepend_checksum` added.
+
+    Args:
+        raw: The content of a cache file.
+
+    Returns:
+        The original bytes, or None if the file is damaged or incomplete.
+    """
+    content = memoryview(raw)[_CHECKSUM_BYTES:]
+    checksum = hashlib.blake2b(content, digest_size=_CHECKSUM_BYTES).digest()
+    return content if checksum == raw[:_CHECKSUM_BYTES] else None

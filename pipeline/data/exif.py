@@ -1,0 +1,53 @@
+"""Read and apply the EXIF tag with which a camera records how an image must be turned."""
+
+from PIL import ExifTags, Image, ImageOps
+
+UPRIGHT = 1
+"""The orientation of an image that needs no turning."""
+TRANSPOSING_ORIENTATIONS = range(5, 9)
+"""The orientations that swap width and height."""
+
+
+def read_orientation(image: Image.Image, encoded: bytes) -> int:
+    """Read the EXIF orientation of an image, if possible without decoding its pixels.
+
+    Args:
+        image: An image that is opened but not yet loaded.
+        encoded: The content of the image's file.
+
+    Returns:
+        The orientation, from 1 to 8. It is `UPRIGHT` if the tag is missing or damaged, and for
+        every TIFF, because Pillow turns a TIFF itself.
+    """
+    if image.format == "TIFF":
+        return UPRIGHT
+    if image.format == "PNG" and not _may_have_exif(image, encoded):
+        return UPRIGHT  # Pillow would decode the whole PNG in search of the tag.
+    try:
+        orientation = image.getexif().get(ExifTags.Base.Orientation, UPRIGHT)
+    except Exception:  # The parser raises errors of every type.
+        return UPRIGHT
+    return orientation if orientation in range(2, 9) else UPRIGHT
+
+
+def _may_have_exif(png: Image.Image, encoded: bytes) -> bool:
+    """Return whether a PNG has any chunk in which an orientation could be stored."""
+    info_keys = " ".join(map(str, png.info))
+    return "exif" in info_keys or "xmp" in info_keys or b"eXIf" in encoded
+
+
+def turn_upright(image: Image.Image) -> Image.Image:
+    """Turn an image according to its EXIF orientation.
+
+    Args:
+        image: A loaded image.
+
+    Returns:
+        The upright image, or `image` itself if it is upright or its tag cannot be read.
+    """
+    try:
+        if image.getexif().get(ExifTags.Base.Orientation, UPRIGHT) == UPRIGHT:
+            return image  # `exif_transpose` would copy it for nothing.
+        return ImageOps.exif_transpose(image)
+    except Exception:  # The parser raises errors of every type.
+        return image

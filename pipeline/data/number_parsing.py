@@ -1,0 +1,122 @@
+"""Parse numbers from annotation files, which may use a point or a comma before the decimals.
+
+Text that could be two different numbers is rejected. An example is `1.234` in a file that may use
+decimal commas.
+"""
+
+import math
+import re
+from collections.abc import Iterable
+
+MISSING_VALUES = frozenset(
+    {"", "-", "--", "?", "-1", "-1.0", "-1,0", "<na>", "#n/a", "n/a", "n.a.", "na", "nan", "null"}
+)
+"""The texts, in lower case, that programs and people write in place of a missing value."""
+_INTEGER = re.compile(r"(-?[0-9]{1,18})(?:[.,]0{0,2}|\.0{4,})?")
+_NUMPY_SCIENTIFIC = re.compile(r"-?[0-9]\.[0-9]{6,}[eE][+-][0-9]{2}")
+"""Matches the scientific notation of `numpy.savetxt`, which keeps every digit of a label."""
+_NUMBER_WITH_ONE_MARK = re.compile(r"[+-]?([0-9]*)([.,])([0-9]*)(?:[eE][+-]?[0-9]+)?")
+_OTHER_MARK = {".": ",", ",": "."}
+
+
+def is_missing_value(text: str) -> bool:
+    """Check whether a table cell is a placeholder for a missing value.
+
+    Args:
+        text: The content of the cell, without surrounding whitespace.
+
+    Returns:
+        True for an empty cell and for texts such as `NaN`, `n/a` and `-1`.
+    """
+    return text.casefold() in MISSING_VALUES
+
+
+def parse_integer(text: str) -> int:
+    """Parse an integer that a program may have written as a float, such as `3.0`.
+
+    Args:
+        text: Decimal digits, with nothing but zeros after a decimal mark.
+
+    Returns:
+        The integer.
+
+    Raises:
+        ValueError: With `text` as its only argument, if it is not an integer. `3.000` and `3,000`
+            are rejected too, because they may mean three thousand.
+    """
+    stripped = text.strip()
+    if match := _INTEGER.fullmatch(stripped):
+        return int(match[1])
+    if _NUMPY_SCIENTIFIC.fullmatch(stripped) and float(stripped).is_integer():
+        return int(float(stripped))
+    raise ValueError(text)
+
+
+def parse_number(text: str, mark: str = ".") -> float:
+    """Parse a finite number that may contain thousands separators.
+
+    Args:
+        text: The number as it is written in the file.
+        mark: The decimal mark, "." or ",". The other character may separate thousands.
+
+    Returns:
+        The number.
+
+    Raises:
+        ValueError: If the text is not a finite number with this decimal mark.
+    """
+    digits = text.strip()
+    thousands = "," if mark == "." else "."
+    if thousands in digits:
+        grouped = rf"[+-]?[0-9]{{1,3}}(\{thousands}[0-9]{{3}})+(\{mark}[0-9]*)?"
+        if not re.fullmatch(grouped, digits):
+            raise ValueError(text)
+        digits = digits.replace(thousands, "")
+    value = float(digits.replace(",", "."))
+    if not math.isfinite(value) or "_" in text:
+        raise ValueError(text)
+    return value
+
+
+def detect_decimal_mark(texts: Iterable[str], *, points: bool) -> str:
+    """Find out whether a file writes a point or a comma before decimals.
+
+    Args:
+        texts: All numbers of the file, as they are written.
+        points: Whether to read `1.234` as a decimal number if no other number settles the
+            question. That is safe in a file whose fields are separated by commas.
+
+    Returns:
+        "." or ",". A file without any decimals gives ".".
+
+    Raises:
+        ValueError: With the offending text as its only argument, if two numbers use different
+            decimal marks or a number could be read in two ways.
+    """
+    file_mark = ""
+    first_ambiguous = ""
+    for text in texts:
+        if "." not in text and "," not in text:
+            continue
+        mark = _infer_decimal_mark(text.strip())
+        if mark is None:
+            first_ambiguous = first_ambiguous or text
+        elif file_mark and mark != file_mark:
+            raise ValueError(text)
+        else:
+            file_mark = mark
+    if not file_mark and first_ambiguous and ("," in first_ambiguous or not points):
+        raise ValueError(first_ambiguous)
+    return file_mark or "."
+
+
+def _infer_decimal_mark(text: str) -> str | None:
+    """Return the decimal mark that a number with a point or comma implies, or None if unclear."""
+    if match := _NUMBER_WITH_ONE_MARK.fullmatch(text):
+        before, mark, after = match.groups()
+        may_be_thousands = len(after) == 3 and 1 <= len(before) <= 3 and not before.startswith("0")
+        return None if may_be_thousands else mark
+    marks = re.findall(r"[.,]", text)
+    last_mark = marks[-1]
+    # A repeated mark, as in 1.234.567, separates thousands.
+    return _OTHER_MARK[last_mark] if marks.count(last_mark) > 1 else last_mark

@@ -1,0 +1,82 @@
+"""Recognise the columns with paths, labels and class names, in lists and in image tables.
+
+All column names here are normalised with `normalize_name`.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from pipeline.data.strings import flatten_whitespace, normalize_name
+from pipeline.errors import UsageError
+
+PATH_COLUMN_NAMES = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
+"""The other accepted names of the column `path`."""
+CLASS_NAME_COLUMN_NAMES = ("classname", "labelname", "labeltext", "categoryname")
+"""The accepted names of the column `class_name`."""
+LABEL_COLUMN_NAMES = (
+    "label",
+    "labels",
+    "cls",
+    "classid",
+    "classindex",
+    "labelid",
+    "class",
+    "classlabel",
+    "classname",
+    "target",
+    "finelabel",
+    "category",
+    "categoryid",
+    "y",
+)
+"""The usual names of a label column, with the likeliest first."""
+MAX_NAMED_CLASSES = 1_000_000
+"""Class names form a list by class index, so a larger label must be an ID rather than an index."""
+
+
+def find_label_column(names: Iterable[str]) -> str | None:
+    """Pick the column that most likely holds the labels.
+
+    Args:
+        names: The names of the candidate columns, as they are written.
+
+    Returns:
+        One of `names`, or None. A column `y` beside a column `x` is a coordinate, not a label.
+    """
+    columns: dict[str, str] = {}
+    for name in names:
+        columns.setdefault(normalize_name(name), name)
+    if "x" in columns:
+        columns.pop("y", None)
+    return next((columns[name] for name in LABEL_COLUMN_NAMES if name in columns), None)
+
+
+def collect_class_names(
+    rows: Iterable[tuple[Any, int | None, str]], build_error: Callable[[Any, str, str], UsageError]
+) -> list[str]:
+    """Build the list of class names from rows that have both a class index and a class name.
+
+    Args:
+        rows: For each row, its location, its class index and its class name. Rows that lack the
+            index or the name are ignored.
+        build_error: Builds an error from a row's location, its value and what was expected.
+
+    Returns:
+        The names by class index. A class that no row names gets its index as its name.
+
+    Raises:
+        UsageError: If a class has two names, or a class index is too large to be an index.
+    """
+    name_by_label: dict[int, str] = {}
+    for location, label, raw_name in rows:
+        if label is None or label < 0 or not raw_name:
+            continue
+        if label >= MAX_NAMED_CLASSES:
+            expected = f"a class index below {MAX_NAMED_CLASSES:,} (IDs need source.labels=names)"
+            raise build_error(location, str(label), expected)
+        name = flatten_whitespace(raw_name)
+        first_name = name_by_label.setdefault(label, name)
+        if first_name != name:
+            raise build_error(location, raw_name, f"{first_name!r} as the name of class {label}")
+    n_classes = max(name_by_label, default=-1) + 1
+    return [name_by_label.get(label, str(label)) for label in range(n_classes)]

@@ -1,0 +1,90 @@
+"""The interface between the reader of a dataset layout and the code that packs or indexes it."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path, PurePosixPath
+from typing import Any, Protocol, Self
+
+Box = tuple[float, float, float, float]
+"""Left, top, right and bottom, in pixels from the upper left corner of the stored image."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Entry:
+    """One image of a collection, with its annotations.
+
+    Attributes:
+        key: The name of the sample. `derive_key` makes it from a path.
+        image: The path of the image file, or the encoded image itself.
+        extension: The image's file extension, in lower case and without the dot.
+        label: The class index, or None if the image has no label.
+        split: The name of the split, or an empty string if the collection has no splits.
+        boxes: The bounding boxes of the objects in the image.
+        identity: The person or object that the image shows.
+        attributes: Named annotations, which are stored under `attributes` in the sample's JSON.
+        details: Further fields for the top level of the sample's JSON.
+        members: The contents of further members by extension, such as `mask.png`.
+        origin: The `file:line` of the annotation that names the image, for error messages.
+        stat: The size and the stamp of the image file, if the reader already knows them.
+    """
+
+    key: str
+    image: str | bytes
+    extension: str
+    label: int | None = None
+    split: str = ""
+    boxes: tuple[Box, ...] = ()
+    identity: str | None = None
+    attributes: Mapping[str, Any] = field(default_factory=dict)
+    details: Mapping[str, Any] = field(default_factory=dict)
+    members: Mapping[str, bytes] = field(default_factory=dict)
+    origin: str = ""
+    stat: tuple[int, str] | None = None
+
+    @classmethod
+    def of_file(cls, path: Path, key: str, **annotations: Any) -> Self:
+        """Build the entry of an image file, taking the extension from its path.
+
+        Args:
+            path: The image file.
+            key: The name of the sample, usually `derive_key` of the path below the dataset's root.
+            **annotations: Other fields of the entry, such as `label` and `split`.
+
+        Returns:
+            The entry. The file is not opened.
+        """
+        return cls(key=key, image=str(path), extension=path.suffix[1:].lower(), **annotations)
+
+
+class Reader(Protocol):
+    """A dataset layout. A reader is a frozen keyword-only dataclass that `conf/source` names."""
+
+    def entries(self) -> Iterator[Entry]:
+        """List the images of the collection.
+
+        Yields:
+            An entry for every image, in an order that depends only on the files.
+
+        Raises:
+            UsageError: If an annotation is malformed. The message names the file, the line and
+                what was expected there.
+        """
+        ...
+
+    def class_names(self) -> list[str]:
+        """Return the class names by index, or an empty list if the images have no classes."""
+        ...
+
+
+def derive_key(path: str | PurePosixPath) -> str:
+    """Derive the key of a sample from the path of its image.
+
+    Args:
+        path: The path below the dataset's root, such as `cats/a.1.jpg`.
+
+    Returns:
+        The path without the extension, such as `cats/a_1`. Other dots in the file name become
+        underscores, because a WebDataset key ends at the first dot.
+    """
+    file = PurePosixPath(path)
+    return str(file.with_name(file.stem.replace(".", "_")))

@@ -1,0 +1,98 @@
+"""Convert every format of image list to CSV, so that one reader decides what the columns mean."""
+
+import csv
+import io
+import json
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+import pyarrow.parquet as pq
+
+from pipeline.data.file_types import IMAGE_EXTENSIONS
+from pipeline.data.labels import format_cell
+from pipeline.data.packers.lines import build_line_error, read_annotation_text, read_numbered_lines
+from pipeline.system.error_messages import translate_errors
+
+LIST_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
+"""The suffixes of text files that list images."""
+_PATH_AND_LABEL = re.compile(
+    rf'"?(?P<path>[^,;|\t]*?\.(?:{"|".join(IMAGE_EXTENSIONS)}))"?(?:[\s,;|]+(?P<label>.*))?', re.I
+)
+
+
+def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
+    """Read a list of images as delimited text with a header.
+
+    Args:
+        path: A CSV, TSV, JSON, JSON lines or Parquet file, or a text file of `<path> <label>`
+            lines. The suffix decides the format.
+        encoding: The encoding to use if a text file does not reveal its own.
+        option: The setting that gives `encoding`, for error messages.
+
+    Returns:
+        The text of a delimited file as it is, or any other format converted to CSV.
+
+    Raises:
+        UsageError: If the file cannot be read, or its JSON does not hold one object per image.
+    """
+    suffix = path.suffix.lower()
+    if suffix == ".parquet":
+        with translate_errors(f"{path} cannot be read", "Check that it is an intact Parquet file."):
+            return _format_as_csv(pq.read_table(path).to_pylist())
+    if suffix in (".jsonl", ".ndjson"):
+        return _format_as_csv(
+            _parse_json(path, line_number, line, dict, "a JSON object")
+            for line_number, line in read_numbered_lines(path)
+        )
+    text = read_annotation_text(path, encoding=encoding, option=option)
+    if suffix == ".json":
+        return _convert_json_list(path, text)
+    if suffix in (".txt", ".lst"):
+        return _convert_path_lines(text)
+    return text
+
+
+def _convert_json_list(path: Path, text: str) -> str:
+    """Convert a JSON list with one object per image to CSV."""
+    expected = "a list with one object per image"
+    records = _parse_json(path, 1, text, list, expected)
+    if not all(isinstance(record, dict) for record in records):
+        raise build_line_error(path, 1, text, expected)
+    return _format_as_csv(records)
+
+
+def _convert_path_lines(text: str) -> str:
+    """Convert lines of a path and an optional label to CSV. Any other text is returned as it is."""
+    matches = [_PATH_AND_LABEL.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
+    if not matches or not all(matches):
+        return text
+    return _format_as_csv(match.groupdict() for match in matches if match)
+
+
+def _parse_json(path: Path, line_number: int, text: str, required_type: type, expected: str) -> Any:
+    """Parse JSON text, and raise an error about its line unless it has the required type."""
+    try:
+        value = json.loads(text)
+    except (ValueError, RecursionError):
+        raise build_line_error(path, line_number, text, "JSON") from None
+    if not isinstance(value, required_type):
+        raise build_line_error(path, line_number, text, expected)
+    return value
+
+
+def _format_as_csv(records: Iterable[Mapping[str, Any]]) -> str:
+    """Write records as CSV with a column for every field. Nested values are written as JSON."""
+    rows = list(records)
+    columns = list(dict.fromkeys(name for row in rows for name in row))
+    text = io.StringIO()
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow(columns)
+    for row in rows:
+        values = (row.get(name) for name in columns)
+        writer.writerow(
+            json.dumps(value, default=str) if isinstance(value, dict | list) else format_cell(value)
+            for value in values
+        )
+    return text.getvalue()

@@ -1,0 +1,223 @@
+"""Write the planned tars with their index files, skipping the tars that are already finished."""
+
+import hashlib
+import io
+import json
+import tarfile
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from pipeline.data.byte_ranges import RangeReader
+from pipeline.data.images import read_image_size
+from pipeline.data.packers.inspection import PlannedSample
+from pipeline.data.packing.manifests import build_manifest
+from pipeline.data.packing.planning import PackingPlan, ShardPlan
+from pipeline.data.shard_listing import CLASS_NAMES_FILE, MANIFEST_FILE
+from pipeline.data.tar_index import (
+    INDEX_SUFFIX,
+    deserialize_index,
+    scan_index_content,
+    serialize_index,
+)
+from pipeline.errors import RunError, UsageError
+from pipeline.storage.files import TEMPORARY_NAME_PATTERN, Storage
+from pipeline.system.error_messages import end_sentence, format_one_line, translate_errors
+from pipeline.system.retry import call_with_retries
+
+_CHECK_PERMISSIONS = "Check the path and its permissions."
+
+
+def pack_shards(
+    plan: PackingPlan,
+    out: Storage,
+    *,
+    source: Mapping[str, Any],
+    workers: int = 4,
+    on_progress: Callable[[int], None] = lambda n_images: None,
+) -> dict[str, Any]:
+    """Write the tars that are missing or outdated, then the class names and the manifest.
+
+    Args:
+        plan: The result of `plan_packing`.
+        out: The directory for the tars.
+        source: The settings of the reader, which are stored in the manifest.
+        workers: The number of threads. Each thread holds one whole tar in memory.
+        on_progress: Called after each tar with the number of images in that tar.
+
+    Returns:
+        The content of the manifest.
+
+    Raises:
+        UsageError: If `out` holds tars that are not in the plan, or an image cannot be read.
+        RunError: If writing fails, or an image changes during packing.
+    """
+    with translate_errors(f"out={out.out} cannot be read", _CHECK_PERMISSIONS):
+        existing_files = set(out.list_names())
+    tar_names = {shard.name for shard in plan.shards}
+    _check_no_foreign_tars(out, existing_files - tar_names)
+    records = {}
+    pool = ThreadPoolExecutor(workers, thread_name_prefix="pack")
+    try:
+        shard_by_future = {
+            pool.submit(_ensure_shard, shard, out, existing_files): shard for shard in plan.shards
+        }
+        for future in as_completed(shard_by_future):
+            shard = shard_by_future[future]
+            records[shard.name] = future.result()
+            on_progress(len(shard.samples))
+    finally:
+        pool.shutdown(cancel_futures=True)
+    manifest = build_manifest(plan, records, source)
+    _write_file(out, CLASS_NAMES_FILE, "".join(f"{name}\n" for name in plan.class_names).encode())
+    manifest_text = json.dumps(manifest, indent=1, ensure_ascii=False)
+    _write_file(out, MANIFEST_FILE, f"{manifest_text}\n".encode())
+    _remove_temporary_files(out, tar_names)
+    return manifest
+
+
+def build_tar(shard: ShardPlan) -> bytes:
+    """Read the images of one planned shard, and assemble its tar in memory.
+
+    WebDataset's own writer is not used, because it imports PyTorch and would order the members
+    differently, so that existing tars would no longer match their plans.
+
+    Args:
+        shard: The planned content of the tar.
+
+    Returns:
+        The bytes of the tar, which depend only on the plan and the images.
+
+    Raises:
+        UsageError: If an image file cannot be read.
+        RunError: If the size of an image has changed since the plan was made.
+    """
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as tar:
+        for sample in shard.samples:
+            entry = sample.entry
+            members = {entry.extension: _read_image_bytes(sample), "cls": sample.cls}
+            members |= {"json": sample.json, **entry.members}
+            for extension, content in members.items():
+                if content is not None:
+                    # The owner, mode and time keep their constant defaults.
+                    info = tarfile.TarInfo(f"{entry.key}.{extension}")
+                    info.size = len(content)
+                    tar.addfile(info, io.BytesIO(content))
+    return buffer.getvalue()
+
+
+def compute_sha256(content: bytes) -> str:
+    """Compute the checksum that the manifest records for a tar.
+
+    Args:
+        content: The bytes of the tar.
+
+    Returns:
+        The SHA-256 hash in hexadecimal, as `sha256sum` prints it.
+    """
+    return hashlib.sha256(content).hexdigest()
+
+
+def _check_no_foreign_tars(out: Storage, unplanned_files: set[str]) -> None:
+    """Refuse to pack beside other tars, which a glob would later mix into the dataset."""
+    foreign = sorted(name for name in unplanned_files if name.endswith(".tar"))
+    if foreign:
+        raise UsageError(
+            f"out={out.out}: {foreign[0]} is not part of this packing ({len(foreign)} such tars in "
+            "total). Remove these tars, or choose another out."
+        )
+
+
+def _ensure_shard(shard: ShardPlan, out: Storage, existing_files: set[str]) -> dict[str, Any]:
+    """Write a tar unless it is already finished, and return its record for the manifest."""
+    return _read_finished_record(shard, out, existing_files) or _write_shard(shard, out)
+
+
+def _read_finished_record(
+    shard: ShardPlan, out: Storage, existing_files: set[str]
+) -> dict[str, Any] | None:
+    """Return the record of an existing tar, or None unless it was made from the same plan."""
+    index_name = shard.name + INDEX_SUFFIX
+    if not {shard.name, index_name} <= existing_files:
+        return None
+    raw: Any = call_with_retries(lambda: out.fs.cat_file(out.path(index_name)))
+    index = deserialize_index(raw)
+    if index is None:
+        return None
+    samples, metadata = index
+    if metadata.get("plan") != shard.digest:
+        return None
+    record = {"samples": samples.num_rows}
+    record |= {
+        key: metadata[key] for key in ("size", "sha256", "plan", "unread") if key in metadata
+    }
+    return record if out.fs.size(out.path(shard.name)) == record["size"] else None
+
+
+def _write_shard(shard: ShardPlan, out: Storage) -> dict[str, Any]:
+    """Build, verify and write a tar and its index file, and return the tar's record."""
+    content = build_tar(shard)
+    reader = RangeReader(len(content), None, lambda start, end: content[start:end], len(content))
+    samples, metadata = scan_index_content(shard.name, reader)
+    if samples.num_rows != len(shard.samples):  # The keys are unique, so no sample may vanish.
+        raise RunError(
+            f"{shard.name}: The tar holds only {samples.num_rows} of {len(shard.samples)} samples. "
+            "Rename any image whose path looks like a hidden or system file, and pack again."
+        )
+    record = {"size": len(content), "sha256": compute_sha256(content), "plan": shard.digest}
+    if unreadable := _list_unreadable_images(shard, content, samples):
+        record["unread"] = unreadable
+    _write_file(out, shard.name, content)
+    # The index is written second, because it is ignored if it is older than its tar.
+    _write_file(out, shard.name + INDEX_SUFFIX, serialize_index((samples, metadata | record)))
+    return {"samples": samples.num_rows} | record
+
+
+def _list_unreadable_images(shard: ShardPlan, content: bytes, index: pa.RecordBatch) -> list[str]:
+    """Check the header of each image in a tar, and return a message for each bad image."""
+    messages = []
+    rows = zip(shard.samples, index["offsets"].to_pylist(), index["sizes"].to_pylist(), strict=True)
+    for sample, offsets, sizes in rows:
+        try:
+            read_image_size(content[offsets[0] : offsets[0] + sizes[0]])  # The image comes first.
+        except ValueError as error:
+            entry = sample.entry
+            name = entry.image if isinstance(entry.image, str) else entry.key
+            messages.append(f"{name}: {error}")
+    return messages
+
+
+def _read_image_bytes(sample: PlannedSample) -> bytes:
+    """Return a sample's encoded image, after checking that it still has the planned size."""
+    image = sample.entry.image
+    if isinstance(image, str):
+        with translate_errors(f"{image} cannot be read", _CHECK_PERMISSIONS):
+            image = Path(image).read_bytes()
+    if len(image) != sample.size:
+        raise RunError(f"{sample.entry.image} changed during packing. Run the same command again.")
+    return image
+
+
+def _write_file(out: Storage, name: str, content: bytes) -> None:
+    """Write one file atomically and with retries, and turn any failure into a RunError."""
+    try:
+        call_with_retries(lambda: out.write(out.path(name), content))
+    except Exception as error:  # Each storage client defines its own error types.
+        raise RunError(
+            f"out={out.out}: {name} cannot be written: {end_sentence(format_one_line(error))} Fix "
+            "the storage and run the same command again. The finished tars are kept."
+        ) from None
+
+
+def _remove_temporary_files(out: Storage, tar_names: set[str]) -> None:
+    """Remove the half-written tars and index files that an interrupted packing left behind."""
+    for name in out.list_names(include_temporary=True):
+        match = TEMPORARY_NAME_PATTERN.fullmatch(name)
+        if match and match[1].removesuffix(INDEX_SUFFIX) in tar_names:
+            with suppress(OSError):
+                out.remove(out.path(name))

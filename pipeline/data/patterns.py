@@ -1,0 +1,125 @@
+"""Expand brace patterns and globs into file names.
+
+A file or directory that exists under exactly the written name is never treated as a pattern, even
+if its name contains braces or brackets.
+"""
+
+import glob
+import os
+import re
+from collections.abc import Iterator
+from itertools import chain, islice
+
+import fsspec
+from braceexpand import UnbalancedBracesError, braceexpand
+
+from pipeline.data.locations import to_local_path, translate_storage_errors
+from pipeline.errors import UsageError
+
+MAX_SHARDS_PER_PATTERN = 1_000_000
+"""A brace pattern that expands to more shards than this is taken to be a typing mistake."""
+_ARCHIVE_PROTOCOLS = ("zip://", "tar://", "libarchive://")
+
+
+def expand_braces(pattern: str) -> list[str]:
+    """Expand a WebDataset shard pattern, without expanding wildcards.
+
+    Args:
+        pattern: A path or URL that may contain `{a,b}`, `{000..127}`, or `::` between tars. In
+            fsspec's URLs for a file inside an archive (`zip://...::...`), `::` does not separate.
+
+    Returns:
+        The paths or URLs, in the order of the pattern.
+
+    Raises:
+        UsageError: If the pattern is a `pipe:` command or exceeds `MAX_SHARDS_PER_PATTERN`.
+    """
+    if _exists_locally(pattern):
+        return [pattern]
+    is_in_archive = pattern.startswith(_ARCHIVE_PROTOCOLS)
+    parts = [pattern] if is_in_archive else re.split(r"(?<=\.tar)::", pattern)
+    parts = [re.sub("^file:(?!//)", "", part) for part in parts]
+    for part in parts:
+        if part.startswith("pipe:"):
+            raise UsageError(
+                f"dataset.shards: {part} is a command, and commands are never run. Give the URL "
+                "of the tar itself, such as s3://bucket/000.tar."
+            )
+    try:
+        expanded = chain.from_iterable(map(_expand_after_existing_prefix, parts))
+        urls = list(islice(expanded, MAX_SHARDS_PER_PATTERN + 1))
+    except UnbalancedBracesError:  # A lone brace belongs to the name of a directory.
+        return parts
+    if len(urls) > MAX_SHARDS_PER_PATTERN:
+        raise UsageError(
+            f"dataset.shards: {pattern} expands to more than {MAX_SHARDS_PER_PATTERN:,} shards. "
+            "Check the range in the braces."
+        )
+    return urls
+
+
+def expand_glob(path: str) -> list[str]:
+    """List the shard files that match a glob.
+
+    Args:
+        path: A local path or URL, with or without wildcards.
+
+    Returns:
+        The matching paths or URLs, sorted. A path without wildcards is returned unchecked.
+
+    Raises:
+        UsageError: If nothing matches, or the storage cannot be listed.
+    """
+    if not is_glob_pattern(path):
+        return [path]
+    with translate_storage_errors("dataset.shards", path):
+        local_path = to_local_path(path)  # This also resolves "..".
+        url = path if local_path is None else escape_existing_prefix(local_path)
+        fs, pattern = fsspec.core.url_to_fs(url)
+        matches = sorted(str(name) for name in fs.glob(pattern))
+    if not matches:
+        raise UsageError(f"dataset.shards: No file matches {path}. Check the path.")
+    return matches if "file" in fs.protocol else [fs.unstrip_protocol(name) for name in matches]
+
+
+def is_glob_pattern(path: str) -> bool:
+    """Check whether a path must be expanded as a glob.
+
+    Args:
+        path: A local path or URL.
+
+    Returns:
+        True if the path contains wildcards and no local file has exactly this name.
+    """
+    return glob.has_magic(path) and not _exists_locally(path)
+
+
+def escape_existing_prefix(pattern: str) -> str:
+    """Escape the wildcard characters in the leading directories of a glob that really exist.
+
+    Args:
+        pattern: A local glob, such as `/data/run[1]/*.tar`.
+
+    Returns:
+        A glob in which an existing directory such as `run[1]` matches only itself.
+    """
+    end = _find_existing_prefix_end(pattern)
+    return glob.escape(pattern[:end]) + pattern[end:]
+
+
+def _expand_after_existing_prefix(pattern: str) -> Iterator[str]:
+    """Expand the braces of a pattern, except braces in the names of existing directories."""
+    end = _find_existing_prefix_end(pattern)
+    return (pattern[:end] + rest for rest in braceexpand(pattern[end:]))
+
+
+def _find_existing_prefix_end(pattern: str) -> int:
+    """Return the length of the longest prefix of a pattern that is an existing local directory."""
+    slashes = (match.start() for match in re.finditer("/", pattern))
+    ends = (end for end in slashes if os.path.isdir(os.path.expanduser(pattern[:end])))
+    return max(ends, default=0)
+
+
+def _exists_locally(path: str) -> bool:
+    """Return whether a local file, directory or link has exactly this name."""
+    return os.path.lexists(to_local_path(path) or "")

@@ -1,0 +1,50 @@
+"""Locate the explained phrase in the reply of a vision-language model."""
+
+import re
+
+PHRASE_SEPARATOR = " \u2026 "
+"""The text that joins separate pieces of a reply which are explained together."""
+
+
+def find_phrase_span(reply: str, phrase: str) -> tuple[int, int] | None:
+    """Find where a phrase occurs in a reply, ignoring differences in whitespace.
+
+    A match of whole words is preferred to a match inside a word. Within each of these, a match in
+    the same case is preferred. Other cases count because models start a reply with a capital.
+
+    Args:
+        reply: The text to search.
+        phrase: The words to find.
+
+    Returns:
+        The index of the first character of the best match and the index after its last character,
+        or None if the phrase is empty or does not occur.
+    """
+    phrase_pattern = r"\s+".join(map(re.escape, phrase.split()))
+    if not phrase_pattern:
+        return None
+    for pattern in (rf"(?<!\w){phrase_pattern}(?!\w)", phrase_pattern):
+        for flags in (re.NOFLAG, re.IGNORECASE):
+            if match := re.search(pattern, reply, flags):
+                return match.span()
+    return None
+
+
+def split_at_phrase(reply: str, phrase: str) -> list[str]:
+    """Split a reply so that the explained phrase can be highlighted.
+
+    Args:
+        reply: The model's whole reply.
+        phrase: The explained words, or several pieces in order, joined by `PHRASE_SEPARATOR`.
+
+    Returns:
+        Segments that together make up the reply. The segments at odd indices are explained.
+    """
+    pieces = [phrase] if find_phrase_span(reply, phrase) else phrase.split(PHRASE_SEPARATOR)
+    segments = []
+    rest = reply
+    for piece in pieces:
+        start, end = find_phrase_span(rest, piece) or (0, 0)
+        segments += [rest[:start], rest[start:end]]
+        rest = rest[end:]
+    return [*segments, rest]

@@ -1,0 +1,71 @@
+"""The two states of a sample: located in its shard, and read into memory."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+
+class StorageUnavailableError(OSError):
+    """The storage keeps failing, so a sample cannot be read now. The sample may be intact."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SampleRef:
+    """The location of a sample whose bytes have not been read yet.
+
+    Attributes:
+        shard: The name of the sample's shard in result rows.
+        url: The path or URL of the shard.
+        key: The name of the sample within its shard.
+        members: The location of each member, by extension. See `members.MemberLocation`.
+        error: The reason why the sample cannot be read, if indexing has already found a reason.
+    """
+
+    shard: str
+    url: str
+    key: str
+    members: dict[str, Any] = field(default_factory=dict)
+    error: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sample:
+    """The encoded bytes of one image, with its label and the settings for decoding it.
+
+    Attributes:
+        shard: The name of the sample's shard in result rows.
+        key: The name of the sample within its shard.
+        encoded: The content of the image file.
+        label: The class index, or None if the sample has no label.
+        content: A hash of 16 hexadecimal digits that changes with the image, the label and
+            `members`. It is empty for a sample that does not come from a shard.
+        members: The bytes of the additional members that the caller requested, by extension.
+        exif: Whether to turn the image upright according to its EXIF tag. None turns the image
+            together with its boxes and label maps. True turns only the image, because the
+            annotations were made for the upright image. False turns nothing.
+        window: The level and width of the value range that is mapped from black to white. None
+            uses the full range of the file's data type.
+        same_name_labels: Other classes with the same name as `label`. ImageNet, for example, has
+            two classes called "crane".
+    """
+
+    shard: str
+    key: str
+    encoded: bytes
+    label: int | None
+    content: str = ""
+    members: Mapping[str, bytes] = field(default_factory=dict)
+    exif: bool | None = False
+    window: Sequence[float] | None = None
+    same_name_labels: tuple[int, ...] = ()
+
+    def resolve_label(self, prediction: int) -> int | None:
+        """Return the label to report, accepting any class with the label's name as correct.
+
+        Args:
+            prediction: The class that the model predicts for this image.
+
+        Returns:
+            `prediction` if it is one of `same_name_labels`, otherwise `label`.
+        """
+        return prediction if prediction in self.same_name_labels else self.label

@@ -1,0 +1,62 @@
+"""Clean up names and table fields that different programs write in different ways."""
+
+import re
+import unicodedata
+
+FIELD_PADDING = " \t,;|"
+"""The characters that a spreadsheet may leave at either end of a line."""
+
+
+def compose_accents(text: str) -> str:
+    """Join each letter and its accent into one character, as every system but macOS does.
+
+    Args:
+        text: Any text, such as a file name.
+
+    Returns:
+        The text in Unicode normal form NFC.
+    """
+    return text if text.isascii() else unicodedata.normalize("NFC", text)
+
+
+def strip_quotes(field: str) -> str:
+    """Remove surrounding whitespace and one pair of CSV quotes from a field.
+
+    This is needed even after a CSV parser, because a spreadsheet that took the quotes for text has
+    quoted the field a second time.
+
+    Args:
+        field: The text of one field.
+
+    Returns:
+        The content of the field, with doubled quotes inside a quoted field made single.
+    """
+    field = field.strip()
+    is_quoted = len(field) > 1 and field[0] == field[-1] == '"'
+    if is_quoted and '"' not in field[1:-1].replace('""', ""):
+        return field[1:-1].replace('""', '"').strip()
+    return field
+
+
+def normalize_name(text: str) -> str:
+    """Reduce a name to the part that its different spellings have in common.
+
+    Args:
+        text: A column name or a class name, such as `Class_Name`.
+
+    Returns:
+        Only the letters and digits, in lower case, such as `classname`.
+    """
+    return re.sub(r"[\W_]+", "", text.casefold())
+
+
+def flatten_whitespace(name: str) -> str:
+    """Replace line breaks, tabs and no-break spaces in a name with ordinary spaces.
+
+    Args:
+        name: A class name from an annotation file.
+
+    Returns:
+        A name that fits on one line and equals the name that a user would type.
+    """
+    return re.sub(r"[^\S ]+", " ", name)
