@@ -57,7 +57,7 @@ class StoredRows:
             UsageError: If the run has no rows.
         """
         kind = run.kind
-        wanted = (*IMAGE_COLUMNS, *kind.identity, "status", *LABEL_COLUMNS, *RESULT_COLUMNS)
+        wanted = (*IMAGE_COLUMNS, *kind.identity_columns, "status", *LABEL_COLUMNS, *RESULT_COLUMNS)
         columns = [name for name in dict.fromkeys(wanted) if name in kind.schema.names]
         tables = dict(run.map_part_tables(columns, _encode_strings))
         if not tables:
@@ -65,7 +65,7 @@ class StoredRows:
                 f"out={run.out}: This directory has no {kind.folder}. Run `{kind.job}` first."
             )
         all_rows = pa.concat_tables(list(tables.values())).unify_dictionaries()
-        is_preferred = parts.mark_preferred_rows(all_rows, kind.identity)
+        is_preferred = parts.mark_preferred_rows(all_rows, kind.identity_columns)
         if n_duplicates := int((~is_preferred).sum()):
             logger.warning(
                 "out=%s: %d rows occur twice. Each of them is counted once.", run.out, n_duplicates
@@ -190,7 +190,9 @@ class StoredRows:
             if image in number_by_name
         }
         is_wanted = pa.array(np.isin(self.image_N, list(position_by_number)))
-        identity_columns = [self.rows[name].filter(is_wanted).to_pylist() for name in kind.identity]
+        identity_columns = [
+            self.rows[name].filter(is_wanted).to_pylist() for name in kind.identity_columns
+        ]
         wanted_identities = set(zip(*identity_columns, strict=True))
 
         positions_and_rows = []
@@ -200,11 +202,11 @@ class StoredRows:
                 position = position_by_number[number]
                 _, shard, key = images[position]
                 for row in self.run.read_rows(part_name, shard=shard, key=key):
-                    if tuple(row[name] for name in kind.identity) in wanted_identities:
+                    if tuple(row[name] for name in kind.identity_columns) in wanted_identities:
                         positions_and_rows.append((position, row))
         rows = [row for _, row in sorted(positions_and_rows, key=itemgetter(0))]
         table = pa.Table.from_pylist(rows, schema=kind.schema)
-        return parts.drop_duplicate_rows(table, kind.identity)
+        return parts.drop_duplicate_rows(table, kind.identity_columns)
 
     def _read_file_batches(self, columns: Sequence[str]) -> Iterator[tuple[np.ndarray, pa.Table]]:
         """Yield the indexed rows of each batch of each file. Files without any are not opened."""

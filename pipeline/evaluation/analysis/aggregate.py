@@ -394,7 +394,8 @@ class GroupSummarizer:
             counts[subset] = self._count_images(groups, [correctness])
             if subset_curves := self._compute_curves(groups, [correctness]):
                 subsets[subset] = subset_curves
-        empty_curves = dict.fromkeys(CURVE_COLUMNS, Band.build_empty(self.options.grid))
+        empty_band = Band.build_empty(self.options.grid)
+        empty_curves: dict[str, Band] = dict.fromkeys(CURVE_COLUMNS, empty_band)
         return GroupSummary(
             summary=summary,
             name=name,
