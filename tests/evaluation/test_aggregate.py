@@ -1,3 +1,5 @@
+"""Aggregation of stored curves: interpolation, highest confidence, subsets and the files it writes."""
+
 import duckdb
 import numpy as np
 import pyarrow as pa

@@ -1,4 +1,4 @@
-"""What the report says of answers that are no classes, and what changes them."""
+"""The report and the table of changes for answers that are not classes, such as boxes and words."""
 
 import base64
 import io

@@ -1,4 +1,4 @@
-"""The verdict: who wins, by how much, how sure, and who cannot be told apart."""
+"""The statement of the best method: its lead, its certainty, and the methods that tie with it."""
 
 import numpy as np
 import pytest

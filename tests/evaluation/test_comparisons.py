@@ -1,4 +1,4 @@
-"""A run's methods against each other: differences, standings, pooled seeds, agreement, files."""
+"""Comparisons between the methods of a run: differences, standings, pooled seeds and agreement."""
 
 import json
 
@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 from jobs import aggregate as job
-from pipeline import statistics, studies
+from pipeline import studies
 from pipeline.errors import UsageError
 from pipeline.evaluation.analysis.curve_sums import RaggedCurves
 from pipeline.evaluation.rows import CURVES
@@ -279,7 +279,7 @@ def test_a_search_on_some_images_is_extended_by_a_cheap_one_on_all(tmp_path):
     assert shown in found.terminal_text and "of all images" in found.terminal_text
     given = job.main.settings([f"out={run.out}", "cheap=fast"])
     with pytest.raises(UsageError, match="cheap and exact"):
-        statistics.check(given)
+        studies.summarize_run(given)
 
 
 def test_normalised_areas_lie_between_the_image_s_own_ends(tmp_path):

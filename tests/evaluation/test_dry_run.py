@@ -1,4 +1,4 @@
-"""Settings that cannot work for any image are refused before the first one."""
+"""The dry run rejects settings that would fail on every image, before the first image is read."""
 
 from dataclasses import replace
 

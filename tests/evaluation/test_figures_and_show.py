@@ -1,4 +1,4 @@
-"""jobs.figures draws mean curves for a paper, jobs.show one image's orders."""
+"""`jobs.figures` draws mean curves for a paper, and `jobs.show` draws the orders of one image."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""What the gallery draws of an order, a map, a region, and how often."""
+"""The gallery's tiles: the heatmaps and regions of an order, and which tiles include them."""
 
 import numpy as np
 import pytest

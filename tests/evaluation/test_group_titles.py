@@ -1,4 +1,4 @@
-"""Groups keep names of their own wherever they are shown: terminal, figures, tables, tiles."""
+"""Each group of rows has a distinct title in the terminal, the figures, the tables and the tiles."""
 
 import itertools
 import re
@@ -9,10 +9,11 @@ from PIL import Image
 
 from jobs import aggregate as job
 from pipeline import studies
+from pipeline.components.options import read_options
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.report import GroupName, Section, figures, page
-from pipeline.statistics import check, count_images, group_rows
+from pipeline.statistics import count_images, group_rows
 from pipeline.storage import RunDir
 from pipeline.studies.titles import build_group_names
 from pipeline.undesirable.rows import MASKS
@@ -228,7 +229,12 @@ def test_every_folder_of_studies_is_found_and_nothing_there_is_an_error(tmp_path
 )
 def test_settings_out_of_range_are_named(given):
     with pytest.raises(UsageError, match=given.partition("=")[0]):
-        check(job.main.settings(["out=x", given]))
+        read_options(studies.AggregationOptions, job.main.settings(["out=x", given]))
+
+
+def test_the_options_have_the_defaults_of_the_command():
+    of_command = read_options(studies.AggregationOptions, job.main.settings(["out=x"]))
+    assert of_command == studies.AggregationOptions(plugins=[])
 
 
 def mask(key: str, fingerprint: str, method: str = "f_tc", **more) -> dict:

@@ -1,4 +1,4 @@
-"""Tables as papers print them, and the forms that tables are written in."""
+"""Tables in the layout of a paper, and the file formats in which tables are written."""
 
 import csv
 import io

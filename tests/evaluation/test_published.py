@@ -1,4 +1,4 @@
-"""Numbers of a paper stand beside ours, and never decide what a row is."""
+"""Published numbers are shown beside our results, and never affect a fingerprint."""
 
 import csv
 

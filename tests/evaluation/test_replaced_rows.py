@@ -1,4 +1,4 @@
-"""Rows whose address has changed though their settings have not: those of today replace them."""
+"""If the same settings now give another fingerprint, the new rows replace the old rows."""
 
 from pathlib import Path
 

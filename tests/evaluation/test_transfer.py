@@ -1,4 +1,4 @@
-"""Orders of one model judged on another: no search, the class of the order, addresses of both."""
+"""Scoring one model's orders on another: no search runs, and each order keeps its target."""
 
 import io
 import json

@@ -1,4 +1,4 @@
-"""Sparseness and entropy of scores, by the papers' formulas; orders without scores are refused."""
+"""Sparseness and entropy follow the papers' formulas, and orders without scores are rejected."""
 
 from dataclasses import replace
 

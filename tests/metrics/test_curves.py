@@ -1,3 +1,5 @@
+"""The points, fractions, flip and AUC of insertion and deletion curves."""
+
 import numpy as np
 import torch
 

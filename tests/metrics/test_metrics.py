@@ -1,4 +1,4 @@
-"""What judges measure, on curves, games and boxes whose answer is known."""
+"""Each metric gives the known result on constructed curves, games and boxes."""
 
 import json
 from dataclasses import replace

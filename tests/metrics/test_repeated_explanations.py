@@ -1,4 +1,4 @@
-"""Judges of explanations: stored orders do, and methods are asked under their own masking."""
+"""Metrics that explain an image again work with stored orders and use the method's own masking."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Sensitivity and relative stability: a method whose change is known, and captum's as an oracle."""
+"""The stability metrics agree with a method whose change is known, and with Captum."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""Equally good methods are called better in one of twenty data sets, wherever that is said."""
+"""Every comparison calls equally good methods different in at most about one of twenty datasets."""
 
 import numpy as np
 import pytest

@@ -1,10 +1,10 @@
-"""Confidence sequences under continuous peeking, and what they decide."""
+"""Confidence sequences stay valid when checked after every image, and give the right decisions."""
 
 import numpy as np
 import pytest
 
 from pipeline.errors import UsageError
-from pipeline.statistics import decision
+from pipeline.statistics import confidence_sequence
 from pipeline.statistics.decision import decide_from_gains, shuffle_images
 
 ALPHA = 0.05
@@ -22,8 +22,8 @@ def peeked(runs: int, total: int, rng) -> float:
             lambda: (rng.random(total) < 0.03) * rng.random(total),
         ][kind]()
         x_n, mean = x_n.clip(0, 1), float(x_n.clip(0, 1).mean())
-        low = decision.find_refutation_time(x_n, total, mean, ALPHA)
-        high = decision.find_refutation_time(1 - x_n, total, 1 - mean, ALPHA)
+        low = confidence_sequence.find_refutation_time(x_n, total, mean, ALPHA)
+        high = confidence_sequence.find_refutation_time(1 - x_n, total, 1 - mean, ALPHA)
         wrong += low is not None or high is not None
     return wrong / runs
 
@@ -51,7 +51,9 @@ def stops(effect: float, spread: float, runs: int, total: int = 5000) -> float:
     for _ in range(runs):
         gain_n = rng.normal(effect, spread, total).clip(-1, 1)
         some_n = (1 + gain_n[: int(6 * fixed(effect, spread, total)) + 100]) / 2
-        found.append(decision.find_refutation_time(some_n, total, 0.5, ALPHA) or len(some_n))
+        found.append(
+            confidence_sequence.find_refutation_time(some_n, total, 0.5, ALPHA) or len(some_n)
+        )
     return float(np.median(found)) / fixed(effect, spread, total)
 
 
@@ -65,7 +67,7 @@ def test_bounds_close_on_the_truth_and_are_exact_at_the_end():
     gain_n = np.random.default_rng(3).uniform(-0.2, 0.4, 200)
     widths = []
     for n in (0, 10, 50, 150, 200):
-        low, high = decision.compute_confidence_sequence(gain_n[:n], 200)
+        low, high = confidence_sequence.compute_confidence_sequence(gain_n[:n], 200)
         assert low <= gain_n.mean() + 1e-6 and gain_n.mean() - 1e-6 <= high
         widths.append(high - low)
     assert widths == sorted(widths, reverse=True) and widths[0] == 2
@@ -74,9 +76,9 @@ def test_bounds_close_on_the_truth_and_are_exact_at_the_end():
 
 def test_blocks_of_values_are_one_sequence(monkeypatch):
     x_n = np.random.default_rng(4).beta(3, 2, 500)
-    whole = decision.find_refutation_time(x_n, 1000, 0.5, ALPHA)
-    monkeypatch.setattr(decision, "BLOCK_SIZE", 7)
-    assert decision.find_refutation_time(x_n, 1000, 0.5, ALPHA) == whole is not None
+    whole = confidence_sequence.find_refutation_time(x_n, 1000, 0.5, ALPHA)
+    monkeypatch.setattr(confidence_sequence, "BLOCK_SIZE", 7)
+    assert confidence_sequence.find_refutation_time(x_n, 1000, 0.5, ALPHA) == whole is not None
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Intervals that hold what they say, tests held against oracles; simulations of known truths."""
+"""Intervals have their stated coverage in simulations, and tests agree with reference libraries."""
 
 import itertools
 
@@ -79,7 +79,9 @@ def test_sums_are_the_same_in_any_order_and_batches():
         parts.append(bootstrap.BootstrapSums.build_empty(40, 3))
         parts[-1].add(values_nK[some], bootstrap.draw_unit_weights(unit_n[some], 40, seed=1))
     added = parts[0] + parts[1] + parts[2]
-    np.testing.assert_allclose(added.compute_resampled_means(), whole.compute_resampled_means(), rtol=1e-12)
+    np.testing.assert_allclose(
+        added.compute_resampled_means(), whole.compute_resampled_means(), rtol=1e-12
+    )
     np.testing.assert_allclose(whole.compute_mean(), values_nK.mean(0))
     assert not np.allclose(
         bootstrap.draw_unit_weights(unit_n, 40, seed=2),

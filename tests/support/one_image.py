@@ -1,4 +1,4 @@
-"""Rows of one made-up image in process: no Ray, no files."""
+"""Compute the rows of one synthetic image in this process, without Ray and without files."""
 
 from types import SimpleNamespace
 
@@ -20,13 +20,14 @@ CONTROL = {"random": Random()}
 
 
 def sample(label: int | None = 3, key: str = "k") -> Sample:
+    """Return a sample with a smooth random image, which is the same in every call."""
     pixels_HWC = np.random.default_rng(0).integers(0, 256, (10, 10, 3), dtype=np.uint8)
     image = Image.fromarray(pixels_HWC).resize((160, 160), Image.Resampling.BICUBIC)
     return Sample(shard="s", key=key, encoded=encode(image, "PNG"), label=label)
 
 
 def work(model, **changes) -> CurvesWork:
-    """Rows of a toy data set, whose references are its samples."""
+    """Build a `CurvesWork` with any fields changed. Its dataset takes samples as references."""
     settings = {
         "players": PatchGrid(grid=2),
         "masking": Zero(),
@@ -34,21 +35,21 @@ def work(model, **changes) -> CurvesWork:
         "judge": Regions(),
         "methods": SEARCHES | CONTROL,
     } | changes
-    prints = {name: name for name in settings["methods"]}
+    fingerprints = {name: name for name in settings["methods"]}
     return CurvesWork(
         data=SimpleNamespace(name="toy", exif=False, read=lambda sample, *_: sample),  # type: ignore
         model=model,
         names={},
-        fingerprints=prints,
-        order_fingerprints=prints,
+        fingerprints=fingerprints,
+        order_fingerprints=fingerprints,
         **settings,
     )
 
 
 def rows_of(work: CurvesWork, sample: Sample, known=None) -> tuple[dict, int]:
-    """One image's rows by method and objective, and the forwards that they took."""
+    """Return one image's rows by (method, objective), and the number of forward passes used."""
     known = known or {}
     engine = Engine(work.model)
-    ready = work.prepare_image(sample, work.expected_rows, known)  # type: ignore[arg-type]
-    (rows,) = engine.run([work.compute_rows(ready, work.expected_rows, known)], in_flight=1)
+    image = work.prepare_image(sample, work.expected_rows, known)  # type: ignore[arg-type]
+    (rows,) = engine.run([work.compute_rows(image, work.expected_rows, known)], in_flight=1)
     return {(row["method"], row["objective"]): row for row in rows}, engine.counters.forwards

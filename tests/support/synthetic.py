@@ -1,4 +1,4 @@
-"""Rows made up for tests of what becomes of rows; no model, no Ray."""
+"""Synthetic rows and run directories, for testing aggregation and reports without a model."""
 
 import numpy as np
 
@@ -17,7 +17,7 @@ PREPROCESSING = {
 
 
 def curve(key: str, fingerprint: str, method: str = "moxi", seed: int = 0, **more) -> dict:
-    """A row of one image: an order of four players and its insertion curve."""
+    """Return a row with a random order of four players and a rising insertion curve."""
     rng = np.random.default_rng([seed, *key.encode()])
     probability = np.sort(rng.random(5))
     return {
@@ -49,7 +49,7 @@ def curve(key: str, fingerprint: str, method: str = "moxi", seed: int = 0, **mor
 
 
 def made(fingerprint: str, method: str = "moxi", **config) -> dict:
-    """Provenance of one fingerprint."""
+    """Return the Parquet metadata for one method's fingerprint, with any settings replaced."""
     return {
         "fingerprints": {method: fingerprint},
         "weights_hash": "aae49dd47f24bcb0",
@@ -70,7 +70,7 @@ def made(fingerprint: str, method: str = "moxi", **config) -> dict:
 
 
 def seal(out, *parts: tuple[list[dict], dict], kind: RowKind = CURVES) -> RunDir:
-    """A run directory of these parts."""
+    """Write a run directory with one Parquet file for each pair of rows and metadata."""
     run = RunDir(str(out), kind)
     for rows, metadata in parts:
         writer = Writer(run, register_writer(run), metadata)
