@@ -1,3 +1,5 @@
+"""The engine: batching must not change results, and failures must stay with their task."""
+
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -6,7 +8,7 @@ import torch
 from torch.utils.flop_counter import FlopCounterMode
 
 from pipeline.engine import Engine, ObjectRows, PerRowProgram, Request
-from pipeline.engine.device import TokenBudget
+from pipeline.engine.budget import TokenBudget
 from pipeline.game.session import CoalitionProgram, CoalitionRows, ReadoutSpec, compute_readout
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
@@ -179,7 +181,7 @@ def test_who_asks_for_no_rows_is_told_and_no_other(tiny_model):
     tasks = [squares_of(Squares(), [2]), nothing()]
     assert set(map(str, Engine(tiny_model).run(tasks, in_flight=2))) == {
         "[4]",
-        "a request without rows",
+        "The request has no rows. A task must request at least one row.",
     }
 
 
@@ -246,7 +248,7 @@ def test_a_program_that_fails_fails_only_who_asked_and_tells_them_once(tiny_mode
         return (yield from squares_of(good, rows))  # a task goes on
 
     engine = Engine(tiny_model, tokens_per_batch=400)  # a request is several batches
-    engine._depth = depth
+    engine._max_launched = depth
     tasks = [guarded([1, 2, 3, 4, 5, 6]), squares_of(good, [7]), guarded([8, 9])]
     found = list(engine.run(tasks, in_flight=3))
     assert sorted(found) == [[1, 4, 9, 16, 25, 36], [49], [64, 81]]

@@ -1,7 +1,7 @@
-"""The path to a GPU, on a card that is not there: no tensor of the host in an operation of the
-device, and no hidden wait, whatever the masking, method, judge and kind of model.
+"""Check the GPU code path on a fake GPU, for every masking, method, metric and kind of model.
 
-On a card these would be slow or fail; a CPU shows neither. `test_gpu` is for machines with one.
+No host tensor may enter an operation on the device, and the host must never wait for the device. On
+a real GPU these faults fail or are slow, but a CPU hides them. `test_gpu` uses a real GPU.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,4 @@
-"""On a GPU: `pytest -m gpu`. Needs torch, timm, numpy and pytest only."""
+"""Tests on a real GPU: run `pytest -m gpu`. They need only torch, timm, numpy and pytest."""
 
 import pytest
 import torch

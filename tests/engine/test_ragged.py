@@ -1,4 +1,4 @@
-"""Images with different numbers of players in one engine: full batches, no padding, equal rows."""
+"""Images with different numbers of players share full batches, unpadded and with equal rows."""
 
 from dataclasses import dataclass
 

@@ -1,7 +1,8 @@
-"""A GPU that is not there: shapes and devices are those of a card, nothing is computed.
+"""A fake GPU: tensors have real shapes and devices, but nothing is computed.
 
-Two faults that a CPU hides show on it: a tensor of the host in an operation of the device, and a
-hidden wait, where the host asks the device for a value (`.item()`, `.cpu()`, a host's index).
+It reveals two faults that a CPU hides. One is a host tensor in an operation on the device. The
+other is a hidden wait, where the host needs a value from the device (`.item()`, `.cpu()`, a host
+index).
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,40 +20,40 @@ from torch.utils.backend_registration import _setup_privateuseone_for_python_bac
 
 from pipeline.models import Model
 
-_setup_privateuseone_for_python_backend("card")  # autograd asks CUDA for a driver
-torch.card.device_count = lambda: 0  # type: ignore[attr-defined] # others are not to find it
+_setup_privateuseone_for_python_backend("card")  # With CUDA, autograd would look for a driver.
+torch.card.device_count = lambda: 0  # type: ignore[attr-defined] # Other code must not find it.
 torch.card.is_available = lambda: False  # type: ignore[attr-defined]
 CARD = torch.device("card", 0)
 READS = (Tensor.cpu, Tensor.item, Tensor.tolist, Tensor.numpy, Tensor.__bool__, Tensor.__float__)
 INDEXES = (Tensor.__getitem__, Tensor.__setitem__, Tensor.index_select, torch.index_select)
 
 
-REAL = torch.Generator
+REAL_GENERATOR = torch.Generator
 
 
-class Dice(torch.Generator):
-    """A generator of the device."""
+class CardGenerator(torch.Generator):
+    """A random number generator on the fake device."""
 
     device = CARD
 
 
 class HiddenWaitError(AssertionError):
-    """The host waits for all that runs on the device."""
+    """An operation would make the host wait for all queued work on the device."""
 
 
-def on_card(one: Any) -> bool:
-    """Whether it is a tensor of the card."""
-    return isinstance(one, FakeTensor) and one.device.type == "card"
+def on_card(value: Any) -> bool:
+    """Return whether a value is a tensor on the fake device."""
+    return isinstance(value, FakeTensor) and value.device.type == "card"
 
 
 class Fake(FakeTensorMode):
-    """Of a device without kernels of its own."""
+    """The fake tensor mode for a device that has no kernels."""
 
-    avoid_device_init = True  # `torch.tensor` makes its tensor on the host first
+    avoid_device_init = True  # `torch.tensor` then creates its tensor on the host first.
 
 
 class Gpu(TorchFunctionMode):
-    """Within it, tensors of the device are fake, and those of the host stay what they are."""
+    """A mode in which device tensors are fake and host tensors stay real."""
 
     def __init__(self):
         super().__init__()
@@ -60,96 +61,103 @@ class Gpu(TorchFunctionMode):
         self.hooks: list[tuple[Tensor, Callable[[Tensor], None]]] = []
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        """Answer one call of torch."""
+        """Run one PyTorch call, with fake tensors if it involves the device."""
         kwargs = dict(kwargs or {})
         if func is Tensor.pin_memory:
             return args[0]
         kwargs.pop("pin_memory", None)
-        if isinstance(kwargs.get("generator"), Dice):
+        if isinstance(kwargs.get("generator"), CardGenerator):
             del kwargs["generator"]
         if func is Tensor.copy_ and on_card(args[1]) and not on_card(args[0]):
             if not kwargs.get("non_blocking"):
                 raise HiddenWaitError("a copy to the host")
-            return args[0].copy_(torch.rand(args[0].shape))  # as if it had landed
-        if func is Tensor.register_hook and on_card(args[0]):  # its own thread cannot call them
+            return args[0].copy_(torch.rand(args[0].shape))  # As if the copy had finished.
+        if func is Tensor.register_hook and on_card(args[0]):  # Autograd's thread cannot call it.
             self.hooks.append(args)
             return None
-        given = tree_flatten((args, kwargs))[0]
-        touched = any(map(on_card, given))
+        operands = tree_flatten((args, kwargs))[0]
+        touched = any(map(on_card, operands))
         if touched:
-            _refuse_waits(func, args, given)
-        if touched or any(isinstance(o, (torch.device, str)) and "card" in str(o) for o in given):
-            args, kwargs = tree_map(self._faked, (args, kwargs))
+            _refuse_waits(func, args, operands)
+        if touched or any(
+            isinstance(o, (torch.device, str)) and "card" in str(o) for o in operands
+        ):
+            args, kwargs = tree_map(self._make_fake, (args, kwargs))
             with self.fake:
-                found = func(*args, **kwargs)
+                result = func(*args, **kwargs)
             if func is Tensor.backward:
                 self._call_hooks()
-            return found
+            return result
         return func(*args, **kwargs)
 
     def _call_hooks(self) -> None:
-        """With what is of the gradient's shape."""
+        """Call the registered gradient hooks with a tensor of the right shape."""
         hooks, self.hooks = self.hooks, []
         with self:
             for tensor, hook in hooks:
                 hook(tensor.detach())
 
-    def _faked(self, one: Any) -> Any:
-        real = isinstance(one, Tensor) and not isinstance(one, FakeTensor)
-        return self.fake.from_tensor(one) if real else one
+    def _make_fake(self, value: Any) -> Any:
+        """Convert a real tensor to a fake tensor, and return any other value unchanged."""
+        real = isinstance(value, Tensor) and not isinstance(value, FakeTensor)
+        return self.fake.from_tensor(value) if real else value
 
 
-def _refuse_waits(func: Any, args: Sequence[Any], given: Sequence[Any]) -> None:
-    """Raise HiddenWaitError for what a card does only after all that it was asked before."""
-    if func in READS or (func is Tensor.to and any(str(one) == "cpu" for one in given[1:])):
+def _refuse_waits(func: Any, args: Sequence[Any], operands: Sequence[Any]) -> None:
+    """Raise `HiddenWaitError` for an operation that would synchronise a real GPU."""
+    if func in READS or (func is Tensor.to and any(str(value) == "cpu" for value in operands[1:])):
         raise HiddenWaitError(f"{func.__name__}: a value of the device")
     if func in INDEXES:
         index = args[1] if isinstance(args[1], tuple) else args[1:2]
-        for one in index:
-            host = isinstance(one, Tensor) and one.dim() and not on_card(one)
-            if host or isinstance(one, (list, np.ndarray)):
+        for value in index:
+            host = isinstance(value, Tensor) and value.dim() and not on_card(value)
+            if host or isinstance(value, (list, np.ndarray)):
                 raise HiddenWaitError(f"{func.__name__}: an index of the host")
 
 
 @contextmanager
 def on_gpu(model: Model) -> Iterator[Model]:
-    """The model on such a card, with all that is found out about it once, while it is loaded."""
-    found = [model._parts, model.feature_map, transformer := model.transformer]
+    """Move a model to the fake device, after computing the properties that it caches once."""
+    cached = [model._parts, model.feature_map, transformer := model.transformer]
     if transformer is not None:
-        found += [
+        cached += [
             transformer._can_drop_tokens,
             transformer.head_token_slices,
             transformer.uses_attention_pool,
         ]
     gpu = Gpu()
 
-    def moved(tensor: Tensor) -> Tensor:
+    def move_to_card(tensor: Tensor) -> Tensor:
+        """Return a fake copy of a tensor on the device."""
         with gpu.fake:
             return gpu.fake.from_tensor(tensor).to(CARD)
 
     module: nn.Module = model.module
-    module._apply(moved)
+    module._apply(move_to_card)
     object.__setattr__(model, "device", CARD)
     with (
         gpu,
-        patch("pipeline.engine.FlopCounterMode", Uncounted),
-        patch("torch.Generator", lambda device="cpu": Dice() if "card" in str(device) else REAL()),
+        patch("pipeline.engine.batching.FlopCounterMode", NullFlopCounter),
+        patch(
+            "torch.Generator",
+            lambda device="cpu": CardGenerator() if "card" in str(device) else REAL_GENERATOR(),
+        ),
     ):
         yield model
 
 
-class Uncounted:
-    """Operations are not counted: that mode runs them again, on a card that there is not."""
+class NullFlopCounter:
+    """Replaces the FLOP counter, which would run operations on a device that does not exist."""
 
     def __init__(self, **settings: Any):
         pass
 
-    def __enter__(self) -> "Uncounted":
+    def __enter__(self) -> "NullFlopCounter":
         return self
 
     def __exit__(self, *error: object) -> None:
         pass
 
     def get_total_flops(self) -> int:
-        """None."""
+        """Return 0."""
         return 0

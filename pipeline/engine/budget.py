@@ -1,0 +1,64 @@
+"""Find the batch size, in tokens, at which a program runs fastest."""
+
+from dataclasses import dataclass, field
+
+TIMED_BATCHES_PER_SIZE = 3
+"""The full batches timed at each size. The fastest counts, as other programs may slow the rest."""
+FULL_BATCH_FRACTION = 0.9
+"""A batch counts as full if it uses more than this fraction of the budget."""
+MIN_SPEEDUP = 1.05
+"""The factor by which doubling the budget must raise the throughput for the doubling to be kept."""
+
+
+@dataclass(eq=False)
+class TokenBudget:
+    """The number of tokens per batch for one program. It doubles while that raises the throughput.
+
+    Attributes:
+        tokens: The current budget.
+        growing: Whether the search for a better budget is still going on.
+        max_tokens: The limit of the search, or None if only the device's memory limits it.
+        best_rate: The tokens per second that were reached with half the current budget.
+        rates: The tokens per second of the full batches timed so far with the current budget.
+    """
+
+    tokens: int
+    growing: bool
+    max_tokens: int | None = None
+    best_rate: float = 0.0
+    rates: list[float] = field(default_factory=list)
+
+    def record_batch(self, tokens: int, seconds: float) -> None:
+        """Record the speed of a batch, and adjust the budget once enough full batches are timed.
+
+        If the last doubling made batches at least 5% faster per token, the budget doubles again.
+        Otherwise it goes back to its previous value and stays there.
+
+        Args:
+            tokens: The size of the batch.
+            seconds: The device time of the batch.
+        """
+        if not self.growing or tokens <= FULL_BATCH_FRACTION * self.tokens:
+            return
+        self.rates.append(tokens / seconds)
+        if len(self.rates) < TIMED_BATCHES_PER_SIZE:
+            return
+        rate = max(self.rates)
+        self.rates = []
+        if rate <= MIN_SPEEDUP * self.best_rate:
+            self.tokens //= 2
+            self.growing = False
+        elif self.max_tokens is not None and 2 * self.tokens > self.max_tokens:
+            self.growing = False
+        else:
+            self.best_rate = rate
+            self.tokens *= 2
+
+    def halve(self, tokens: int) -> None:
+        """Set the budget to half of a batch that ran out of memory, and stop growing.
+
+        Args:
+            tokens: The size of the batch that did not fit.
+        """
+        self.tokens = max(1, tokens // 2)
+        self.growing = False

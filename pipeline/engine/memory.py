@@ -1,0 +1,67 @@
+"""Measure peak memory use, and tune glibc's allocator for inference on a CPU."""
+
+import ctypes
+import resource
+from contextlib import suppress
+from pathlib import Path
+
+import torch
+
+# The option numbers of `mallopt`, from glibc's malloc.h.
+_M_TRIM_THRESHOLD = -1
+_M_TOP_PAD = -2
+_M_MMAP_MAX = -4
+
+
+class PeakMemory:
+    """Measures how far memory use rises above its level at the construction of this object.
+
+    On a GPU this counts the memory of tensors. On a CPU it counts all resident memory of the
+    process: the constructor returns glibc's free blocks to the system and resets Linux's high-water
+    mark. Where that reset is impossible, only use beyond the process's earlier peak is measured.
+
+    Args:
+        device: The device whose memory is measured.
+    """
+
+    def __init__(self, device: torch.device):
+        self._device = device
+        if device.type == "cuda":
+            torch.cuda.synchronize(device)
+            torch.cuda.reset_peak_memory_stats(device)
+            self._baseline_bytes = torch.cuda.memory_allocated(device)
+            return
+        with suppress(OSError, AttributeError):
+            ctypes.CDLL("libc.so.6").malloc_trim(0)
+        with suppress(OSError):
+            Path("/proc/self/clear_refs").write_bytes(b"5")  # "5" resets the high-water mark.
+        self._baseline_bytes = _read_peak_resident_bytes()
+
+    def measure_bytes(self) -> int:
+        """Return the peak so far in bytes above the starting level, after waiting for the GPU."""
+        if self._device.type == "cuda":
+            torch.cuda.synchronize(self._device)
+            return torch.cuda.max_memory_allocated(self._device) - self._baseline_bytes
+        return max(0, _read_peak_resident_bytes() - self._baseline_bytes)
+
+
+def _read_peak_resident_bytes() -> int:
+    """Return the high-water mark of this process's resident memory."""
+    with suppress(OSError):
+        for line in Path("/proc/self/status").read_text("utf-8", "replace").splitlines():
+            if line.startswith("VmHWM:"):
+                return 1024 * int(line.split()[1])
+    return 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def keep_freed_memory() -> None:
+    """Make glibc keep freed blocks for reuse instead of returning them to the operating system.
+
+    Returning the activations after every layer causes page faults that halve a CNN's speed on a
+    CPU. With another C library this does nothing.
+    """
+    with suppress(OSError, AttributeError):
+        libc = ctypes.CDLL("libc.so.6")
+        libc.mallopt(_M_MMAP_MAX, 0)
+        libc.mallopt(_M_TRIM_THRESHOLD, 2**31 - 1)
+        libc.mallopt(_M_TOP_PAD, 64 << 20)

@@ -1,0 +1,79 @@
+"""Tasks, the coroutines that work on one image, and the messages between a task and the engine."""
+
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from typing import Any, NamedTuple, TypeVar
+
+from pipeline.engine.programs import BatchRows, Program
+
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True)
+class Request:
+    """The rows of one image that a task wants a program to compute.
+
+    Attributes:
+        program: The computation to run.
+        rows: Its inputs. There must be at least one row.
+        sets: The number of coalitions that this request evaluates, for `pipeline.game.Query`.
+    """
+
+    program: Program
+    rows: BatchRows
+    sets = 0
+
+    def at(self, context: Any) -> "Request":
+        """Return this request unchanged, so that it can serve as a `pipeline.game.Query`."""
+        return self
+
+
+class Reply(NamedTuple):
+    """The result of a request and its share of the cost of the batches that it was part of.
+
+    Attributes:
+        answer: The program's answer for all rows of the request.
+        seconds: The device time.
+        tokens: The number of tokens that went through the model.
+        forwards: The number of forward passes.
+    """
+
+    answer: Any
+    seconds: float
+    tokens: int
+    forwards: float = 0.0
+
+
+Task = Generator[Request, Reply, Any]
+"""The work on one image: a coroutine that yields requests, is sent replies and returns a result."""
+
+
+def map_requests(
+    coroutine: Generator[Any, Any, Result], transform: Callable[[Any], Any]
+) -> Generator[Any, Any, Result]:
+    """Run a coroutine, and transform each of its requests before passing it on.
+
+    Replies go back to the coroutine unchanged. An exception is raised inside the coroutine, at the
+    `yield` of the request that caused it.
+
+    Args:
+        coroutine: The coroutine to wrap.
+        transform: Maps a request of the coroutine to the request that is yielded instead.
+
+    Yields:
+        The transformed requests.
+
+    Returns:
+        The result of the coroutine.
+    """
+    reply = failure = None
+    while True:
+        try:
+            request = coroutine.send(reply) if failure is None else coroutine.throw(failure)
+        except StopIteration as stop:
+            return stop.value
+        reply = failure = None
+        try:
+            reply = yield transform(request)
+        except Exception as error:
+            failure = error
