@@ -3,12 +3,13 @@
 They live outside `engine`, so that the driver can add them up without importing PyTorch.
 """
 
+import operator
 from dataclasses import dataclass
 
 
 @dataclass
 class Counters:
-    """The work that an engine has done so far.
+    """The work that an engine has done so far. `+` and `-` apply to each field.
 
     Attributes:
         forwards: The number of forward passes, counting each row of a batch as one.
@@ -27,3 +28,9 @@ class Counters:
     seconds: float = 0.0
     images: int = 0
     finished: int = 0
+
+    def __add__(self, other: "Counters") -> "Counters":
+        return Counters(*map(operator.add, vars(self).values(), vars(other).values()))
+
+    def __sub__(self, other: "Counters") -> "Counters":
+        return Counters(*map(operator.sub, vars(self).values(), vars(other).values()))

@@ -1,11 +1,11 @@
-# An embedded Ray on this machine
+# Start an embedded Ray on this machine.
 address: null
-actors: null  # null: one per GPU, else one per `threads` CPU cores
-threads: 2  # torch threads of a CPU actor
-gpus_per_actor: 1.0  # 0.5: two actors share a GPU
-cpu_actors: 0  # actors without a GPU beside those with one
-placement_timeout_s: 600
-image_deadline_s: 3600  # an image whose own share of the time is more counts as hung: its actor is replaced
-tries: 3  # deaths of a worker process before its image is given up
-grace_s: 30  # after SIGTERM, Ctrl-C or the time limit, seconds to finish what is under way
-time_limit_s: null  # stop in time for a job's own limit, as after SIGTERM
+actors: null  # The number of workers. null starts one per GPU, or else one per `threads` CPU cores.
+threads: 2  # The PyTorch threads of each CPU worker.
+gpus_per_actor: 1.0  # The GPUs of each worker. With 0.5, two workers share a GPU.
+cpu_actors: 0  # The number of CPU workers to start in addition to the GPU workers.
+placement_timeout_s: 600  # The seconds to wait for the first worker before the run fails.
+image_deadline_s: 3600  # An image that uses more seconds of a worker's time counts as hung, and the worker is replaced.
+tries: 3  # An image is given up after it has crashed this many workers.
+grace_s: 30  # The seconds to finish the images in flight after SIGTERM, Ctrl-C or the time limit.
+time_limit_s: null  # The run stops as after SIGTERM, early enough to end within this many seconds.

@@ -1,3 +1,3 @@
-# A running Ray cluster: inside `ray job submit` auto finds it; else ray://host:10001
+# Join a running Ray cluster. Inside `ray job submit`, auto finds it. Elsewhere, use ray://host:10001.
 defaults: [local, _self_]
 address: auto

@@ -1,4 +1,4 @@
-# Images in random order, until it is decided whether one method is better than another
+# Compute images in random order, and stop once it is decided whether one method beats another.
 defaults: [never, _self_]
 method: ???
 against: ???

@@ -1,8 +1,8 @@
-# All images
-method: null  # is this method better ...
-against: null  # ... than this one?
+# Compute all images.
+method: null  # The method to test.
+against: null  # The method to compare it with.
 objective: insertion  # insertion | deletion
 quantity: auc_probability  # auc_probability | auc_top1
-margin: 0.0  # difference up to which both are as good as equal
-alpha: 0.05  # share of runs in which what is decided may be wrong, however often it is looked at
-seed: 0  # of the random order
+margin: 0.0  # Methods that differ by no more than this count as equal.
+alpha: 0.05  # The probability of a wrong decision, however often the test is repeated during the run.
+seed: 0  # The seed of the random order of the images.

@@ -1,8 +1,19 @@
-"""The distributed run: from settings to durable rows. No other package imports Ray.
+"""The distributed run: it turns settings into stored rows. No other package imports Ray.
 
-docs/architecture.md says in which order it is best read.
+A good order in which to read the modules:
+
+1. `session`: one run from start to end.
+2. `worklist`: which rows are missing.
+3. `schedule`: which actor gets which images.
+4. `driver` and `actors`: the event loop that carries out the schedule on Ray.
+5. `worker` and `image_pipeline`: the work inside one actor.
+
+Terms:
+    driver: The process of the command. It hands out images and keeps counts, but holds no rows.
+    worker, actor: A Ray process that has loaded the model and computes rows.
+    durable: Written to the run directory, so that it survives the death of its worker.
+    staged, sealed: A worker first stages rows in small files, and later seals them into a part.
+    part: One Parquet file of the results.
+    variant: The value that distinguishes the rows of one method on one image, such as the
+        objective.
 """
-
-from pipeline.system.files import ensure_writable_cache_dirs
-
-ensure_writable_cache_dirs()

@@ -1,120 +1,50 @@
-"""The Ray actors of a run: what each is, how they are started, called and ended.
+"""Start, call and end the Ray actors of a run."""
 
-Where a worker runs, this module is imported first, and PyTorch only with the model.
-"""
-
-import asyncio
-import gc
 import logging
 import os
 import queue
-import socket
-import time
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 import ray
 from ray.exceptions import OutOfMemoryError, RayError
 
 from pipeline.counters import Counters
-from pipeline.errors import UsageError
-from pipeline.run.cluster import PREPARED_RESOURCE, ActorGroup, ActorLayout
-from pipeline.run.outcome import translate_write_errors
-from pipeline.run.schedule import ActorReport, Image, Lease
+from pipeline.run.embedded_ray import PREPARED_RESOURCE
+from pipeline.run.errors import translate_write_errors
+from pipeline.run.placement import ActorGroup, ActorLayout
+from pipeline.run.schedule import ActorReport, Image
 from pipeline.run.settings import WORKER_ENVIRONMENT
+from pipeline.run.worker import Worker
 from pipeline.storage import RunDir
 from pipeline.storage.writer import RowIdentity, register_writer, remove_writer, take_over_writer
 
 logger = logging.getLogger(__name__)
 
 CLOSE_TIMEOUT_S = 60.0
-AT_ONCE = 16
-
-
-class Worker:
-    """The Ray actor: loads a model once, and evaluates images with it for one run after another."""
-
-    def __init__(self, settings: Mapping[str, Any], threads: int, folder: str):
-        """`folder`: where the driver stands."""
-        gc.disable()  # a fifth of the import would go to looking for garbage among what stays
-        import torch
-
-        from pipeline.engine import Engine
-        from pipeline.studies.work import load_configured_model
-
-        gc.freeze()  # nor does a device wait later while all that is looked through
-        gc.enable()
-        try:  # relative paths mean the same here as to the driver, wherever this Ray was started
-            os.chdir(folder)
-        except OSError:
-            _check_absolute(folder, settings["out"])
-        device = "cuda" if torch.cuda.is_available() and ray.get_gpu_ids() else "cpu"
-        torch.set_num_threads(threads)
-        self.threads = threads
-        self.model = load_configured_model(settings, device)
-        self.engine = Engine(self.model, tokens_per_batch=settings["engine"]["tokens_per_batch"])
-
-    async def begin(
-        self, study: str, settings: Mapping[str, Any], writer: str
-    ) -> tuple[int, str, str]:
-        """Be ready for a run's images, whose rows go to this writer: how many can be under way
-        here, this node's id and its host's name. Nothing else is asked meanwhile."""
-        from pipeline import studies
-        from pipeline.run.image_pipeline import ImagePipeline
-        from pipeline.storage import Writer
-        from pipeline.studies.work import build_provenance
-
-        work = studies.build_work(study, settings, model=self.model)
-        if self.model.device.type != "cpu":  # as the driver has checked it
-            work.check_settings()
-        self.pipeline = ImagePipeline(
-            work,
-            self.engine,
-            Writer(RunDir(settings["out"], work.kind), writer, build_provenance(settings, work)),
-            images_in_engine=settings["engine"]["images_in_flight"]
-            or self.engine.choose_images_in_flight(*work.measure_smallest_request()),
-            threads=self.threads,
-            deadline_s=settings["cluster"]["image_deadline_s"],
-            on_fatal_error=_end,
-        )
-        return self.pipeline.window, ray.get_runtime_context().get_node_id(), socket.gethostname()
-
-    async def exchange(self, leases: Sequence[Lease], low: int, patience_s: float) -> ActorReport:
-        """Take images on; answer when others are done and at most `low` are left, or in time."""
-        self.pipeline.add_leases(leases)
-        return await asyncio.to_thread(self.pipeline.wait_for_report, low, patience_s)
-
-    async def drain(self) -> list[Image]:
-        """Begin nothing more; images that had not begun."""
-        return self.pipeline.drain()
-
-    async def close(self) -> ActorReport:
-        """Seal everything and leave nothing staged; what is under way is lost."""
-        return await asyncio.to_thread(self.pipeline.close)
-
-
-def _check_absolute(folder: str, out: str) -> None:
-    """Refuse a run directory that is found from a folder which this host has not."""
-    if "://" not in out and not os.path.isabs(out):
-        raise UsageError(
-            f"out={out}: {socket.gethostname()} has no {folder}, so give an absolute path that "
-            "all nodes see, or a URL"
-        ) from None
-
-
-def _end(error: BaseException) -> None:
-    """The driver sees a dead actor and replaces it."""
-    time.sleep(0.1)  # for the log
-    os._exit(1)
+"""The longest wait for actors to seal their rows."""
+REGISTRATION_THREADS = 16
 
 
 @dataclass(eq=False)
 class PoolActor:
-    """One actor, whose name is its writer's. `call`: what it has been asked and will report."""
+    """An actor that works on the current run.
+
+    Attributes:
+        name: The actor's name, which is also the name of its writer.
+        handle: Ray's handle of the `Worker`.
+        group: The group of the layout that the actor belongs to.
+        started_at: The time at which the actor joined the run.
+        node: The ID of its Ray node, once it is ready.
+        host: The name of its host, once it is ready.
+        is_ready: Whether its `begin` call has returned.
+        report: Its latest report.
+        pending_call: The Ray reference of its unanswered `exchange` call, if any.
+    """
 
     name: str
     handle: Any
@@ -129,8 +59,16 @@ class PoolActor:
 
 @dataclass
 class PoolJob:
-    """The run that a pool works on. What has been spent on it, durable rows and why some failed,
-    over all actors; `ended`: the writers of those that are no more."""
+    """The run that a pool works on, with totals over all of its actors, alive or dead.
+
+    Attributes:
+        run: The run directory.
+        settings: The complete settings, which are sent to each actor.
+        counters: The work of the engines.
+        rows: The number of rows that have become durable.
+        failures: The number of those rows that failed, for each error message.
+        ended_writers: The writers of the actors that were killed or have died.
+    """
 
     run: RunDir
     settings: Mapping[str, Any]
@@ -140,12 +78,29 @@ class PoolJob:
     ended_writers: list[str] = field(default_factory=list)
 
 
+class FinalProgress(NamedTuple):
+    """The work of a closed actor that the driver had not heard of.
+
+    Attributes:
+        done: The images in the actor's last reports.
+        recovered_rows: The rows found in its files, if it could not seal them itself.
+    """
+
+    done: list[Image]
+    recovered_rows: set[RowIdentity]
+
+
 @dataclass(eq=False)
 class ActorPool:
-    """Members by name; what they answer arrives in `inbox` as (name, what was asked, answer).
+    """The actors that hold one model. They can serve several runs, one after another.
 
-    `settings`: of the model, and of what all actors are like. Actors that have no `job` are `idle`:
-    they have loaded the model, and wait for the next one.
+    Attributes:
+        settings: The complete settings from which each actor loads the model.
+        layout: The number of actors and their resources.
+        idle: The handle and group of each actor that waits for a run with the model loaded.
+        members: The actors that work on the current run, by name.
+        inbox: Receives (actor name, method name, future) whenever a call has finished.
+        job: The current run. The driver sets it.
     """
 
     settings: Mapping[str, Any]
@@ -156,120 +111,175 @@ class ActorPool:
     job: PoolJob = field(init=False)
 
     def add_idle_actor(self) -> None:
-        """One more idle actor, of the group that lacks most."""
-        there = [*(group for _, group in self.idle), *(m.group for m in self.members.values())]
-        present = Counter(map(id, there))
-        group = max(self.layout.groups, key=lambda g: g.actors - present[id(g)])
+        """Start an actor in the group that is furthest below its size. It loads the model."""
+        occupied = [group for _, group in self.idle]
+        occupied += [member.group for member in self.members.values()]
+        n_actors = Counter(map(id, occupied))
+        group = max(self.layout.groups, key=lambda group: group.actors - n_actors[id(group)])
         options: dict[str, Any] = dict(group.resources)
         if PREPARED_RESOURCE not in ray.cluster_resources():
             options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT}
-        made = ray.remote(Worker).options(
+        actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
         )
-        actor = made.remote(dict(self.settings), self.layout.threads, os.getcwd())
-        self.idle.append((actor, group))
+        handle = actor_class.remote(dict(self.settings), self.layout.threads, os.getcwd())
+        self.idle.append((handle, group))
 
     def add_members(self, count: int, now: float) -> None:
-        """More members, idle actors first."""
-        with translate_write_errors(self.job.run.out), ThreadPoolExecutor(AT_ONCE) as pool:
-            names = list(pool.map(lambda _: register_writer(self.job.run), range(count)))
+        """Put more actors to work on the current run, using idle actors before starting new ones.
+
+        Args:
+            count: The number of actors to add. Each gets a new writer and a `begin` call.
+            now: The current time.
+        """
+        run = self.job.run
+        with translate_write_errors(run.out), ThreadPoolExecutor(REGISTRATION_THREADS) as threads:
+            names = list(threads.map(lambda _: register_writer(run), range(count)))
         for name in names:
             if not self.idle:
                 self.add_idle_actor()
             handle, group = self.idle.pop(0)
-            member = self.members[name] = PoolActor(name, handle, group, now)
-            self.call_actor(member, "begin", self.job.run.kind.study, self.job.settings, name)
+            member = PoolActor(name, handle, group, now)
+            self.members[name] = member
+            self.call_actor(member, "begin", run.kind.study, self.job.settings, name)
 
-    def call_actor(self, member: PoolActor, what: str, *given: Any) -> Any:
-        """Call a method of a member's `Worker`, whose answer will arrive."""
+    def call_actor(self, member: PoolActor, method: str, *args: Any) -> Any:
+        """Call a method of a `Worker` without waiting. The result arrives in `inbox`.
 
-        def answered(future: Future) -> None:
-            self.inbox.put((member.name, what, future))
+        Args:
+            member: The actor to call.
+            method: The name of the method.
+            *args: Its arguments.
 
-        call = getattr(member.handle, what).remote(*given)
-        call.future().add_done_callback(answered)
+        Returns:
+            Ray's reference to the result.
+        """
+        call = getattr(member.handle, method).remote(*args)
+        call.future().add_done_callback(
+            lambda future: self.inbox.put((member.name, method, future))
+        )
         return call
 
     def record_report(self, member: PoolActor, report: ActorReport) -> None:
-        """Add up what is new since its last report."""
-        job, before = self.job, member.report.counters if member.report else Counters()
-        job.rows += report.rows
-        job.failures.update(report.failures)
-        for name, value in vars(report.counters).items():
-            value += getattr(job.counters, name) - getattr(before, name)
-            setattr(job.counters, name, value)
-        member.report, member.pending_call = report, None
+        """Add an actor's progress to the totals of the run, and mark its call as answered.
+
+        Args:
+            member: The actor that has reported.
+            report: Its new report.
+        """
+        previous_counters = member.report.counters if member.report else Counters()
+        self.job.rows += report.rows
+        self.job.failures.update(report.failures)
+        self.job.counters += report.counters - previous_counters
+        member.report = report
+        member.pending_call = None
 
     def kill_member(self, member: PoolActor) -> set[RowIdentity]:
-        """A member is no more, or shall be: rows that it made durable without having told."""
+        """Kill an actor, which may be dead already, and seal the rows that it has staged.
+
+        Args:
+            member: The actor to remove from the pool.
+
+        Returns:
+            The rows that it made durable and may not have reported.
+        """
         ray.kill(member.handle)
         del self.members[member.name]
         self.job.ended_writers.append(member.name)
+        last_reported_claim = member.report.sealed if member.report else 0
         with translate_write_errors(self.job.run.out):
-            return take_over_writer(
-                self.job.run, member.name, member.report.sealed if member.report else 0
-            )
+            return take_over_writer(self.job.run, member.name, last_reported_claim)
 
     def close_members(
         self, members: Collection[PoolActor], *, run_is_complete: bool
-    ) -> dict[str, tuple[list[Image], set[RowIdentity]]]:
-        """Have members seal what they hold; for those that cannot, it is done here. Of each the
-        images that it had not told of, and rows that were found without it.
+    ) -> dict[str, FinalProgress]:
+        """Let actors seal their rows and leave the run. The driver seals for those that cannot.
 
-        They end, or where the run is `whole`, of which nothing is left but its parts, are idle if
-        nothing is under way there.
+        Args:
+            members: The actors to close.
+            run_is_complete: Whether all images are done. If so, actors without images in flight
+                stay alive for the next run, and the staging files of dead actors are removed.
+                Otherwise the actors are killed.
+
+        Returns:
+            The unreported work of each actor, by name.
         """
-        asked = {m.name: m.handle.close.remote() for m in members if m.is_ready}
-        # what they had been asked before is answered now too, and nobody else will hear it
-        calls = [
-            *asked.values(),
-            *(m.pending_call for m in members if m.is_ready and m.pending_call is not None),
-        ]
-        answered = set(
-            ray.wait(calls, num_returns=len(calls), timeout=CLOSE_TIMEOUT_S)[0] if calls else []
-        )
-        found: dict[str, tuple[list[Image], set[RowIdentity]]] = {}
+        ready = [member for member in members if member.is_ready]
+        close_calls = {member.name: member.handle.close.remote() for member in ready}
+        # Closing also answers a pending `exchange`, whose answer the driver's loop will not read.
+        calls = [*close_calls.values()]
+        calls += [member.pending_call for member in ready if member.pending_call is not None]
+        finished_calls = set()
+        if calls:
+            finished_calls = set(
+                ray.wait(calls, num_returns=len(calls), timeout=CLOSE_TIMEOUT_S)[0]
+            )
+        progress: dict[str, FinalProgress] = {}
         for member in list(members):
-            done = list[Image]()
-            for call in (member.pending_call, asked.get(member.name)):
-                last: ActorReport | None = None
-                if call in answered:
-                    try:
-                        last = cast(ActorReport, ray.get(call))  # type: ignore[call-overload]
-                    except RayError as error:
-                        logger.warning(
-                            "a worker could not seal its rows: %s", describe_actor_error(error)
-                        )
-                        continue
-                    self.record_report(member, last)
-                    done += last.done
-            if last is None or last.commit_error is not None:
-                found[member.name] = done, self.kill_member(member)
-                continue
-            found[member.name] = done, set[RowIdentity]()
-            del self.members[member.name]
-            if run_is_complete and not last.in_flight:
-                self.idle.append((member.handle, member.group))
-            else:
-                ray.kill(member.handle)
+            reports = [
+                self._fetch_report(member, call) if call in finished_calls else None
+                for call in (member.pending_call, close_calls.get(member.name))
+            ]
+            done = [image for report in reports if report is not None for image in report.done]
+            recovered_rows = self._release_member(member, reports[-1], keep_alive=run_is_complete)
+            progress[member.name] = FinalProgress(done, recovered_rows)
         if run_is_complete:
             with translate_write_errors(self.job.run.out):
                 for name in self.job.ended_writers:
                     remove_writer(self.job.run, name)
-        return found
+        return progress
 
     def kill_all(self) -> None:
-        """End all; what they have staged is for the next run to seal."""
-        for handle in [*(m.handle for m in self.members.values()), *(h for h, _ in self.idle)]:
-            with suppress(Exception):  # of a Ray that is gone: what ended the run says more
+        """Kill all actors without sealing. The next run recovers the rows that they have staged."""
+        handles = [member.handle for member in self.members.values()]
+        handles += [handle for handle, _ in self.idle]
+        for handle in handles:
+            with suppress(Exception):  # If Ray is gone, the error that ended the run matters more.
                 ray.kill(handle)
-        self.members, self.idle = {}, []
+        self.members = {}
+        self.idle = []
+
+    def _fetch_report(self, member: PoolActor, call: Any) -> ActorReport | None:
+        """Record and return the report of a finished call, or return None if the call failed."""
+        try:
+            report = cast(ActorReport, ray.get(call))
+        except RayError as error:
+            logger.warning(
+                "A worker could not seal its rows, so the driver seals them. The cause: %s",
+                describe_actor_error(error),
+            )
+            return None
+        self.record_report(member, report)
+        return report
+
+    def _release_member(
+        self, member: PoolActor, closing_report: ActorReport | None, *, keep_alive: bool
+    ) -> set[RowIdentity]:
+        """Remove a closed actor from the run, and return any rows that had to be sealed for it."""
+        if closing_report is None or closing_report.commit_error is not None:
+            return self.kill_member(member)
+        del self.members[member.name]
+        if keep_alive and not closing_report.in_flight:
+            self.idle.append((member.handle, member.group))
+        else:
+            ray.kill(member.handle)
+        return set()
 
 
 def describe_actor_error(error: BaseException) -> str:
-    """The last line that says something: Ray's messages end with the cause."""
+    """Extract the cause from an actor's error. Ray's messages have it in their last line.
+
+    Args:
+        error: An error of Ray, or an exception that was raised inside an actor.
+
+    Returns:
+        One line.
+    """
     if isinstance(error, OutOfMemoryError):
-        return "memory was short, and Ray ended it; lower cluster.actors, or close other programs"
+        return (
+            "Ray killed the worker because the machine ran out of memory. Lower cluster.actors, or "
+            "close other programs."
+        )
     cause = getattr(error, "cause", None) or error
     lines = [line.strip() for line in str(cause).splitlines() if line.strip()]
     return lines[-1] if lines else type(cause).__name__

@@ -1,4 +1,8 @@
-"""End a run early, once a question is decided on images in random order."""
+"""Stop a run early, once a sequential test has decided which of two methods is better.
+
+The test is valid only if the images are computed in random order, so this module also shuffles
+them.
+"""
 
 import json
 import logging
@@ -10,8 +14,8 @@ from typing import Any
 
 from pipeline.errors import UsageError
 from pipeline.metrics.direction import get_declared_directions
-from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import Image, Span
+from pipeline.run.stopping import StopSignal
 from pipeline.run.worklist import Worklist
 from pipeline.statistics.bootstrap import hash_unit
 from pipeline.statistics.decision import (
@@ -27,108 +31,141 @@ from pipeline.studies.work import Work
 
 logger = logging.getLogger(__name__)
 
+DECISION_FILE = "decision.json"
 MIN_CHECK_INTERVAL_S = 3.0
-SHARE = 0.1
-"""Of the time, at most, that looking takes."""
+MAX_CHECK_TIME_FRACTION = 0.1
+"""The largest fraction of the wall time that may go into reading rows and testing."""
 
 
 class EarlyStopping:
-    """Looks at what is durable, again and again, on a thread of its own, and says when it is
-    decided; whatever else asks for the end, `stop`, does so too."""
+    """Tests the durable rows repeatedly on a background thread, and requests a stop once decided.
 
-    def __init__(self, run: RunDir, work: Work, asked: Mapping[str, Any], stop: StopSignal):
-        """Raises UsageError for a question that this work cannot answer."""
-        self.seed = asked["seed"]
-        question = {name: value for name, value in asked.items() if name != "seed"}
-        said = get_declared_directions(getattr(work, "judge", None))
-        self.answers = PairedResults(
-            question=DecisionQuestion(**question),
-            directions=dict.fromkeys(work.fingerprints.values(), said),
+    The driver uses it in place of a `StopSignal`, so it also passes on that signal's requests.
+
+    Args:
+        run: The run directory.
+        work: The computation, which must include both methods.
+        until: The `until` settings; see `conf/until/never.yaml`.
+        stop: The other causes of a stop.
+
+    Raises:
+        UsageError: If the run computes no rows for one of the methods with that objective.
+    """
+
+    def __init__(self, run: RunDir, work: Work, until: Mapping[str, Any], stop: StopSignal):
+        self.run = run
+        self.stop = stop
+        self.data = work.data
+        self.seed = until["seed"]
+        question = DecisionQuestion(**{name: until[name] for name in until if name != "seed"})
+        directions = get_declared_directions(getattr(work, "judge", None))
+        self.results = PairedResults(
+            question=question, directions=dict.fromkeys(work.fingerprints.values(), directions)
         )
-        self.run, self.stop, self.data = run, stop, work.data
-        self.prints = {work.fingerprints.get(asked[n]) for n in ("method", "against")}
-        for name in ("method", "against"):
-            if (asked[name], asked["objective"]) not in work.expected_rows:
+        objective = until["objective"]
+        methods = {name: until[name] for name in ("method", "against")}
+        for name, method in methods.items():
+            if (method, objective) not in work.expected_rows:
                 raise UsageError(
-                    f"until.{name}={asked[name]}: methods= has no such method of the objective "
-                    f"{asked['objective']}"
+                    f"until.{name}={method}: This run computes no {objective} rows for that "
+                    "method. Add it to methods=, or change until.objective."
                 )
+        self.fingerprints = {work.fingerprints.get(method) for method in methods.values()}
         self.decision: Decision | None = None
-        self._order: list[tuple[str, ...]] = []
-        self._seen: set[str] = set()
-        self._over = threading.Event()
-        self._thread = threading.Thread(target=self._watch, name="until", daemon=True)
+        self._image_order: list[tuple[str, ...]] = []
+        self._read_files: set[str] = set()
+        self._finished = threading.Event()
+        self._thread = threading.Thread(target=self._check_until_decided, name="until", daemon=True)
 
     @property
     def is_decided(self) -> bool:
-        """Whether there is a verdict."""
+        """Whether the test has reached a verdict."""
         return self.decision is not None and self.decision.verdict is not None
 
     @property
     def reason(self) -> str | None:
-        """What asked for the end."""
+        """The cause of the stop as a phrase, or None if the run may go on."""
         return "until=decided" if self.is_decided else self.stop.reason
 
     def take_shuffled_spans(self, worklist: Worklist) -> list[Span]:
-        """What there is to do, every image alone, in random order: once all of it is known."""
+        """Remove all missing images from a worklist, in the random order that the test uses.
+
+        Args:
+            worklist: The worklist of the run.
+
+        Returns:
+            One span per image. The list is empty until the scan has found all images.
+        """
         if not worklist.is_scanned:
             return []
 
-        def key(image: Image) -> int:
+        def compute_sort_key(image: Image) -> int:
+            """Return a pseudo-random number that depends only on the seed and the image."""
             return hash_unit(self.seed, self.data.name, *worklist.get_shard_and_key(image))
 
-        images = sorted(
-            (image for span in worklist.take_spans() for image in span.list_images()), key=key
-        )
-        return [Span(shard, number, number + 1) for shard, number in images]
+        images = [image for span in worklist.take_spans() for image in span.list_images()]
+        images.sort(key=compute_sort_key)
+        return [Span(shard, position, position + 1) for shard, position in images]
 
     def start(self) -> None:
-        """Look from now on."""
+        """Start testing in the background."""
         self._thread.start()
 
     def finish(self) -> Decision:
-        """A last look, once all rows are sealed; <out>/decision.json."""
-        self._over.set()
+        """Test one last time, after all rows are sealed, and write `<out>/decision.json`.
+
+        Returns:
+            The final decision, which may have no verdict.
+        """
+        self._finished.set()
         if self._thread.is_alive():
             self._thread.join()
-        found = self.update_decision()
-        failed = self.answers.count_failed(self._order)
-        said = build_decision_record(self.answers.question, self.seed, failed, found)
-        self.run.write(self.run.path("decision.json"), json.dumps(said, indent=1).encode())
-        return found
+        decision = self.update_decision()
+        n_failed = self.results.count_failed(self._image_order)
+        record = build_decision_record(self.results.question, self.seed, n_failed, decision)
+        self.run.write(self.run.path(DECISION_FILE), json.dumps(record, indent=1).encode())
+        return decision
 
     def update_decision(self) -> Decision:
-        """At rows that are new since the last time. What was decided stays so."""
-        if not self._order:
+        """Read the rows that are new since the previous call, and test again.
+
+        Returns:
+            The current decision. Once it has a verdict, it never changes.
+        """
+        if not self._image_order:
             images = [(self.data.name, ref.shard, ref.key) for ref in self.data.index()]
-            self._order = shuffle_images(images, self.seed)
-        names = [name for name in self.run.list_parts() if name not in self._seen]
-        self.run.map_part_tables(self.answers.question.columns, self._hear, names)
-        self._seen.update(names)
-        for path in iter_staged_paths(self.run):
-            if path not in self._seen:
-                with suppress(FileNotFoundError):  # it is sealed by now
-                    self._hear(
-                        path, parts.read_table(self.run.fs, path, self.answers.question.columns)
-                    )
-                    self._seen.add(path)
-        found = self.answers.decide(self._order)
-        if not self.is_decided:
-            self.decision = found
-        assert self.decision is not None
+            self._image_order = shuffle_images(images, self.seed)
+        self._read_new_rows()
+        decision = self.results.decide(self._image_order)
+        if self.decision is None or not self.is_decided:
+            self.decision = decision
         return self.decision
 
-    def _watch(self) -> None:
-        pause = MIN_CHECK_INTERVAL_S
-        while not self._over.wait(pause) and not self.is_decided:
-            began = time.monotonic()
+    def _read_new_rows(self) -> None:
+        """Add the rows of all parts and staged files that have not been read yet."""
+        columns = self.results.question.columns
+        new_parts = [name for name in self.run.list_parts() if name not in self._read_files]
+        self.run.map_part_tables(columns, self._add_rows, new_parts)
+        self._read_files.update(new_parts)
+        for path in iter_staged_paths(self.run):
+            if path not in self._read_files:
+                with suppress(FileNotFoundError):  # The file has just been sealed into a part.
+                    self._add_rows(path, parts.read_table(self.run.fs, path, columns))
+                    self._read_files.add(path)
+
+    def _add_rows(self, file_name: str, table: Any) -> None:
+        """Add the rows of the two compared methods in one file to the results."""
+        fingerprints = table["fingerprint"].to_pylist()
+        self.results.add_rows(table.filter([value in self.fingerprints for value in fingerprints]))
+
+    def _check_until_decided(self) -> None:
+        """Update the decision at intervals until it has a verdict or `finish` is called."""
+        interval_s = MIN_CHECK_INTERVAL_S
+        while not self._finished.wait(interval_s) and not self.is_decided:
+            started_at = time.monotonic()
             try:
                 self.update_decision()
-            except Exception as error:  # a store's hiccup: the last look counts
-                logger.warning("until: could not look at the rows: %s", error)
-            pause = max(MIN_CHECK_INTERVAL_S, (time.monotonic() - began) / SHARE)
-
-    def _hear(self, name: str, rows: Any) -> None:
-        self.answers.add_rows(
-            rows.filter([p in self.prints for p in rows["fingerprint"].to_pylist()])
-        )
+            except Exception as error:  # The store may recover, and `finish` tests again anyway.
+                logger.warning("until: The rows could not be read (%s). Trying again later.", error)
+            duration_s = time.monotonic() - started_at
+            interval_s = max(MIN_CHECK_INTERVAL_S, duration_s / MAX_CHECK_TIME_FRACTION)

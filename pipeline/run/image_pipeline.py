@@ -1,9 +1,10 @@
-"""What a worker does, without Ray: decode images, compute, make rows durable.
+"""The work inside one worker, without Ray: decode images, compute rows, and make them durable.
 
-    put -> [queue] -> decoding threads -> [ready] -> the engine's thread -> [rows] -> one committer
+    add_leases -> [queue] -> decoder threads -> [tasks] -> engine thread -> [rows] -> commit thread
 
-At most `window` images are between the queue and durable rows. The committer writes whatever has
-come to it since its last write as one group, so that a slow store is asked less often, not later.
+At most `window` images are in flight, which means between the queue and their durable rows. The
+commit thread writes all rows that have arrived since its previous write as one file. A slow store
+therefore gets fewer requests, and no backlog builds up.
 """
 
 import logging
@@ -13,10 +14,8 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 import torch
 
@@ -31,13 +30,30 @@ logger = logging.getLogger(__name__)
 
 ROWS_PER_PART = 4096
 FIRST_SEAL_INTERVAL_S = 15.0
+"""The first part is sealed early, so that results can be inspected. Then the interval doubles."""
 MAX_SEAL_INTERVAL_S = 600.0
-"""A writer seals early in its life, for whoever looks, then less and less often."""
-DECODERS = 2
+DECODER_THREADS = 2
+MAX_IMAGES_OUTSIDE_ENGINE = 8 * DECODER_THREADS
+"""The most images in flight that are being decoded or committed while the engine is full."""
 
 
 class ImagePipeline:
-    """Computes images put into it and makes their rows durable."""
+    """Computes the rows of the images that are added to it, and makes the rows durable.
+
+    The constructor starts the threads, and `close` ends them.
+
+    Args:
+        work: The computation to run on each image.
+        engine: The engine that holds the model. Its counters are reset.
+        writer: The destination of the rows.
+        images_in_engine: The number of images that the engine works on at once.
+        threads: The number of PyTorch threads for the engine.
+        deadline_s: The time limit of one image. Images past half of it are reported as slow.
+        on_fatal_error: Called with an exception that has ended the engine thread.
+
+    Attributes:
+        window: The largest number of images in flight.
+    """
 
     def __init__(
         self,
@@ -50,175 +66,271 @@ class ImagePipeline:
         deadline_s: float,
         on_fatal_error: Callable[[BaseException], None],
     ):
-        """`in_engine`: images that the engine is given at once; `threads`: of the engine; `fatal`:
-        told of what ends the engine's thread."""
-        self.work, self.engine, self.writer, self.fatal = work, engine, writer, on_fatal_error
-        self.in_engine, self.threads, self.deadline_s = images_in_engine, threads, deadline_s
-        self.window = images_in_engine + max(2, min(DECODERS * 8, images_in_engine // 2))
+        self.work = work
+        self.engine = engine
+        self.writer = writer
+        self.images_in_engine = images_in_engine
+        self.threads = threads
+        self.deadline_s = deadline_s
+        self.on_fatal_error = on_fatal_error
+        images_outside_engine = max(2, min(MAX_IMAGES_OUTSIDE_ENGINE, images_in_engine // 2))
+        self.window = images_in_engine + images_outside_engine
+
+        # The stages of the pipeline. None in a `SimpleQueue` ends the thread that reads it.
         self._queue: deque[Lease] = deque()
-        self._under_way: dict[Image, float] = {}
-        self._waited = 0.0  # seconds that one who is always in the engine has waited for the others
-        self._decoded: dict[Image, float] = {}  # what that was when each was decoded
-        self._ready: queue.SimpleQueue = queue.SimpleQueue()
+        self._tasks: queue.SimpleQueue = queue.SimpleQueue()
         self._rows: queue.SimpleQueue[tuple[Image, Sequence[Row]] | None] = queue.SimpleQueue()
+
+        # The time that each image in flight has used. `_shared_wait_s` is the time that an image
+        # would have spent waiting for other images, had it been in the engine from the start.
+        self._in_flight_since: dict[Image, float] = {}
+        self._shared_wait_s = 0.0
+        self._shared_wait_s_at_decode: dict[Image, float] = {}
+
+        # The progress since the previous report.
         self._done: list[Image] = []
-        self._durable = 0  # rows
+        self._n_durable_rows = 0
         self._failures: Counter[str] = Counter()
-        self._refused: Exception | None = None
-        self._closed = False
+
+        self._commit_error: Exception | None = None
+        self._is_closed = False
         self._changed = threading.Condition()
-        self._started, engine.counters = time.monotonic(), Counters()
-        self._decoders = ThreadPoolExecutor(DECODERS, "decode")
-        self._committer = threading.Thread(target=self._commit, name="commit", daemon=True)
+        self._started_at = time.monotonic()
+        engine.counters = Counters()
+        self._decoders = ThreadPoolExecutor(DECODER_THREADS, "decode")
+        self._committer = threading.Thread(target=self._run_committer, name="commit", daemon=True)
         self._committer.start()
-        threading.Thread(target=self._compute, name="engine", daemon=True).start()
+        threading.Thread(target=self._run_engine, name="engine", daemon=True).start()
 
     def add_leases(self, leases: Iterable[Lease] = ()) -> None:
-        """Line images up, and decode as many as there is room for."""
+        """Queue images, and start decoding as many queued images as fit into the window.
+
+        Args:
+            leases: The new images.
+        """
         with self._changed:
             self._queue.extend(leases)
-            while self._queue and len(self._under_way) < self.window:
+            while self._queue and len(self._in_flight_since) < self.window:
                 lease = self._queue.popleft()
-                self._under_way[lease.image] = time.monotonic()
+                self._in_flight_since[lease.image] = time.monotonic()
                 self._decoders.submit(self._decode, lease)
 
     def drain(self) -> list[Image]:
-        """Begin no image that has not begun: those, which are forgotten."""
+        """Empty the queue. The images in flight are still finished.
+
+        Returns:
+            The images that were removed from the queue.
+        """
         with self._changed:
-            left = [lease.image for lease in self._queue]
+            images = [lease.image for lease in self._queue]
             self._queue.clear()
             self._changed.notify_all()
-        return left
+        return images
 
-    def wait_for_report(self, low: int = 0, patience_s: float = 0.0) -> ActorReport:
-        """What nobody has been told yet, once images are durable and no more than `low` are left,
-        or something went wrong, or it is over, or time is up."""
-        late = time.monotonic() + patience_s
+    def wait_for_report(self, low_watermark: int = 0, timeout_s: float = 0.0) -> ActorReport:
+        """Wait until the driver should hear from this worker, and collect the progress.
+
+        The wait also ends if a commit fails or the pipeline is closed.
+
+        Args:
+            low_watermark: Return once an image is done and at most this many images are left.
+            timeout_s: Return after this time at the latest.
+
+        Returns:
+            The progress since the previous report.
+        """
+        deadline = time.monotonic() + timeout_s
         with self._changed:
-            while (wait := late - time.monotonic()) > 0:
-                left = len(self._queue) + len(self._under_way)
-                if self._closed or self._refused is not None or (self._done and left <= low):
+            while not self._is_report_due(low_watermark):
+                remaining_s = deadline - time.monotonic()
+                if remaining_s <= 0:
                     break
-                self._changed.wait(wait)
-            now, began = time.monotonic(), self._under_way
-            oldest = min(began, key=began.__getitem__, default=None)
-            waited = self._waited
-            taken = {i: now - began[i] - waited + self._decoded.get(i, waited) for i in began}
-            report = ActorReport(
-                done=self._done,
-                rows=self._durable,
-                failures=self._failures,
-                in_flight=len(began),
-                oldest=None if oldest is None else (oldest, now - began[oldest]),
-                longest_image_s=max(taken.values(), default=0.0),
-                slow_images=[image for image in taken if taken[image] > self.deadline_s / 2],
-                counters=replace(self.engine.counters),
-                seconds=now - self._started,
-                sealed=self.writer.last_claim,
-                commit_error=self._refused,
-            )
-            self._done, self._durable, self._failures = [], 0, Counter()
-        return report
+                self._changed.wait(remaining_s)
+            return self._take_report()
 
     def close(self) -> ActorReport:
-        """Seal what is durable, and tell of it; what is under way is lost."""
+        """End the threads and seal the staged rows. The images in flight are abandoned.
+
+        Returns:
+            The last report.
+        """
         with self._changed:
-            self._closed = True
+            self._is_closed = True
             self._changed.notify_all()
-        self._ready.put(None)
+        self._tasks.put(None)
         self._rows.put(None)
         self._committer.join()
         self._decoders.shutdown(wait=False)
-        if self._refused is None:
+        if self._commit_error is None:
             self.writer.close()
         return self.wait_for_report()
 
+    def _is_report_due(self, low_watermark: int) -> bool:
+        """Return whether a report should be sent without waiting for its timeout."""
+        if self._is_closed or self._commit_error is not None:
+            return True
+        return bool(self._done) and len(self._queue) + len(self._in_flight_since) <= low_watermark
+
+    def _take_report(self) -> ActorReport:
+        """Build a report and reset the progress that it covers. The caller holds `_changed`."""
+        now = time.monotonic()
+        since = self._in_flight_since
+        oldest = min(since, key=since.__getitem__, default=None)
+        used_s = self._measure_used_seconds(now)
+        report = ActorReport(
+            done=self._done,
+            rows=self._n_durable_rows,
+            failures=self._failures,
+            in_flight=len(since),
+            oldest=None if oldest is None else (oldest, now - since[oldest]),
+            longest_image_s=max(used_s.values(), default=0.0),
+            slow_images=[image for image in used_s if used_s[image] > self.deadline_s / 2],
+            counters=replace(self.engine.counters),
+            seconds=now - self._started_at,
+            sealed=self.writer.last_claim,
+            commit_error=self._commit_error,
+        )
+        self._done = []
+        self._n_durable_rows = 0
+        self._failures = Counter()
+        return report
+
+    def _measure_used_seconds(self, now: float) -> dict[Image, float]:
+        """Return each image's time in flight, minus the time that it waited for other images."""
+        shared_wait_s = self._shared_wait_s
+        used_s = {}
+        for image, started_at in self._in_flight_since.items():
+            waited_s = shared_wait_s - self._shared_wait_s_at_decode.get(image, shared_wait_s)
+            used_s[image] = now - started_at - waited_s
+        return used_s
+
     def _decode(self, lease: Lease) -> None:
-        image, ref, wanted, _ = lease
+        """Read an image and pass its task to the engine. An unreadable image gets failed rows."""
+        image, ref, missing_rows, _ = lease
         try:
-            known = read_stored_orders(self.work, lease) if lease.orders else {}
-            ready = self.work.prepare_image(ref, wanted, known)
+            stored_orders = read_stored_orders(self.work, lease) if lease.orders else {}
+            prepared = self.work.prepare_image(ref, missing_rows, stored_orders)
         except Exception as error:
-            self._rows.put((image, self.work.build_failed_rows(ref.shard, ref.key, wanted, error)))
+            failed_rows = self.work.build_failed_rows(ref.shard, ref.key, missing_rows, error)
+            self._rows.put((image, failed_rows))
         else:
-            self._decoded[image] = self._waited
-            self._ready.put((image, self.work.compute_rows(ready, wanted, known)))
+            self._shared_wait_s_at_decode[image] = self._shared_wait_s
+            self._tasks.put((image, self.work.compute_rows(prepared, missing_rows, stored_orders)))
 
-    def _compute(self) -> None:
-        torch.set_num_threads(self.threads)  # OpenMP's setting belongs to the thread
-        engine, hand_on = self.engine, self._rows.put
+    def _run_engine(self) -> None:
+        """Feed decoded images to the engine and step it, until the pipeline is closed."""
+        torch.set_num_threads(self.threads)  # OpenMP keeps this setting per thread.
         try:
-            while True:
-                while not engine.in_flight or (
-                    engine.in_flight < self.in_engine and not self._ready.empty()
-                ):
-                    if (ready := self._ready.get()) is None:
-                        return
-                    image, task = ready
-                    engine.add(task, lambda rows, image=image: hand_on((image, rows)))
-                if self._closed:  # the engine may be the next run's by now
-                    return
-                began, sharing = time.monotonic(), engine.in_flight
-                engine.step()
-                # counted once a step is over: one that hangs is everybody's own time
-                self._waited += (time.monotonic() - began) * (1 - 1 / sharing)
+            # After `close`, the engine may already belong to the pipeline of the next run.
+            while self._feed_engine() and not self._is_closed:
+                started_at = time.monotonic()
+                n_sharing = self.engine.in_flight
+                self.engine.step()
+                # The wait is added only after the step, so a step that hangs counts for all images.
+                self._shared_wait_s += (time.monotonic() - started_at) * (1 - 1 / n_sharing)
         except BaseException as error:
-            logger.exception("the engine stopped")
-            self.fatal(error)
+            logger.exception("The engine stopped with an unexpected error.")
+            self.on_fatal_error(error)
 
-    def _commit(self) -> None:
-        """Stage all that has come since the last time, seal when it is time; a store that refuses
-        ends it."""
-        age, sealed_at, more = FIRST_SEAL_INTERVAL_S, time.monotonic(), True
+    def _feed_engine(self) -> bool:
+        """Add decoded images to the engine, blocking only if it is empty. Return False to end."""
+        engine = self.engine
+        while not engine.in_flight or (
+            engine.in_flight < self.images_in_engine and not self._tasks.empty()
+        ):
+            item = self._tasks.get()
+            if item is None:
+                return False
+            image, task = item
+            engine.add(task, partial(self._queue_rows, image))
+        return True
+
+    def _queue_rows(self, image: Image, rows: Sequence[Row]) -> None:
+        """Pass the rows of a finished image to the commit thread."""
+        self._rows.put((image, rows))
+
+    def _run_committer(self) -> None:
+        """Stage rows as they arrive and seal them periodically. An error of the store ends this."""
+        seal_interval_s = FIRST_SEAL_INTERVAL_S
+        sealed_at = time.monotonic()
+        is_last_group = False
         try:
-            while more:
-                rows, images = list[Row](), list[Image]()
-                with suppress(queue.Empty):
-                    one = self._rows.get(timeout=max(0.0, sealed_at + age - time.monotonic()))
-                    while one is not None:
-                        images.append(one[0])
-                        rows += one[1]
-                        one = self._rows.get_nowait()
-                    more = False
+            while not is_last_group:
+                timeout_s = max(0.0, sealed_at + seal_interval_s - time.monotonic())
+                images, rows, is_last_group = self._collect_rows(timeout_s)
                 if images:
                     self.writer.stage(rows)
-                    with self._changed:
-                        self._durable += len(rows)
-                        self._failures.update(str(r["error"]) for r in rows if r["status"] != "ok")
-                        self._done += images
-                        for image in images:
-                            self._under_way.pop(image, None)
-                            self._decoded.pop(image, None)
-                        self._changed.notify_all()
-                    self.add_leases()
+                    self._record_durable(images, rows)
+                    self.add_leases()  # The window has room again.
                 now = time.monotonic()
-                if self.writer.n_staged_rows >= ROWS_PER_PART or now - sealed_at > age:
+                if self.writer.n_staged_rows >= ROWS_PER_PART or now - sealed_at > seal_interval_s:
                     self.writer.seal()
-                    sealed_at, age = now, min(2 * age, MAX_SEAL_INTERVAL_S)
+                    sealed_at = now
+                    seal_interval_s = min(2 * seal_interval_s, MAX_SEAL_INTERVAL_S)
         except Exception as error:
             with self._changed:
-                self._refused = error
+                self._commit_error = error
                 self._changed.notify_all()
+
+    def _collect_rows(self, timeout_s: float) -> tuple[list[Image], list[Row], bool]:
+        """Wait up to `timeout_s` for a finished image, and take all that have finished.
+
+        Returns:
+            The images, their rows, and whether the pipeline has been closed.
+        """
+        images: list[Image] = []
+        rows: list[Row] = []
+        try:
+            item = self._rows.get(timeout=timeout_s)
+            while item is not None:
+                image, image_rows = item
+                images.append(image)
+                rows += image_rows
+                item = self._rows.get_nowait()
+        except queue.Empty:
+            return images, rows, False
+        return images, rows, True
+
+    def _record_durable(self, images: list[Image], rows: list[Row]) -> None:
+        """Move staged images out of the window and into the next report."""
+        with self._changed:
+            self._n_durable_rows += len(rows)
+            self._failures.update(str(row["error"]) for row in rows if row["status"] != "ok")
+            self._done += images
+            for image in images:
+                self._in_flight_since.pop(image, None)
+                self._shared_wait_s_at_decode.pop(image, None)
+            self._changed.notify_all()
 
 
 def read_stored_orders(work: Work, lease: Lease) -> KnownRows:
-    """Rows that hold an order which is asked for, as parts have them. Raises ValueError where one
-    is there no more."""
-    kind, known = work.source_kind or work.kind, dict[tuple[str, Any], Row]()
-    place = {"shard": lease.ref.shard, "key": lease.ref.key, "status": "ok"}
+    """Read the stored rows whose orders can be reused for an image's missing rows.
+
+    Args:
+        work: The computation.
+        lease: The image, with the parts that hold its orders.
+
+    Returns:
+        The stored row for each missing (method, variant) that has one.
+
+    Raises:
+        ValueError: If one of the parts no longer exists.
+    """
+    kind = work.source_kind or work.kind
+    row_filter = {"shard": lease.ref.shard, "key": lease.ref.key, "status": "ok"}
+    stored_orders = {}
     for part in set(lease.orders.values()):
-        read = partial(RunDir(part.out, kind).read_rows, part.name, **place)
         try:
-            rows = {
-                (row["order_fingerprint"], row[kind.variant_column]): row
-                for row in call_with_retries(read)
-            }
-        except FileNotFoundError:  # nobody locks a run that another one reads
+            rows = call_with_retries(
+                partial(RunDir(part.out, kind).read_rows, part.name, **row_filter)
+            )
+        except FileNotFoundError:  # A run does not lock another run that it reads orders from.
             raise ValueError(
-                f"{part.out} was rewritten meanwhile: {part.name}, which held the order, is "
-                "there no more"
+                f"{part.out} was rewritten during this run, and {part.name}, which held the order, "
+                "no longer exists. Run the same command with retry=failed."
             ) from None
-        for method, facet in lease.wanted:
-            if row := rows.get((work.order_fingerprints.get(method), facet)):
-                known[method, facet] = row
-    return known
+        rows_by_order = {(row["order_fingerprint"], row[kind.variant_column]): row for row in rows}
+        for method, variant in lease.missing_rows:
+            if row := rows_by_order.get((work.order_fingerprints.get(method), variant)):
+                stored_orders[method, variant] = row
+    return stored_orders

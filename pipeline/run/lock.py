@@ -1,59 +1,64 @@
-"""When a run works: while it holds the lock of its directory, until something asks for its end.
+"""A lock with a heartbeat that lets one driver at a time write to a run directory.
 
-The lock has a heartbeat and holds on any file system: one driver at a time.
+It works on any file system and object store:
 
-    <out>/lock/000007.json    generation 7: who holds it and a counter, rewritten at every beat
+    <out>/lock/000007.json    Generation 7: its holder, and a counter that each heartbeat raises.
 
-Whoever made the highest generation holds the lock. Generations are made create-only, so of many
-that try for the next one wins. It may be tried for once the highest is released, its process is
-known to be dead, or its content has not changed for `expiry_s` of the waiter's own clock: clocks
-need not agree. A holder that was silent for so long finds a higher generation, and must stop.
+The creator of the highest generation holds the lock. A generation's file can be created only once,
+so exactly one of several competing processes gets the next generation. A process may try to create
+it once the highest generation is released, its holder is known to be dead, or its file has not
+changed for `expiry_s`. The waiting process measures that time itself, so clocks need not agree. A
+holder that missed its heartbeats for so long finds a higher generation and must stop.
 """
 
 import json
 import logging
-import math
 import os
 import re
 import shlex
-import signal
 import socket
 import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
-from pathlib import Path
-from types import FrameType
 from typing import Any, Self
 
 from pipeline.errors import RunError, UsageError
+from pipeline.run.processes import read_machine_id, read_process_start_time
+from pipeline.run.stopping import StopSignal as StopSignal
+from pipeline.run.stopping import listen_for_stop as listen_for_stop
 from pipeline.storage.directory import Storage
 from pipeline.system.credentials import redact_secrets
 from pipeline.system.retry import call_with_retries
 
 logger = logging.getLogger(__name__)
 
-NAME, GENERATION = "{:06d}.json", re.compile(r"(\d{6,})\.json")
-DUPLICATE_SIGTERM_S = 2.0
-"""A SIGTERM so soon after another is the same one: Slurm's scancel sends it to every process of a
-job, and the job's script hands its own on."""
-MACHINE: str | None = None
-"""What pids are unique in: one boot of a machine and a namespace; None if it does not say."""
-with suppress(OSError):
-    _BOOT = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()
-    MACHINE = f"{_BOOT} {os.readlink('/proc/self/ns/pid')}"
+LOCK_DIRECTORY = "lock"
+GENERATION_FILE_FORMAT = "{:06d}.json"
+GENERATION_FILE_PATTERN = re.compile(r"(\d{6,})\.json")
+
+Holder = dict[str, Any]
+"""The content of a generation's file. It is empty if the file is still being written."""
 
 
 @dataclass(eq=False)
 class Lock:
-    """A context in which nobody else's Lock on the same folder is held.
+    """A context manager that holds the lock of a run directory.
 
-    Waits up to `wait_s`, saying once for whom, then raises UsageError.
+    Entering waits while another process holds the lock. It raises `UsageError` if the wait lasts
+    longer than `wait_s`, or if the directory cannot be written.
+
+    Attributes:
+        storage: The run directory.
+        wait_s: The longest time to wait for another holder.
+        heartbeat_s: The time between two renewals of the lock.
+        expiry_s: The time without a renewal after which another process may take the lock.
+        log: Called once with a message that names the other holder, if there is a wait.
     """
 
     storage: Storage
@@ -61,221 +66,211 @@ class Lock:
     heartbeat_s: float = 5.0
     expiry_s: float = 30.0
     log: Callable[[str], None] = print
-    _waited: bool = False
-    _taker: dict[str, Any] | None = None
-    _trouble: Exception | None = None
-    _busy: threading.Lock = field(default_factory=threading.Lock)
+    _has_logged_wait: bool = False
+    _successor: Holder | None = None
+    _renewal_error: Exception | None = None
+    _renewal_mutex: threading.Lock = field(default_factory=threading.Lock)
     _stop: threading.Event = field(default_factory=threading.Event)
 
     def __enter__(self) -> Self:
-        self._me: dict[str, Any] = {
-            "token": uuid.uuid4().hex,
-            "host": socket.gethostname(),
-            "machine": MACHINE,
-            "pid": os.getpid(),
-            "started": read_process_start_time(os.getpid()),
-            "since": datetime.now(UTC).isoformat(" ", "seconds"),
-            "command": redact_secrets(shlex.join(sys.orig_argv)),
-            "beats": 0,
-            "released": False,
-        }
-        content = json.dumps(self._me, indent=1).encode()
-        began = changed = time.monotonic()
-        seen: tuple[int, dict[str, Any]] = (0, {})
+        self._record = _build_holder_record()
         try:
-            while (highest := call_with_retries(self._highest))[1].get("token") != self._me[
-                "token"
-            ]:
-                (number, holder), now = highest, time.monotonic()
-                if highest != seen:
-                    seen, changed = highest, now
-                expired = now - changed > self.expiry_s
-                if number and not (holder.get("released") or self._is_dead(holder) or expired):
-                    self._wait(holder, now - began)
-                    continue
-                path = self.storage.path("lock", NAME.format(number + 1))
-                try:
-                    call_with_retries(partial(self.storage.create, path, content))
-                except FileExistsError:  # another has made it
-                    pass
-                except FileNotFoundError:  # whoever has made one sweeps what is half written
-                    if self._highest()[0] <= number:
-                        raise
+            self._generation = self._acquire()
         except OSError as error:
             raise UsageError(
-                f"out={self.storage.out} cannot be written ({error}); mend it or give another out="
+                f"out={self.storage.out}: The run directory cannot be written ({error}). Make it "
+                "writable, or choose another directory with out=."
             ) from None
-        self._number, self._renewed = highest[0], time.monotonic()
-        self._path = self.storage.path("lock", NAME.format(self._number))
-        self._thread = threading.Thread(target=self._beat, name="lock", daemon=True)
+        self._renewed_at = time.monotonic()
+        self._path = self._get_path(self._generation)
+        self._thread = threading.Thread(target=self._run_heartbeat, name="lock", daemon=True)
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         self._stop.set()
         self._thread.join()
-        if self._taker is None:
-            try:
-                call_with_retries(partial(self._write, released=True))
-            except Exception as trouble:
-                logger.warning("%s is not released, it will expire: %s", self._path, trouble)
+        if self._successor is not None:
+            return
+        try:
+            call_with_retries(partial(self._update_record, released=True))
+        except Exception as error:
+            logger.warning(
+                "The lock %s could not be released (%s). It will expire by itself.",
+                self._path,
+                error,
+            )
 
     def check(self) -> None:
-        """Raise RunError if another run holds the lock by now, or nobody could tell for `wait_s`.
+        """Verify that this process still holds the lock.
 
-        Looks for itself where the heartbeat is late, as in a process that was suspended. A store
-        that is away for a while ends no run: whoever takes over first fences its writers off.
+        If the heartbeat is late, as it is after the process was suspended, the lock is renewed
+        first. A short outage of the store is tolerated. That is safe, because a process that takes
+        the lock over first fences off the writers of this run.
+
+        Raises:
+            RunError: If another run has taken the lock, or if renewals have failed for longer than
+                both `wait_s` and `expiry_s`.
         """
-        if self._taker is None and time.monotonic() - self._renewed > 2 * self.heartbeat_s:
+        if self._successor is None and time.monotonic() - self._renewed_at > 2 * self.heartbeat_s:
             self._renew()
-        if self._taker is not None:
+        if self._successor is not None:
             raise RunError(
-                f"out={self.storage.out} was taken over by {_who(self._taker)} while this run was "
-                "silent; what is committed stays: run the same command to do the rest"
+                f"out={self.storage.out}: The run directory was taken over by "
+                f"{_describe_holder(self._successor)} while this run did not respond. The finished "
+                "rows are kept. Run the same command again to compute the rest."
             )
-        if (silent := time.monotonic() - self._renewed) > max(self.expiry_s, self.wait_s):
+        unrenewed_s = time.monotonic() - self._renewed_at
+        if unrenewed_s > max(self.expiry_s, self.wait_s):
             raise RunError(
-                f"out={self.storage.out}: its lock could not be renewed for {silent:.0f} s "
-                f"({self._trouble}); run the same command to do the rest"
+                f"out={self.storage.out}: The lock could not be renewed for {unrenewed_s:.0f} s "
+                f"({self._renewal_error}). Check that the storage is reachable, and run the same "
+                "command again to compute the rest."
             )
 
-    def _wait(self, holder: dict[str, Any], waited_s: float) -> None:
-        """A moment longer for whoever holds it. Raises UsageError after `wait_s`."""
-        used = f"out={self.storage.out} is in use by {_who(holder)}"
+    def _acquire(self) -> int:
+        """Wait until this process has created the highest generation, and return its number."""
+        started_at = last_change_at = time.monotonic()
+        last_seen: tuple[int, Holder] = (0, {})
+        while True:
+            generation, holder = call_with_retries(self._read_highest_generation)
+            if self._is_this_lock(holder):
+                return generation
+            now = time.monotonic()
+            if (generation, holder) != last_seen:
+                last_seen = (generation, holder)
+                last_change_at = now
+            has_expired = now - last_change_at > self.expiry_s
+            if not generation or holder.get("released") or self._is_dead(holder) or has_expired:
+                self._try_to_create(generation + 1)
+            else:
+                self._wait_for_holder(holder, now - started_at)
+
+    def _try_to_create(self, generation: int) -> None:
+        """Create a generation's file, unless a competing process is faster."""
+        create = partial(self.storage.create, self._get_path(generation), self._encode_record())
+        try:
+            call_with_retries(create)
+        except FileExistsError:
+            pass
+        except FileNotFoundError:
+            # A faster competitor removes half-written files, including our temporary file. If there
+            # is no such competitor, the error is real.
+            if self._read_highest_generation()[0] < generation:
+                raise
+
+    def _wait_for_holder(self, holder: Holder, waited_s: float) -> None:
+        """Sleep briefly, or raise `UsageError` if the wait has reached `wait_s`."""
+        in_use = f"out={self.storage.out} is in use by {_describe_holder(holder)}."
         if waited_s >= self.wait_s:
             raise UsageError(
-                f"{used}, still so after {self.wait_s:g} s: wait longer (lock.wait_s), stop "
-                "that run, or give another out="
+                f"{in_use} It was not released within {self.wait_s:g} s. Raise lock.wait_s, stop "
+                "the other run, or choose another directory with out=."
             )
-        if not self._waited:
-            self.log(f"{used}; waiting up to {self.wait_s:g} s (lock.wait_s)")
-            self._waited = True
+        if not self._has_logged_wait:
+            self.log(f"{in_use} Waiting up to {self.wait_s:g} s (lock.wait_s).")
+            self._has_logged_wait = True
         time.sleep(min(1.0, self.heartbeat_s))
 
-    def _beat(self) -> None:
+    def _run_heartbeat(self) -> None:
+        """Renew the lock at regular intervals until the context ends."""
         while not self._stop.wait(self.heartbeat_s):
             self._renew()
 
     def _renew(self) -> None:
-        """Beat unless another has taken over, and remove generations that are over, and what
-        interrupted writes have left; a store that fails is asked again at the next."""
-        with self._busy:
+        """Write a heartbeat, unless another process has taken over. Errors are only logged."""
+        with self._renewal_mutex:
             try:
-                number, holder = self._highest()
-                if number >= self._number and holder.get("token") != self._me["token"]:
-                    self._taker = holder
+                generation, holder = self._read_highest_generation()
+                if generation >= self._generation and not self._is_this_lock(holder):
+                    self._successor = holder
                     return
-                self._write(beats=self._me["beats"] + 1)
-                for name in self.storage.list_names("lock", include_temporary=True):
-                    if name < NAME.format(self._number):  # dots are first
-                        with suppress(FileNotFoundError):
-                            self.storage.fs.rm_file(self.storage.path("lock", name))
-                self._renewed = time.monotonic()
+                self._update_record(beats=self._record["beats"] + 1)
+                self._remove_old_files()
+                self._renewed_at = time.monotonic()
             except Exception as error:
-                self._trouble = error
-                logger.warning("%s could not be renewed: %s", self._path, error)
+                self._renewal_error = error
+                logger.warning(
+                    "The lock %s could not be renewed (%s). The next heartbeat tries again.",
+                    self._path,
+                    error,
+                )
 
-    def _highest(self) -> tuple[int, dict[str, Any]]:
-        """The highest generation and what its file says; nothing where it is being written at this
-        moment."""
-        while numbers := [
-            int(match[1])
-            for name in self.storage.list_names("lock")
-            if (match := GENERATION.fullmatch(name))
-        ]:
-            with suppress(FileNotFoundError):  # swept since it was listed: there is a higher one
-                path = self.storage.path("lock", NAME.format(max(numbers)))
-                content: Any = self.storage.fs.cat_file(path)
-                with suppress(ValueError):
-                    return max(numbers), json.loads(content)
-                return max(numbers), {}
+    def _remove_old_files(self) -> None:
+        """Remove earlier generations and the temporary files of interrupted writes."""
+        current_name = GENERATION_FILE_FORMAT.format(self._generation)
+        for name in self.storage.list_names(LOCK_DIRECTORY, include_temporary=True):
+            if name < current_name:  # Temporary names start with a dot, which sorts before digits.
+                with suppress(FileNotFoundError):
+                    self.storage.fs.rm_file(self.storage.path(LOCK_DIRECTORY, name))
+
+    def _read_highest_generation(self) -> tuple[int, Holder]:
+        """Return the highest generation's number and holder, or `(0, {})` if there is no lock."""
+        while generations := self._list_generations():
+            highest = max(generations)
+            try:
+                content: Any = self.storage.fs.cat_file(self._get_path(highest))
+            except FileNotFoundError:  # The holder of a newer generation has just removed it.
+                continue
+            try:
+                return highest, json.loads(content)
+            except ValueError:  # The file is being written at this moment.
+                return highest, {}
         return 0, {}
 
-    def _write(self, **said: Any) -> None:
-        self._me |= said
-        self.storage.write(self._path, json.dumps(self._me, indent=1).encode())
+    def _list_generations(self) -> list[int]:
+        """Return the numbers of the generations that have a file."""
+        matches = map(GENERATION_FILE_PATTERN.fullmatch, self.storage.list_names(LOCK_DIRECTORY))
+        return [int(match[1]) for match in matches if match]
 
-    def _is_dead(self, holder: dict[str, Any]) -> bool:
-        """Whether the holder was a process of this machine that is no more."""
-        here = (self._me["host"], self._me["machine"])
-        if None in here or (holder.get("host"), holder.get("machine")) != here:
+    def _get_path(self, generation: int) -> str:
+        """Return the path of a generation's file."""
+        return self.storage.path(LOCK_DIRECTORY, GENERATION_FILE_FORMAT.format(generation))
+
+    def _encode_record(self) -> bytes:
+        """Return the content of this lock's file."""
+        return json.dumps(self._record, indent=1).encode()
+
+    def _update_record(self, **changes: Any) -> None:
+        """Change some fields of this lock's record and rewrite its file."""
+        self._record |= changes
+        self.storage.write(self._path, self._encode_record())
+
+    def _is_this_lock(self, holder: Holder) -> bool:
+        """Return whether this object wrote a holder's record."""
+        return holder.get("token") == self._record["token"]
+
+    def _is_dead(self, holder: Holder) -> bool:
+        """Return whether the holder is a process on this machine that has ended."""
+        this_machine = (self._record["host"], self._record["machine"])
+        if None in this_machine or (holder.get("host"), holder.get("machine")) != this_machine:
             return False
         try:
             os.kill(holder["pid"], 0)
         except ProcessLookupError:
             return True
-        except PermissionError:  # it lives, or its number does, as somebody else's
+        except PermissionError:  # A process with that ID exists and belongs to another user.
             return False
         return read_process_start_time(holder["pid"]) != holder["started"]
 
 
-def _who(holder: dict[str, Any]) -> str:
+def _build_holder_record() -> Holder:
+    """Describe this process for a lock file, with a token that is unique to this acquisition."""
+    return {
+        "token": uuid.uuid4().hex,
+        "host": socket.gethostname(),
+        "machine": read_machine_id(),
+        "pid": os.getpid(),
+        "started": read_process_start_time(os.getpid()),
+        "since": datetime.now(UTC).isoformat(" ", "seconds"),
+        "command": redact_secrets(shlex.join(sys.orig_argv)),
+        "beats": 0,
+        "released": False,
+    }
+
+
+def _describe_holder(holder: Holder) -> str:
+    """Return the holder's host, process ID and start time as a phrase for messages."""
     if not holder:
         return "another run"
     return f"{holder['host']} pid {holder['pid']} since {holder['since']}"
-
-
-def read_process_start_time(pid: int) -> str | None:
-    """When a process began, which tells it from another of the same pid; None if it has ended."""
-    try:
-        said = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace")  # its name is cut anywhere
-        state, *fields = said.rpartition(")")[2].split()
-    except OSError:
-        return None
-    return None if state in "ZX" else fields[18]
-
-
-class ClusterLostError(RunError):
-    """Ray has died under the run, and would not answer a farewell."""
-
-
-@dataclass(eq=False, kw_only=True)
-class StopSignal:
-    """What asks for an orderly end: one of `signals`, or the clock at `until`, by the time limit.
-    A second signal ends at once."""
-
-    signals: Sequence[int] = ()
-    deadline: float = math.inf
-    limit_s: float | None = None
-    _signal: str | None = None
-    _terminated: float = -math.inf
-
-    @property
-    def reason(self) -> str | None:
-        """What asked first, if anything has."""
-        if self._signal is None and time.monotonic() > self.deadline:
-            return f"the time limit of {self.limit_s:g} s"
-        return self._signal
-
-    def install_handlers(self) -> None:
-        """Take the signals from whoever has them."""
-        for number in self.signals:
-            signal.signal(number, self._asked)
-
-    def _asked(self, number: int, frame: FrameType | None) -> None:
-        name = "Ctrl-C" if number == signal.SIGINT else signal.Signals(number).name
-        if number == signal.SIGTERM:
-            before, self._terminated = self._terminated, time.monotonic()
-            if self._terminated - before < DUPLICATE_SIGTERM_S:
-                return
-        if self._signal is not None:
-            raise KeyboardInterrupt(name)
-        self._signal = name
-
-
-@contextmanager
-def listen_for_stop(settings: Mapping[str, Any]) -> Iterator[StopSignal]:
-    """What may end a run early, in this context. The time limit is kept with the grace in it.
-    Python takes signals in the main thread alone: elsewhere only the time limit counts."""
-    limit_s, grace_s = settings["cluster"]["time_limit_s"], settings["cluster"]["grace_s"]
-    until = math.inf if limit_s is None else time.monotonic() + limit_s - grace_s
-    main = threading.current_thread() is threading.main_thread()
-    signals = (signal.SIGTERM, signal.SIGINT) if main else ()
-    stop = StopSignal(signals=signals, deadline=until, limit_s=limit_s)
-    before = {number: signal.getsignal(number) for number in signals}
-    stop.install_handlers()
-    try:
-        yield stop
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)

@@ -1,7 +1,11 @@
-"""Drop rows that a run must not build on: those that failed and are to be tried again, whose image
-has changed, or that today's replace."""
+"""Drop stored rows that a run must not build on.
+
+These are failed rows that are to be retried, rows whose image has changed, and rows that a newer
+version of the code has replaced.
+"""
 
 import json
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
@@ -11,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pipeline import studies
-from pipeline.compat import old_settings as aliases
+from pipeline.compat.old_settings import upgrade_settings
 from pipeline.data.tar_index import ShardIndex
 from pipeline.errors import UsageError
 from pipeline.storage import RunDir, rewrite
@@ -19,112 +23,153 @@ from pipeline.storage import RunDir, rewrite
 if TYPE_CHECKING:
     from pipeline.studies.work import Work
 
-READERS = 8
-NAMES = ("_target_", "name", "weights", "prototypes", "match")
-"""Settings of a model that its addresses do not hold, but that may decide how it is read."""
+READER_THREADS = 8
+MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
+"""The model settings that are not part of a fingerprint but may decide how the model is loaded."""
 
 
 def drop_failed_rows(run: RunDir, work: "Work") -> int:
-    """Drop the rows of this work that failed; returns how many."""
-    mine = pa.array(sorted(work.fingerprints.values()))
+    """Remove the failed rows of a computation from the run directory.
 
-    def failed(table: pa.Table) -> np.ndarray:
-        bad = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
-        return np.asarray(pc.and_(bad, pc.is_in(table["fingerprint"], value_set=mine)))
+    Args:
+        run: The run directory.
+        work: The computation. Rows with other fingerprints are kept.
 
-    return rewrite.discard_rows(run, failed)
+    Returns:
+        The number of removed rows.
+    """
+    fingerprints = pa.array(sorted(work.fingerprints.values()))
+
+    def mark_failed(table: pa.Table) -> np.ndarray:
+        """Return a mask of the rows in one part that belong to the work and have failed."""
+        has_failed = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
+        is_of_work = pc.is_in(table["fingerprint"], value_set=fingerprints)
+        return np.asarray(pc.and_(has_failed, is_of_work))
+
+    return rewrite.discard_rows(run, mark_failed)
 
 
 def drop_changed_rows(
     run: RunDir,
     work: "Work",
-    changed: Mapping[str, ShardIndex],
-    alike: Collection[str],
-    say: Callable[[str], None],
+    changed_shards: Mapping[str, ShardIndex],
+    same_files: Collection[str],
+    log: Callable[[str], None],
 ) -> None:
-    """Drop the rows of samples of these shards whose bytes are not those that the rows stand on.
-    `alike`: shards that are only read in another way."""
-    say(f"{len(changed)} shards are not as they were: comparing their samples' bytes ...")
-    with ThreadPoolExecutor(READERS) as pool:
-        now = {name: _contents(work, index, pool) for name, index in changed.items()}
-    samples: set[tuple[str, str]] = set()
+    """Remove the rows of samples whose content differs from the content that the rows record.
 
-    def stale(table: pa.Table) -> np.ndarray:
-        found = np.zeros(len(table), bool)
-        shards = pa.array(list(now), pa.string())
-        of_changed = np.flatnonzero(np.asarray(pc.is_in(table["shard"], value_set=shards)))
-        some = table.take(pa.array(of_changed))
-        columns = (some[column].to_pylist() for column in ("shard", "key", "content"))
-        for row, shard, key, content in zip(of_changed, *columns, strict=True):
-            if key in now[shard] and content != now[shard][key]:
-                found[row] = True
-                samples.add((shard, key))
-        return found
+    Args:
+        run: The run directory.
+        work: The computation, which reads the samples.
+        changed_shards: The current index of each shard whose stamp has changed, by name.
+        same_files: The names of those shards whose file is unchanged but is now decoded
+            differently. This affects only the messages.
+        log: Called with a message on each changed shard and on the removed rows.
+    """
+    log(f"{len(changed_shards)} shards differ from the last run. Comparing their samples ...")
+    with ThreadPoolExecutor(READER_THREADS) as pool:
+        hashes = {name: _hash_samples(work, index, pool) for name, index in changed_shards.items()}
+    changed_samples: set[tuple[str, str]] = set()
 
-    dropped = rewrite.discard_rows(run, stale)
-    for index in changed.values():
-        n = sum(shard == index.shard for shard, _ in samples)
-        if index.shard in alike:
-            say(f"{index.shard}: {n} of its {len(index)} images are read otherwise by now")
+    def mark_stale(table: pa.Table) -> np.ndarray:
+        """Return a mask of the rows in one part whose sample has changed, and note the samples."""
+        is_stale = np.zeros(len(table), bool)
+        shard_names = pa.array(list(hashes), pa.string())
+        indices = np.flatnonzero(np.asarray(pc.is_in(table["shard"], value_set=shard_names)))
+        candidates = table.take(pa.array(indices))
+        columns = (candidates[column].to_pylist() for column in ("shard", "key", "content"))
+        for row, shard, key, content in zip(indices, *columns, strict=True):
+            if key in hashes[shard] and content != hashes[shard][key]:
+                is_stale[row] = True
+                changed_samples.add((shard, key))
+        return is_stale
+
+    n_dropped = rewrite.discard_rows(run, mark_stale)
+    n_changed_by_shard = Counter(shard for shard, _ in changed_samples)
+    for index in changed_shards.values():
+        count = f"{n_changed_by_shard[index.shard]} of its {len(index)}"
+        if index.shard in same_files:
+            log(f"{index.shard}: {count} images are now decoded differently.")
         else:
-            say(f"{index.shard} has changed: the bytes of {n} of its {len(index)} samples did")
-    if dropped:
-        say(f"{dropped} rows of {len(samples)} changed samples are computed anew")
+            log(f"{index.shard} has changed: {count} samples have different bytes.")
+    if n_dropped:
+        log(f"{n_dropped} rows of {len(changed_samples)} changed samples will be computed again.")
 
 
-def _contents(work: "Work", index: ShardIndex, pool: ThreadPoolExecutor) -> dict[str, str | None]:
-    """Content of each sample by key, None where it cannot be read."""
+def _hash_samples(
+    work: "Work", index: ShardIndex, pool: ThreadPoolExecutor
+) -> dict[str, str | None]:
+    """Return the content hash of each sample in a shard by key, or None if it is unreadable."""
 
-    def content(place: int) -> tuple[str, str | None]:
-        ref = index.get_ref(place)
+    def hash_sample(position: int) -> tuple[str, str | None]:
+        """Return the key and the content hash of one sample."""
+        ref = index.get_ref(position)
         try:
             return ref.key, work.read_sample(ref).content
         except ValueError:
             return ref.key, None
 
-    return dict(pool.map(content, range(len(index))))
+    return dict(pool.map(hash_sample, range(len(index))))
 
 
 def drop_outdated_rows(
     run: RunDir,
     settings: Mapping[str, Any],
     work: "Work",
-    known: "dict[str, Mapping[str, str]] | None" = None,
+    cache: "dict[str, Mapping[str, str]] | None" = None,
 ) -> int:
-    """Remove rows that those of this work, all of which are there, replace; returns how many.
-    `known`: present addresses by what parts say, kept for further works of the model.
+    """Remove rows that an earlier version computed from the same settings as this work.
 
-    A class's `version` is raised where it computes another result, and a model may be read in
-    another way: the address of rows changes, and what a run directory holds under the earlier one
-    is wrong. Until all that take their place are there, their orders may be of use.
+    The same settings get a new fingerprint when a component's `version` is raised because its
+    results have changed, or when a model is loaded differently. The rows with the old fingerprint
+    are then wrong. Call this only once all new rows are stored, because until then the orders in
+    the old rows may be reused.
+
+    Args:
+        run: The run directory.
+        settings: The complete settings of this run.
+        work: The computation whose rows replace the old rows.
+        cache: Maps a part's serialised metadata to the fingerprints that its settings have today.
+            It is filled here, and can be shared between calls with the same model.
+
+    Returns:
+        The number of removed rows.
     """
-    known = {} if known is None else known
-    mine, prints = set(work.fingerprints.values()), {}
-    ways = {json.dumps(made, sort_keys=True): made for made in run.read_all_metadata()}
-    for said, made in ways.items():
-        then = made.get("fingerprints", {})
-        if made.get("config") and not mine.issuperset(then.values()):
-            if said not in known:
-                known[said] = _addresses(run.kind.study, made, settings, work)
-            now = known[said]
-            prints |= {then[m]: now[m] for m in then if now.get(m) in mine - {then[m]}}
-    return rewrite.supersede_fingerprints(run, prints) if prints else 0
+    cache = {} if cache is None else cache
+    work_fingerprints = set(work.fingerprints.values())
+    distinct_metadata = {
+        json.dumps(metadata, sort_keys=True): metadata for metadata in run.read_all_metadata()
+    }
+    replacements: dict[str, str] = {}
+    for cache_key, metadata in distinct_metadata.items():
+        stored = metadata.get("fingerprints", {})
+        if not metadata.get("config") or work_fingerprints.issuperset(stored.values()):
+            continue
+        if cache_key not in cache:
+            cache[cache_key] = _recompute_fingerprints(run.kind.study, metadata, settings, work)
+        for method, old_fingerprint in stored.items():
+            new_fingerprint = cache[cache_key].get(method, "")
+            if new_fingerprint != old_fingerprint and new_fingerprint in work_fingerprints:
+                replacements[old_fingerprint] = new_fingerprint
+    return rewrite.supersede_fingerprints(run, replacements) if replacements else 0
 
 
-def _addresses(
-    study: str, made: Mapping[str, Any], settings: Mapping[str, Any], work: "Work"
+def _recompute_fingerprints(
+    study: str, metadata: Mapping[str, Any], settings: Mapping[str, Any], work: "Work"
 ) -> Mapping[str, str]:
-    """What rows of a part's settings have for an address today, by method; none where they are of
-    another model than this work's."""
-    then, now = (
-        aliases.upgrade_settings(one.get("model") or {}) for one in (made["config"], settings)
-    )
-    if made.get("weights_hash") != work.model.weights_hash or any(
-        then.get(name) != now.get(name) for name in NAMES
-    ):
+    """Return the fingerprint that each method in a part's stored settings would get today.
+
+    The result is empty if the part belongs to another model, or if its settings are invalid today.
+    """
+    stored_model = upgrade_settings(metadata["config"].get("model") or {})
+    current_model = upgrade_settings(settings.get("model") or {})
+    if metadata.get("weights_hash") != work.model.weights_hash:
         return {}
-    today = {"plugins": settings.get("plugins", []), "published": {}, "table": None}
+    if any(stored_model.get(name) != current_model.get(name) for name in MODEL_SOURCE_SETTINGS):
+        return {}
+    overrides = {"plugins": settings.get("plugins", []), "published": {}, "table": None}
     try:
-        return studies.build_work(study, made["config"] | today, model=work.model).fingerprints
-    except (UsageError, KeyError):  # it cannot be asked for any more
+        stored_work = studies.build_work(study, metadata["config"] | overrides, model=work.model)
+        return stored_work.fingerprints
+    except (UsageError, KeyError):
         return {}

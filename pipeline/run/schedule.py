@@ -1,13 +1,15 @@
-"""Decide which actor computes which images, and what happens when one dies.
+"""Decide which actor computes which images, and what happens when an actor dies.
 
-No Ray and no clock: events go in with the seconds at which they happened, and what is to be done
-comes out. An actor holds images in the order given; only the first `window` of them can be under
-way, the others wait beside it so that it never waits for the driver.
+This module uses neither Ray nor a clock. The caller passes in events with their times and gets
+decisions back.
 
-What an actor may hold is its window and what it computes in AHEAD_S, as measured, but never more
-than its share, by speed, of all that is left: slices are large first and single images at the tail
-(guided self-scheduling; Polychronopoulos and Kuck, 1987), so that nobody is idle while others have
-a queue.
+An actor holds its images in the order in which they were assigned. Only the first `window` of them
+can be in flight. The others wait in the actor's queue, so that the actor never waits for the
+driver. An actor may hold its window plus the images that it computes in `PREFETCH_S` at its
+measured speed. It never holds more than its share of the remaining images, in proportion to its
+speed. Assignments are therefore large at first and shrink to one or two images at the end, so that
+no actor is idle while another has a queue (guided self-scheduling; Polychronopoulos and Kuck,
+1987).
 """
 
 import math
@@ -21,46 +23,69 @@ from pipeline.data import SampleRef
 from pipeline.storage import PartRef
 
 Image = tuple[int, int]
-"""Number of a shard, and a place in its index."""
+"""An image as the number of its shard in the worklist and its position in that shard's index."""
 PREFETCH_S = 20.0
+"""The seconds of work that an actor holds in its queue."""
 REPORT_INTERVAL_S = 2.0
-REPORTS_PER_S = 500
-"""What a driver can hear in all: of many actors, each reports less often."""
-SETTLED_S, MEMORY_S = 1.0, 60.0
-"""Speeds are measured over at least so long, and forget what is much older than that."""
+MAX_REPORTS_PER_S = 500
+"""The reports that a driver can handle in total. With many actors, each one reports less often."""
+MIN_SPEED_INTERVAL_S = 1.0
+"""The shortest interval over which an actor's speed is measured."""
+SPEED_DECAY_S = 60.0
+"""The time constant with which old measurements lose their weight in an actor's speed."""
 
 
 class Span(NamedTuple):
-    """Neighbours in a shard: places from `start` up to `stop`."""
+    """Consecutive images of one shard.
+
+    Attributes:
+        shard: The number of the shard in the worklist.
+        start: The position of the first image in the shard's index.
+        stop: The position after the last image.
+    """
 
     shard: int
     start: int
     stop: int
 
     def list_images(self) -> list[Image]:
-        """Each."""
-        return [(self.shard, place) for place in range(self.start, self.stop)]
+        """Return the images of this span in order."""
+        return [(self.shard, position) for position in range(self.start, self.stop)]
 
 
 class Lease(NamedTuple):
-    """An image and the rows that it lacks; `orders`: the parts that hold the order of some."""
+    """The assignment of one image to a worker, with everything that the worker needs for it.
+
+    Attributes:
+        image: The identifier with which the worker reports the image as done.
+        ref: The location of the image's bytes.
+        missing_rows: The (method, variant) of each row to compute.
+        orders: For rows whose order is already stored, the part that holds the order.
+    """
 
     image: Image
     ref: SampleRef
-    wanted: Sequence[tuple[str, Any]]
+    missing_rows: Sequence[tuple[str, Any]]
     orders: Mapping[tuple[str, Any], PartRef] = {}
 
 
 @dataclass(frozen=True, kw_only=True)
 class ActorReport:
-    """What has become of a worker's images since it reported last.
+    """A worker's progress since its previous report.
 
-    `done`: images that are durable now; `rows`: how many they have, and `failures` those of them
-    that failed, by reason; `in_flight`, `oldest`: images under way, the one that takes longest and
-    for how many seconds; `longest`: the most seconds that one has taken, those of a shared engine
-    shared out; `old`: those that have taken more than half of the deadline;
-    `counters`: what the engine has spent in all, in `seconds` since it was ready;
-    `sealed`: the last claim, by number; `refused`: why rows could not be committed.
+    Attributes:
+        done: The images whose rows have become durable.
+        rows: The number of those rows.
+        failures: The number of those rows that failed, for each error message.
+        in_flight: The number of images in flight.
+        oldest: The image that has been in flight longest and its seconds in flight, or None.
+        longest_image_s: The most time that any image in flight has used. The time of a shared
+            engine is divided among its images.
+        slow_images: The images in flight that have used more than half of the deadline.
+        counters: The engine's total work in this run.
+        seconds: The wall time since the worker became ready.
+        sealed: The number of the writer's last claim. Rows of later claims are not reported yet.
+        commit_error: The error with which the store refused rows, if any.
     """
 
     done: list[Image]
@@ -78,7 +103,21 @@ class ActorReport:
 
 @dataclass
 class ActorState:
-    """What is known of one actor. Speed is in images a second."""
+    """The schedule's view of one actor.
+
+    Attributes:
+        window: The number of images that the actor can have in flight.
+        last_report_at: The time of the actor's last sign of life.
+        held: The images that are assigned to the actor and not done, as an ordered set.
+        done: The number of images that the actor has finished.
+        speed: The actor's images per second, or 0 until that is measured.
+        report_interval_s: The longest time that the actor may wait before it reports.
+        holds_suspects: Whether the held images are a group from `CrashBisection`.
+        leaving: Whether the actor is about to end, and so gets no more images.
+        speed_updated_at: The time of the last speed measurement.
+        done_since_update: The number of images that the actor has finished since then.
+        measured_s: The time that `speed` is based on, with older intervals discounted.
+    """
 
     window: int
     last_report_at: float
@@ -86,30 +125,58 @@ class ActorState:
     done: int = 0
     speed: float = 0.0
     report_interval_s: float = REPORT_INTERVAL_S
-    suspect: bool = False
-    leaving: bool = False  # it gets nothing more
-    since: float = 0.0
-    """When its speed was measured last, and images `lately` done, after that."""
-    lately: int = 0
+    holds_suspects: bool = False
+    leaving: bool = False
+    speed_updated_at: float = 0.0
+    done_since_update: int = 0
     measured_s: float = 0.0
-    """Seconds that its speed rests on."""
+
+    def record_done(self, n_images: int, now: float) -> None:
+        """Count finished images and update the moving average of the speed.
+
+        Measurements are weighted by their duration, not per report. Images that share batches
+        finish together, and such a burst must not count as a high speed.
+
+        Args:
+            n_images: The number of images finished since the previous call.
+            now: The current time.
+        """
+        self.done += n_images
+        self.done_since_update += n_images
+        elapsed_s = now - self.speed_updated_at
+        if elapsed_s >= MIN_SPEED_INTERVAL_S and self.done_since_update:
+            self.measured_s = self.measured_s * math.exp(-elapsed_s / SPEED_DECAY_S) + elapsed_s
+            self.speed += (self.done_since_update - self.speed * elapsed_s) / self.measured_s
+            self.speed_updated_at = now
+            self.done_since_update = 0
 
 
 @dataclass
 class CrashBisection:
-    """Finds the image that kills its actors. What a dead one had in flight are suspects, of which
-    perhaps one is poison. They go back together to one idle actor; if that dies too they are
-    halved, until the poison is alone; alone it is given up after `tries` deaths. One poison among n
-    costs at most 2 + log2(n) + tries deaths, and no other image is lost."""
+    """Finds an image that crashes its actors, by bisection.
+
+    The images that a dead actor had in flight are suspects. They go to one idle actor as a group.
+    If that actor dies too, the group is halved, until the culprit is alone. An image is given up
+    after it has killed `tries` actors alone. One culprit among n images costs at most
+    2 + log2(n) + tries actors, and no other image is lost.
+
+    Attributes:
+        tries: The number of deaths after which an image is given up.
+        deaths: For each image, the number of actors that died while it was their only suspect.
+        groups: The groups of suspects that wait for an idle actor.
+    """
 
     tries: int
     deaths: Counter[Image] = field(default_factory=Counter)
-    """Of each image, while it was alone in flight."""
     groups: deque[Sequence[Image]] = field(default_factory=deque)
-    """Those that wait for an idle actor."""
 
     def add(self, images: Sequence[Image], deaths: int = 0) -> None:
-        """A group that waits; `deaths`: of a single image so far."""
+        """Queue a group of suspects without counting a new death.
+
+        Args:
+            images: The group. An empty group is ignored.
+            deaths: For a group of one image, the number of actors that it has killed so far.
+        """
         if not images:
             return
         self.groups.append(images)
@@ -117,11 +184,17 @@ class CrashBisection:
             self.deaths[images[0]] = deaths
 
     def record_death(self, images: Sequence[Image], *, suspect: bool) -> Image | None:
-        """Take back what a dead actor had in flight; `suspect` if it was given as a group.
+        """Queue the images that a dead actor had in flight, and narrow down the culprit.
 
-        Returns the image to give up, if there is one.
+        Args:
+            images: The images in flight whose rows were not durable.
+            suspect: Whether the actor had received them as a group of suspects. If so, the group is
+                halved.
+
+        Returns:
+            The image to give up, or None if no image has reached `tries` deaths.
         """
-        if not images:  # all were durable
+        if not images:
             return None
         if len(images) == 1:
             (image,) = images
@@ -131,7 +204,7 @@ class CrashBisection:
             self.groups.append(images)
         elif suspect:
             half = len(images) // 2
-            self.groups += images[:half], images[half:]
+            self.groups.extend([images[:half], images[half:]])
         else:
             self.groups.append(images)
         return None
@@ -139,104 +212,137 @@ class CrashBisection:
 
 @dataclass(eq=False)
 class Schedule:
-    """Gives images to actors until each is done or given up."""
+    """Assigns images to actors until every image is done or given up.
+
+    Attributes:
+        suspects: The images that may have crashed an actor.
+        deadline_s: The time after which an image counts as hung.
+        states: The state of each ready actor, by name.
+        waiting: The number of unassigned images, without the suspects.
+        done: The number of images that are done or given up.
+        expects_more_images: Whether an unknown number of images will still be added.
+        starting_actors: The number of actors that will be ready soon.
+        stopping: Whether the run is stopping, so that no more images are assigned.
+    """
 
     suspects: CrashBisection
     deadline_s: float
     states: dict[str, ActorState] = field(default_factory=dict)
     waiting: int = 0
     done: int = 0
-    expects_more_images: bool = False  # whether images will be offered, nobody knows how many
-    starting_actors: int = 0  # actors that will be up soon
-    stopping: bool = False  # nobody gets anything more
-    _todo: deque[Span] = field(default_factory=deque)
-    _held: int = 0  # by all states
-    _speed: float = 0.0  # of all states
-    _measured: int = 0  # states whose speed is known
+    expects_more_images: bool = False
+    starting_actors: int = 0
+    stopping: bool = False
+    _waiting_spans: deque[Span] = field(default_factory=deque)
+    # Running totals over `states`, which keep the cost of a report independent of the actor count.
+    _total_held: int = 0
+    _total_speed: float = 0.0
+    _n_measured_actors: int = 0
 
     @property
     def is_finished(self) -> bool:
-        """Nothing waits and nothing is under way, of all that was offered."""
-        return not (self.waiting or self.suspects.groups or self._held)
+        """Whether every image that was added so far is done or given up."""
+        return not (self.waiting or self.suspects.groups or self._total_held)
+
+    def count_needed_actors(self) -> int:
+        """Return the largest number of actors that the remaining images could keep busy."""
+        n_busy = sum(1 for state in self.states.values() if state.held)
+        return n_busy + self.waiting + len(self.suspects.groups)
 
     def add_span(self, span: Span) -> None:
-        """More to do."""
-        self._todo.append(span)
+        """Add images to the end of the queue.
+
+        Args:
+            span: The images to compute.
+        """
+        self._waiting_spans.append(span)
         self.waiting += span.stop - span.start
 
     def add_actor(self, actor: str, window: int, now: float) -> None:
-        """An actor is ready for work, of which `window` images can be under way."""
-        self.states[actor] = ActorState(window=window, last_report_at=now, since=now)
+        """Register an actor that is ready for work.
+
+        Args:
+            actor: The actor's name.
+            window: The number of images that it can have in flight.
+            now: The current time.
+        """
+        self.states[actor] = ActorState(window=window, last_report_at=now, speed_updated_at=now)
 
     def take_back_images(self, actor: str, images: Collection[Image]) -> None:
-        """What an actor that leaves has not begun, by its own account, goes to others."""
+        """Put the images that a leaving actor has not started back into the queue.
+
+        Args:
+            actor: The actor's name.
+            images: The images that the actor reports as not started.
+        """
         held = self.states[actor].held
-        back = [image for image in images if image in held]
-        for image in back:
+        returned = [image for image in images if image in held]
+        for image in returned:
             del held[image]
-        self._held -= len(back)
-        self._return(back)
+        self._total_held -= len(returned)
+        self._requeue(returned)
 
     def assign_images(self, actor: str, now: float) -> list[Span]:
-        """What an actor is to have besides what it holds, perhaps nothing."""
+        """Top up an actor's queue. An idle actor gets a group of suspects first, and nothing else.
+
+        Args:
+            actor: The actor's name.
+            now: The current time.
+
+        Returns:
+            The newly assigned images, which may be none.
+        """
         state = self.states[actor]
         if not state.held:
-            state.last_report_at = now  # it had nothing to tell, however long
-        if self.stopping or state.leaving or (state.suspect and state.held):
+            state.last_report_at = now  # An idle actor has nothing to report, so it is not late.
+        if self.stopping or state.leaving or (state.holds_suspects and state.held):
             return []
-        state.suspect = bool(self.suspects.groups) and not state.held
-        if state.suspect:
-            taken = _spans(self.suspects.groups.popleft())
+        state.holds_suspects = bool(self.suspects.groups) and not state.held
+        if state.holds_suspects:
+            spans = _merge_into_spans(self.suspects.groups.popleft())
         else:
-            unmeasured = len(self.states) - self._measured + self.starting_actors
-            mean = self._speed / self._measured if self._measured else 1.0
-            share = (state.speed or mean) / (self._speed + mean * unmeasured)
-            level = state.window + math.ceil(state.speed * PREFETCH_S)  # what it should hold now
-            if not self.expects_more_images:
-                level = max(1, min(level, math.ceil(self.waiting * share)))
-            taken, count = list[Span](), min(self.waiting, level - len(state.held))
-            while count > 0:
-                span = self._todo.popleft()
-                stop = min(span.stop, span.start + count)
-                if stop < span.stop:
-                    self._todo.appendleft(span._replace(start=stop))
-                taken.append(span._replace(stop=stop))
-                count -= stop - span.start
-                self.waiting -= stop - span.start
-        images = [(shard, place) for shard, start, stop in taken for place in range(start, stop)]
-        self._held += len(images)
+            spans = self._take_waiting(self._compute_target_level(state) - len(state.held))
+        images = [image for span in spans for image in span.list_images()]
+        self._total_held += len(images)
         state.held.update(dict.fromkeys(images))
-        return taken
+        return spans
 
     def plan_next_report(self, actor: str) -> tuple[int, float]:
-        """When an actor is to report: with so many images left, so that it never waits for more, or
-        else after so many seconds."""
+        """Decide when an actor should report next, so that it never runs out of images.
+
+        Args:
+            actor: The actor's name.
+
+        Returns:
+            A number of images and a timeout in seconds. The actor reports as soon as it has only
+            that many images left, or when the timeout has passed.
+        """
         state = self.states[actor]
-        state.report_interval_s = max(
-            REPORT_INTERVAL_S, (len(self.states) + self.starting_actors) / REPORTS_PER_S
-        )
-        low = min(len(state.held) - 1, state.window + int(state.speed * PREFETCH_S / 2))
-        return low, state.report_interval_s
+        n_actors = len(self.states) + self.starting_actors
+        state.report_interval_s = max(REPORT_INTERVAL_S, n_actors / MAX_REPORTS_PER_S)
+        low_watermark = min(len(state.held) - 1, state.window + int(state.speed * PREFETCH_S / 2))
+        return low_watermark, state.report_interval_s
 
     def record_report(self, actor: str, done: Collection[Image], now: float) -> None:
-        """An actor has made these images durable, and is alive."""
+        """Record that an actor is alive and has finished some images, and update its speed.
+
+        Args:
+            actor: The actor's name.
+            done: The images that have become durable. Images that it does not hold are ignored.
+            now: The current time.
+        """
         state = self.states[actor]
         state.last_report_at = now
-        before, held = state.speed, len(state.held)
+        n_held_before = len(state.held)
         for image in done:
             state.held.pop(image, None)
-        known = held - len(state.held)
-        self._held -= known
-        self.done += known
-        state.done += known
-        state.lately += known
-        if (past := now - state.since) >= SETTLED_S and state.lately:
-            # by time, not by report: images that share batches end together, which is no speed
-            state.measured_s = state.measured_s * math.exp(-past / MEMORY_S) + past
-            state.speed += (state.lately - before * past) / state.measured_s
-            state.since, state.lately = now, 0
-        self._speed += state.speed - before
-        self._measured += bool(state.speed) - bool(before)
+        n_done = n_held_before - len(state.held)
+        self._total_held -= n_done
+        self.done += n_done
+        previous_speed = state.speed
+        state.record_done(n_done, now)
+        self._total_speed += state.speed - previous_speed
+        self._n_measured_actors += bool(state.speed) - bool(previous_speed)
 
     def remove_actor(
         self,
@@ -246,53 +352,103 @@ class Schedule:
         blame_images: bool,
         likely_culprits: Collection[Image] | None = None,
     ) -> Image | None:
-        """An actor is no more; `durable`: images of it that are, told of or not. `guilty`: an image
-        may have killed it, one of `among` where it is known so well, rather than a store, a node or
-        the driver. Returns the image to give up, if there is one."""
+        """Remove an actor that has ended, and requeue its unfinished images.
+
+        Args:
+            actor: The actor's name.
+            durable: Its images whose rows are durable, whether or not it has reported them.
+            blame_images: Whether an image may have killed the actor. This is False if the store,
+                the node or the driver ended it.
+            likely_culprits: If known, the only images to suspect. By default, all images in flight
+                become suspects.
+
+        Returns:
+            An image that has killed too many actors and must be given up, or None.
+        """
         state = self.states.pop(actor)
-        self._held -= len(state.held)
-        self._speed -= state.speed
-        self._measured -= bool(state.speed)
+        self._total_held -= len(state.held)
+        self._total_speed -= state.speed
+        self._n_measured_actors -= bool(state.speed)
         lost = [image for image in state.held if image not in durable]
         self.done += len(state.held) - len(lost)
         if not lost:
             return None
-        if not blame_images and not state.suspect:
-            begun, rest = [], lost
-        elif likely_culprits and not state.suspect:
-            begun = [image for image in lost if image in likely_culprits]
-            rest = [image for image in lost if image not in likely_culprits]
+        if not blame_images and not state.holds_suspects:
+            suspects = []
+            innocent = lost
+        elif likely_culprits and not state.holds_suspects:
+            suspects = [image for image in lost if image in likely_culprits]
+            innocent = [image for image in lost if image not in likely_culprits]
         else:
-            begun, rest = lost[: state.window], lost[state.window :]
-        self._return(rest)
+            suspects = lost[: state.window]
+            innocent = lost[state.window :]
+        self._requeue(innocent)
         if not blame_images:
-            self.suspects.add(begun)
+            self.suspects.add(suspects)
             return None
-        given_up = self.suspects.record_death(begun, suspect=state.suspect)
-        self.done += given_up is not None
+        given_up = self.suspects.record_death(suspects, suspect=state.holds_suspects)
+        if given_up is not None:
+            self.done += 1
         return given_up
 
-    def find_overdue_actors(self, longest: dict[str, float], now: float) -> list[str]:
-        """Actors to end: silent, or with an image under way, longer than the deadline. `longest`:
-        the most seconds that an image of each had taken when it was last heard of."""
+    def find_overdue_actors(self, longest_image_s: dict[str, float], now: float) -> list[str]:
+        """Find the actors that seem to hang, because an image has exceeded the deadline.
+
+        The time since an actor's last report counts towards the deadline. Idle actors never hang.
+
+        Args:
+            longest_image_s: For each actor, the time that its slowest image had used at its last
+                report.
+            now: The current time.
+
+        Returns:
+            The names of the actors to kill.
+        """
         return [
             name
             for name, state in self.states.items()
-            if state.held and now - state.last_report_at + longest.get(name, 0.0) > self.deadline_s
+            if state.held
+            and now - state.last_report_at + longest_image_s.get(name, 0.0) > self.deadline_s
         ]
 
-    def _return(self, images: Sequence[Image]) -> None:
-        """To the front: whatever was begun first ends first."""
-        for span in reversed(_spans(images)):
-            self._todo.appendleft(span)
+    def _compute_target_level(self, state: ActorState) -> int:
+        """Return the number of images that an actor should hold now."""
+        level = state.window + math.ceil(state.speed * PREFETCH_S)
+        if self.expects_more_images:
+            return level
+        # Actors without a measured speed are assumed to be as fast as the average.
+        n_measured = self._n_measured_actors
+        n_unmeasured = len(self.states) - n_measured + self.starting_actors
+        mean_speed = self._total_speed / n_measured if n_measured else 1.0
+        fraction = (state.speed or mean_speed) / (self._total_speed + mean_speed * n_unmeasured)
+        return max(1, min(level, math.ceil(self.waiting * fraction)))
+
+    def _take_waiting(self, max_images: int) -> list[Span]:
+        """Remove and return up to `max_images` images from the front of the queue."""
+        spans: list[Span] = []
+        n_missing = min(self.waiting, max_images)
+        while n_missing > 0:
+            span = self._waiting_spans.popleft()
+            stop = min(span.stop, span.start + n_missing)
+            if stop < span.stop:
+                self._waiting_spans.appendleft(span._replace(start=stop))
+            spans.append(span._replace(stop=stop))
+            n_missing -= stop - span.start
+            self.waiting -= stop - span.start
+        return spans
+
+    def _requeue(self, images: Sequence[Image]) -> None:
+        """Put images at the front of the queue, so that early images also finish early."""
+        self._waiting_spans.extendleft(reversed(_merge_into_spans(images)))
         self.waiting += len(images)
 
 
-def _spans(images: Sequence[Image]) -> list[Span]:
-    found: list[Span] = []
-    for shard, place in images:
-        if found and (found[-1].shard, found[-1].stop) == (shard, place):
-            found[-1] = found[-1]._replace(stop=place + 1)
+def _merge_into_spans(images: Sequence[Image]) -> list[Span]:
+    """Join consecutive images into spans, keeping their order."""
+    spans: list[Span] = []
+    for shard, position in images:
+        if spans and (spans[-1].shard, spans[-1].stop) == (shard, position):
+            spans[-1] = spans[-1]._replace(stop=position + 1)
         else:
-            found.append(Span(shard, place, place + 1))
-    return found
+            spans.append(Span(shard, position, position + 1))
+    return spans

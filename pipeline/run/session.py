@@ -1,58 +1,108 @@
-"""A run from its lock to its last row, and what it leaves for the next one: actors, above all."""
+"""One run from its lock to its last row, and the state that consecutive runs share."""
 
-import json
 import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import wait
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pipeline import studies
+from pipeline.components.options import read_options
 from pipeline.data import build_dataset
 from pipeline.errors import RunError
-from pipeline.run.lock import Lock, StopSignal, listen_for_stop
-from pipeline.run.outcome import (
+from pipeline.run.errors import translate_write_errors
+from pipeline.run.fingerprint_cache import (
     CachedFingerprints,
-    Outcome,
-    RowCounts,
-    RowRequest,
     compute_cache_key,
-    count_rows,
     load_cached_fingerprints,
-    merge_outcomes,
     save_cached_fingerprints,
-    translate_write_errors,
 )
-from pipeline.run.progress import Progress, Status
+from pipeline.run.lock import Lock
+from pipeline.run.outcome import Outcome, merge_outcomes
+from pipeline.run.progress import Progress
 from pipeline.run.resume import drop_outdated_rows
-from pipeline.run.worklist import ShardStamps, Worklist, prepare_worklist, select_samples
+from pipeline.run.row_counts import RowCounts, RowRequest, count_rows
+from pipeline.run.settings import ClusterSettings
+from pipeline.run.stamps import ShardStamps
+from pipeline.run.status import Status
+from pipeline.run.stopping import StopSignal, listen_for_stop
+from pipeline.run.worker_cache import WorkerCache, build_model_key
+from pipeline.run.worklist import ShardSelection, Worklist, prepare_worklist, select_samples
 from pipeline.storage import RunDir
 
 if TYPE_CHECKING:
     from pipeline.models import Model
     from pipeline.run.actors import ActorPool
     from pipeline.run.early_stopping import EarlyStopping
+    from pipeline.studies.work import Work
 
-SCAN_S = 0.5
-BEGUN_S = 3.0
-"""Ray takes one to begin; nobody waits for one that cannot."""
-_say = partial(print, flush=True)
+SCAN_WAIT_S = 0.5
+"""The wait for the scan before the totals are announced. Most datasets are indexed by then."""
+RAY_HEAD_START_S = 3.0
+"""The longest wait for Ray before the driver loads its model. Ray normally starts in a second."""
+
 Settings = Mapping[str, Any]
 SettingsRecorder = Callable[[Sequence[Settings], bool], None]
-"""Told the settings of an `out` that are known to work so far, and whether it was told of some
-before."""
+"""Stores validated settings in their run directory, as `config.record_command` does.
+
+It receives the settings of all runs into that directory so far, and whether it was called before.
+"""
 
 
 class Preview(NamedTuple):
-    """Settings that ask for some of so many images, and what is to be done once these are there."""
+    """A small run on some of the images that precedes the main run.
+
+    Attributes:
+        settings: The settings that select those images.
+        images: The number of images of the main run.
+        on_done: Called between the preview and the main run.
+    """
 
     settings: Settings
     images: int
     on_done: Callable[[], None]
+
+
+@dataclass(frozen=True)
+class _LockOptions:
+    """The `lock` settings."""
+
+    wait_s: float
+
+
+@dataclass(frozen=True)
+class _RunOptions:
+    """The settings that control a run, as opposed to those that describe its components."""
+
+    out: str
+    cluster: ClusterSettings
+    lock: _LockOptions
+    retry: str = "none"
+    max_failed: float = 1.0
+    until: Mapping[str, Any] | None = None
+
+    @property
+    def retries_failed_rows(self) -> bool:
+        """Whether stored rows that have failed are computed again."""
+        return self.retry == "failed"
+
+    @property
+    def uses_embedded_ray(self) -> bool:
+        """Whether the workers run on this machine, in a Ray that the run starts itself."""
+        return self.cluster["address"] is None
+
+
+class _Run(NamedTuple):
+    """The inputs of one call of `RunSession.complete`."""
+
+    settings: Settings
+    options: _RunOptions
+    directory: RunDir
+    cell_name: str
 
 
 def run_study(
@@ -62,35 +112,60 @@ def run_study(
     on_worklist: "Callable[[Worklist], None] | None" = None,
     preview: Preview | None = None,
 ) -> Outcome:
-    """Bring every requested row of a study into being: compute those that `out` lacks.
+    """Compute the requested rows of a study that the run directory does not hold yet.
 
-    `record` is told the settings once they are known to work; `look` is shown what is going to be
-    computed, and says so; `first` asks for some of the rows before all others. Raises UsageError
-    for settings that cannot work, before any image is computed, and RunError where it ends early.
-    That too many rows failed is left to whoever reads the outcome.
+    Args:
+        study: The name of the study, such as `curves`.
+        settings: The complete settings of the run.
+        record: Called with the settings once they have passed all checks.
+        on_worklist: Announces the work before it starts, in place of the default message.
+        preview: Some of the images to compute before all others.
+
+    Returns:
+        The outcome. The caller must check its `failure`, because too many failed rows do not raise.
+
+    Raises:
+        UsageError: If the settings cannot work. This is raised before any image is computed.
+        RunError: If the run ends before all rows are stored.
     """
     images = preview.images if preview else 0
     with (
         listen_for_stop(settings) as stop,
         RunSession(study, stop, record=record, on_worklist=on_worklist, images=images) as session,
     ):
-        asked = [preview.settings, settings] if preview else [settings]
-        for one in asked:
-            outcome = session.complete(one)
-            if outcome.error is not None:
-                raise outcome.error
-            if preview and one is preview.settings:
-                preview.on_done()
-        return (
-            replace(session.compute_total_outcome(), max_failed=outcome.max_failed)
-            if preview
-            else outcome
-        )
+        if preview is None:
+            return _complete_or_raise(session, settings)
+        _complete_or_raise(session, preview.settings)
+        preview.on_done()
+        outcome = _complete_or_raise(session, settings)
+        return replace(session.compute_total_outcome(), max_failed=outcome.max_failed)
+
+
+def _complete_or_raise(session: "RunSession", settings: Settings) -> Outcome:
+    """Complete one run, and raise its error if it ended early."""
+    outcome = session.complete(settings)
+    if outcome.error is not None:
+        raise outcome.error
+    return outcome
 
 
 class RunSession(ExitStack):
-    """A context in which rows of one study are completed, run after run: the lock is held while the
-    run directory is the same, actors are kept while the model is."""
+    """A context in which several runs of one study are completed, one after another.
+
+    The lock is kept while the run directory stays the same, and the actors are kept while the model
+    stays the same. Leaving the context ends the actors, then Ray, and then releases the lock.
+
+    Args:
+        study: The name of the study, such as `curves`.
+        stop: Reports a request to stop.
+        record: Called with the settings of each run once they have passed all checks.
+        cells: The expected number of runs, for the progress display.
+        on_worklist: Announces the work of each run, in place of the default message.
+        images: The number of images of all runs together, if the first run has only some of them.
+
+    Attributes:
+        outcomes: The outcomes of the runs that computed anything or ended early.
+    """
 
     def __init__(
         self,
@@ -102,254 +177,322 @@ class RunSession(ExitStack):
         on_worklist: "Callable[[Worklist], None] | None" = None,
         images: int = 0,
     ):
-        """`cells`: runs that will come, as far as is known; `look`: is shown what each is going to
-        compute, and says so; `images`: of all runs, where the first has but some of them."""
         super().__init__()
-        # workers end first, then Ray, then the lock
-        self._locked, self._ray, self._actors = (self.enter_context(ExitStack()) for _ in range(3))
-        self.study, self.stop, self.record, self.coming = study, stop, record, cells
-        self.look, self.images = on_worklist, images
+        self.study = study
+        self.stop = stop
+        self.record = record
+        self.pending_cells = cells
+        self.on_worklist = on_worklist
+        self.images = images
         self.outcomes: list[Outcome] = []
-        """Of runs that computed anything."""
-        self._kind = studies.load_row_kind(study)
-        self._out, self._recorded = "", list[Settings]()
+        self._row_kind = studies.load_row_kind(study)
+        self._requests_by_out: dict[str, list[RowRequest]] = {}
+
+        # The state that belongs to the locked run directory.
+        self._directory_stack = self.enter_context(ExitStack())
+        self._locked_out = ""
         self._lock: Lock
-        self._requested: dict[str, list[RowRequest]] = {}
+        self._recorded_settings: list[Settings] = []
         self._progress: Progress | None = None
-        self._before = self._now = Status(images=0)
-        self._model: tuple[str, Model] | None = None
-        self._addresses: dict[str, Mapping[str, str]] = {}
-        self._workers: tuple[str, Future[ActorPool]] | None = None
-        self._starter = ThreadPoolExecutor(1, "start")  # Ray ends with the thread that started it
-        self._joined = False
+        self._status_before_run = Status(images=0)
+        self._status = Status(images=0)
+
+        # The state that belongs to the current model.
+        self._workers = self.enter_context(WorkerCache())
+        self._model: Model | None = None
+        self._model_key = ""
+        self._recomputed_fingerprints: dict[str, Mapping[str, str]] = {}
 
     def complete(self, settings: Settings, name: str = "") -> Outcome:
-        """Compute the rows that settings ask for and `out` lacks; `name`: of a cell of a sweep.
+        """Do one run: compute the requested rows that the run directory does not hold yet.
 
-        Raises UsageError for settings that cannot work, before any image is computed, and RunError
-        where work cannot go on. That it was ended early, or too many rows failed, the outcome says.
+        If an earlier run with the same settings left all rows, this returns without loading the
+        model. Otherwise it checks the settings against the model, locks the run directory, finds
+        the missing rows, lets the workers compute them, and counts the stored rows.
+
+        Args:
+            settings: The complete settings of the run.
+            name: The name of the run as a cell of a sweep, for the progress display.
+
+        Returns:
+            The outcome. An early stop and too many failed rows are reported in it, not raised.
+
+        Raises:
+            UsageError: If the settings cannot work. This is raised before any image is computed.
+            RunError: If the work cannot continue, or a stop was requested before it began.
         """
-        if self.stop.reason is not None:
-            raise self._stopped()
-        self.coming, self._before = max(0, self.coming - 1), self._now
-        run, retry = RunDir(settings["out"], self._kind), settings["retry"] == "failed"
-        origin = compute_cache_key(self.study, settings)
-        with translate_write_errors(run.out):
-            known = load_cached_fingerprints(run, origin)
-            begun = run.list_parts()
-        if known and (whole := self._done_before(run, settings, known, name, retry=retry)):
-            return whole
-        if settings["cluster"]["address"] is None and (known or not begun):
-            # they load the model while it is tried here, once begun: two who import at once wait
-            wait([self._start_workers(settings)], timeout=BEGUN_S)
+        self._raise_if_stopped()
+        self.pending_cells = max(0, self.pending_cells - 1)
+        self._status_before_run = self._status
+        options = read_options(_RunOptions, settings)
+        run = _Run(settings, options, RunDir(options.out, self._row_kind), name)
 
-        if self._model is None or self._model[0] != build_model_key(settings):
-            from pipeline.studies.work import load_configured_model
+        cache_key = compute_cache_key(self.study, settings)
+        with translate_write_errors(run.directory.out):
+            cached = load_cached_fingerprints(run.directory, cache_key)
+            has_parts = bool(run.directory.list_parts())
+        if cached and (outcome := self._conclude_if_already_complete(run, cached)):
+            return outcome
 
-            self._model, self._addresses = None, {}  # never two in memory
-            self._model = (build_model_key(settings), load_configured_model(settings, "cpu"))
-        work = studies.build_work(self.study, settings, model=self._model[1])
+        is_sure_to_compute = bool(cached) or not has_parts
+        if options.uses_embedded_ray and is_sure_to_compute:
+            # The first worker loads the model while the driver checks its own copy. Ray gets a head
+            # start, because two threads that import modules at the same time block each other.
+            wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
+
+        work = studies.build_work(self.study, settings, model=self._load_model(settings))
         work.check_settings()
-        chosen = select_samples(work, settings)
-        self.lock_run_directory(settings)
-
-        stamps, until = ShardStamps(run), None
-        if (settings.get("until") or {}).get("method"):
-            from pipeline.run.early_stopping import EarlyStopping
-
-            until = EarlyStopping(run, work, settings["until"], self.stop)
-        with translate_write_errors(run.out):
-            worklist = prepare_worklist(run, work, chosen, stamps, retry=retry, log=_say)
-        scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
-        scan.start()
-        lacking, done = worklist.wait_for_missing_rows(), Outcome()
-        if not lacking:
-            self._nothing_to_do(run.out, worklist.counts.rows, name)
-        elif until is None or until.update_decision().verdict is None:
-            scan.join(timeout=SCAN_S)  # most data sets are indexed by then
-            done = self._computed(settings, worklist, until, name)
-
-        worklist.is_cancelled = True  # the next run may have another lock
-        with translate_write_errors(run.out):
-            stamps.save()
-        outcome = self._concluded(run, settings, worklist, done, until)
+        outcome = self._complete_work(run, work)
         if outcome.failure is None:
-            save_cached_fingerprints(
-                run, origin, CachedFingerprints(work.expected_rows, work.fingerprints)
-            )
+            fingerprints = CachedFingerprints(work.expected_rows, work.fingerprints)
+            save_cached_fingerprints(run.directory, cache_key, fingerprints)
         return outcome
 
     def lock_run_directory(self, settings: Settings, *, record_settings: bool = True) -> None:
-        """Hold the lock of these settings' run directory alone, and record that they `work`."""
-        if settings["out"] != self._out:
-            self._locked.close()
-            self._out, self._recorded, self._progress = "", [], None
-            self._before = self._now = Status(images=0)
-            run = RunDir(settings["out"], self._kind)
-            lock = Lock(run, wait_s=settings["lock"]["wait_s"], log=_say)
-            self._lock = self._locked.enter_context(lock)
-            self._out = settings["out"]
+        """Acquire the lock of a run's directory, and release the lock of any other directory.
+
+        Args:
+            settings: The complete settings of the run.
+            record_settings: Whether the settings have passed all checks and should be recorded.
+
+        Raises:
+            UsageError: If another run holds the lock for too long, or the directory is read-only.
+        """
+        options = read_options(_RunOptions, settings)
+        if options.out != self._locked_out:
+            self._release_run_directory()
+            lock = Lock(RunDir(options.out, self._row_kind), wait_s=options.lock.wait_s, log=_log)
+            self._lock = self._directory_stack.enter_context(lock)
+            self._locked_out = options.out
         if record_settings:
-            self.record([*self._recorded, settings], bool(self._recorded))
-            self._recorded.append(settings)
+            self.record([*self._recorded_settings, settings], bool(self._recorded_settings))
+            self._recorded_settings.append(settings)
 
     def compute_total_outcome(self) -> Outcome:
-        """All that was done here, rows that several runs ask for counted once."""
-        each = (count_rows(RunDir(out, self._kind), *of) for out, of in self._requested.items())
-        return merge_outcomes(self.outcomes, sum(each, RowCounts()))
+        """Return the work of all runs so far. A row that several runs request is counted once."""
+        counts_by_out = (
+            count_rows(RunDir(out, self._row_kind), *requests)
+            for out, requests in self._requests_by_out.items()
+        )
+        return merge_outcomes(self.outcomes, sum(counts_by_out, RowCounts()))
 
-    def _done_before(
-        self, run: RunDir, settings: Settings, known: CachedFingerprints, name: str, *, retry: bool
+    def _release_run_directory(self) -> None:
+        """End the progress display, release the lock, and reset the directory's state."""
+        self._directory_stack.close()
+        self._locked_out = ""
+        self._recorded_settings = []
+        self._progress = None
+        self._status_before_run = Status(images=0)
+        self._status = Status(images=0)
+
+    def _conclude_if_already_complete(
+        self, run: _Run, cached: CachedFingerprints
     ) -> Outcome | None:
-        """What there is to say of a run whose rows are all there, as is seen without its model."""
-        chosen, stamps = list(build_dataset(settings).select_samples()), ShardStamps(run)
-        if any(stamps.has_changed(index) for index, _ in chosen):
+        """Return the outcome if the cached fingerprints show that there is nothing to do."""
+        selections = list(build_dataset(run.settings).select_samples())
+        stamps = ShardStamps(run.directory)
+        if any(stamps.has_changed(index) for index, _ in selections):
             return None
-        rows = count_rows(run, (known, chosen))
-        if (
-            not rows.expected
-            or rows.missing_rows_error
-            or rows.duplicates
-            or (retry and rows.failures)
-        ):
+        counts = count_rows(run.directory, (cached, selections))
+        needs_retry = run.options.retries_failed_rows and counts.failures
+        if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
             return None
-        self.lock_run_directory(settings)
-        self._nothing_to_do(run.out, rows.present, name)
-        self._requested.setdefault(run.out, []).append((known, chosen))
+        self.lock_run_directory(run.settings)
+        self._announce_nothing_to_compute(run, counts.present)
+        self._remember_request(run, cached, selections)
         return Outcome(
-            images=sum(len(places) for _, places in chosen),
-            row_counts=rows,
-            fingerprints=known.fingerprints,
-            max_failed=settings.get("max_failed", 1.0),
+            images=sum(len(positions) for _, positions in selections),
+            row_counts=counts,
+            fingerprints=cached.fingerprints,
+            max_failed=run.options.max_failed,
         )
 
-    def _nothing_to_do(self, out: str, rows: int, name: str) -> None:
-        _say(f"{out}: {rows} of {rows} rows are there; nothing to compute")
-        self._tell(Status(images=0), name)
+    def _load_model(self, settings: Settings) -> "Model":
+        """Return the driver's CPU copy of the model, reusing the previous run's if it is equal."""
+        model_key = build_model_key(settings)
+        if self._model is None or self._model_key != model_key:
+            from pipeline.studies.work import load_configured_model
 
-    def _start_workers(self, settings: Settings) -> "Future[ActorPool]":
-        """Workers with the model that is asked for, or soon."""
-        key = build_model_key(settings)
-        if self._workers is None or self._workers[0] != key:
-            self._actors.close()
-            pool = self._starter.submit(self._new_pool, settings)
-            self._actors.callback(lambda: pool.exception() or pool.result().kill_all())
-            self._workers = (key, pool)
-        return self._workers[1]
+            self._model = None  # This frees the old model before the new one is loaded.
+            self._recomputed_fingerprints = {}
+            self._model = load_configured_model(settings, "cpu")
+            self._model_key = model_key
+        return self._model
 
-    def _new_pool(self, settings: Settings) -> "ActorPool":
-        """Ray, and a first worker."""
-        from pipeline.run.actors import ActorPool
-        from pipeline.run.cluster import connect_to_ray, plan_actor_layout
+    def _complete_work(self, run: _Run, work: "Work") -> Outcome:
+        """Lock the run directory, find the missing rows, compute them, and count the result."""
+        selections = select_samples(work, run.settings["dataset"])
+        self.lock_run_directory(run.settings)
+        stamps = ShardStamps(run.directory)
+        early_stopping = self._build_early_stopping(run, work)
+        with translate_write_errors(run.directory.out):
+            retry = run.options.retries_failed_rows
+            worklist = prepare_worklist(
+                run.directory, work, selections, stamps, retry=retry, log=_log
+            )
+        scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
+        scan.start()
 
-        if not self._joined:
-            self._ray.enter_context(connect_to_ray(settings["cluster"]))
-            self._joined = True
-        pool = ActorPool(settings, plan_actor_layout(settings["cluster"]))
-        pool.add_idle_actor()
-        return pool
+        computed = Outcome()
+        if not worklist.wait_for_missing_rows():
+            self._announce_nothing_to_compute(run, worklist.counts.rows)
+        elif early_stopping is None or early_stopping.update_decision().verdict is None:
+            scan.join(timeout=SCAN_WAIT_S)
+            computed = self._compute_missing_rows(run, worklist, early_stopping)
 
-    def _computed(
-        self, settings: Settings, worklist: Worklist, until: "EarlyStopping | None", name: str
+        # The scan writes stamps, which it must not do once the next run has released this lock.
+        worklist.is_cancelled = True
+        with translate_write_errors(run.directory.out):
+            stamps.save()
+        return self._conclude(run, worklist, computed, early_stopping)
+
+    def _build_early_stopping(self, run: _Run, work: "Work") -> "EarlyStopping | None":
+        """Return the sequential test that the `until` settings ask for, if any."""
+        until = run.options.until
+        if not until or not until.get("method"):
+            return None
+        from pipeline.run.early_stopping import EarlyStopping
+
+        return EarlyStopping(run.directory, work, until, self.stop)
+
+    def _compute_missing_rows(
+        self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"
     ) -> Outcome:
-        """What workers did of a list; its error says what ended it early, if anything did."""
+        """Let the workers compute a worklist. The outcome has an error if they were stopped."""
         from pipeline.run.driver import Driver
 
-        found, out, began = worklist.counts, settings["out"], time.monotonic()
-        if self.look:
-            self.look(worklist)
+        started_at = time.monotonic()
+        if self.on_worklist:
+            self.on_worklist(worklist)
         else:
-            there = f"{found.rows - found.missing_rows} of {found.rows} rows"
-            todo = f"computing {found.missing_rows} rows of {found.missing_images} images"
-            more = "" if worklist.is_scanned else " (shards are still being indexed)"
-            _say(f"{out}: {there} are there; {todo}{more}")
-        started, here = self._start_workers(settings), settings["cluster"]["address"] is None
-        if not started.done():
-            said = "starting ..." if here else "joining the Ray cluster ..."
-            print(said, file=sys.stderr, flush=True)
-        if here and started.exception():  # too slow, perhaps, beside all that was loaded here
-            self._workers = None
-            started = self._start_workers(settings)
-        pool = started.result()
-        self.stop.install_handlers()  # starting Ray takes the signals
-        if self.stop.reason is not None:
-            raise self._stopped()
+            _announce_work(run.options.out, worklist)
+        pool = self._wait_for_workers(run)
+        self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
+        self._raise_if_stopped()
         if self._progress is None:
-            self._progress = self._locked.enter_context(Progress(out))
+            self._progress = self._directory_stack.enter_context(Progress(run.options.out))
 
-        if until is not None:
-            until.start()
-        stop, take = (
-            (until, until.take_shuffled_spans)
-            if until is not None
-            else (self.stop, Worklist.take_spans)
+        stop = early_stopping or self.stop
+        take_spans = Worklist.take_spans
+        if early_stopping is not None:
+            early_stopping.start()
+            take_spans = early_stopping.take_shuffled_spans
+        show_progress = partial(self._show_progress, cell_name=run.cell_name)
+        driver = Driver(
+            run.settings, worklist, pool, show_progress, self._lock.check, stop, take_spans
         )
-        tell = partial(self._tell, name=name)
-        driver = Driver(settings, worklist, pool, tell, self._lock.check, stop, take)
         driver.evaluate()
+
         error = None
         if not driver.is_finished:
-            there = found.images - found.missing_images + driver.schedule.done
+            counts = worklist.counts
+            n_done = counts.images - counts.missing_images + driver.schedule.done
             error = RunError(
-                f"stopped by {stop.reason}: {there} of {max(found.images, self.images)} images "
-                "are done and stay; run the same command to do the rest"
+                f"The run was stopped by {stop.reason}. {n_done} of "
+                f"{max(counts.images, self.images)} images are done and saved. Run the same "
+                "command again to compute the rest."
             )
         return Outcome(
             computed_images=driver.schedule.done,
             computed_rows=pool.job.rows,
             counters=pool.job.counters,
-            seconds=time.monotonic() - began,
+            seconds=time.monotonic() - started_at,
             error=error,
         )
 
-    def _concluded(
+    def _wait_for_workers(self, run: _Run) -> "ActorPool":
+        """Return the actor pool for a run once Ray is connected."""
+        is_embedded = run.options.uses_embedded_ray
+        pool = self._workers.start(run.settings)
+        if not pool.done():
+            message = "Starting the workers ..." if is_embedded else "Joining the Ray cluster ..."
+            print(message, file=sys.stderr, flush=True)
+        if is_embedded and pool.exception():
+            # Ray may have timed out only because the driver was loading the model at the same time.
+            pool = self._workers.restart(run.settings)
+        return pool.result()
+
+    def _conclude(
         self,
-        run: RunDir,
-        settings: Settings,
+        run: _Run,
         worklist: Worklist,
-        done: Outcome,
-        until: "EarlyStopping | None",
+        computed: Outcome,
+        early_stopping: "EarlyStopping | None",
     ) -> Outcome:
-        """What was `done`, and the rows that are there by now."""
-        # else a shard that is still to be indexed, or cannot be, would not count as lacking
-        indexed = worklist.is_scanned and worklist.scan_error is None
-        work, chosen = worklist.work, [(one.index, one.places) for one in worklist.shards]
-        enough = until is not None and until.is_decided
-        with translate_write_errors(run.out):
-            rows = count_rows(run, (work, chosen))
-            over = worklist.committed.has_other_rows and (enough or done.error is None)
-            if over and (dropped := drop_outdated_rows(run, settings, work, self._addresses)):
-                _say(f"{run.out}: {dropped} outdated rows were replaced")
-        self._requested.setdefault(run.out, []).append((work, chosen))
-        whole = enough or (indexed and rows.present == rows.expected)
+        """Count the stored rows, drop the rows that they replace, and build the final outcome."""
+        # The rows of shards that were not scanned are not counted as expected, so equal counts
+        # prove nothing unless the scan was complete.
+        is_fully_scanned = worklist.is_complete
+        work = worklist.work
+        selections = [(shard.index, shard.positions) for shard in worklist.shards]
+        is_decided = early_stopping is not None and early_stopping.is_decided
+        with translate_write_errors(run.directory.out):
+            counts = count_rows(run.directory, (work, selections))
+            if worklist.committed.has_other_rows and (is_decided or computed.error is None):
+                self._drop_outdated_rows(run, work)
+        self._remember_request(run, work, selections)
+        is_complete = is_decided or (is_fully_scanned and counts.present == counts.expected)
+        remarks = list(computed.remarks)
+        if early_stopping is not None:
+            remarks.append(early_stopping.finish().format_text())
         outcome = replace(
-            done,
+            computed,
             images=worklist.counts.images,
-            remarks=[*done.remarks, *([until.finish().format_text()] if until else [])],
-            row_counts=rows,
+            remarks=remarks,
+            row_counts=counts,
             fingerprints=work.fingerprints,
-            max_failed=settings.get("max_failed", 1.0),
-            error=None if whole else done.error or rows.missing_rows_error,
+            max_failed=run.options.max_failed,
+            error=None if is_complete else computed.error or counts.missing_rows_error,
         )
-        self.outcomes += [outcome] if done.computed_images or done.error else []
+        if computed.computed_images or computed.error:
+            self.outcomes.append(outcome)
         return outcome
 
-    def _tell(self, status: Status, name: str) -> None:
-        """How far a run is, and those before it, each of which was a cell if it has a name."""
-        alone = not (name or self.coming or self._before.images)
-        self._now = (
-            status if alone else status.add_previous(self._before, name, pending_cells=self.coming)
-        )
+    def _drop_outdated_rows(self, run: _Run, work: "Work") -> None:
+        """Remove the rows that this run's rows replace, and print their number."""
+        cache = self._recomputed_fingerprints
+        if n_dropped := drop_outdated_rows(run.directory, run.settings, work, cache):
+            _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")
+
+    def _remember_request(
+        self, run: _Run, source: "CachedFingerprints | Work", selections: list[ShardSelection]
+    ) -> None:
+        """Store which rows a run has requested, for `compute_total_outcome`."""
+        self._requests_by_out.setdefault(run.directory.out, []).append((source, selections))
+
+    def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
+        """Print that all rows are stored, and count the run as finished in the progress display."""
+        _log(f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute")
+        self._show_progress(Status(images=0), run.cell_name)
+
+    def _show_progress(self, status: Status, cell_name: str) -> None:
+        """Display the progress of the current run together with that of the earlier runs."""
+        if cell_name or self.pending_cells or self._status_before_run.images:
+            status = status.add_previous(
+                self._status_before_run, cell_name, pending_cells=self.pending_cells
+            )
+        self._status = status
         if self._progress is not None:
-            more = 0 < self._now.images < self.images
-            self._progress(self._now.scale_to(self.images) if more else self._now)
+            self._progress(status.scale_to(self.images))
 
-    def _stopped(self) -> RunError:
-        reason = self.stop.reason
-        return RunError(f"stopped by {reason} before work began; run the same command again")
+    def _raise_if_stopped(self) -> None:
+        """Raise `RunError` if a stop was requested before the workers have begun."""
+        if self.stop.reason is not None:
+            raise RunError(
+                f"The run was stopped by {self.stop.reason} before its work began. Run the "
+                "same command again."
+            )
 
 
-def build_model_key(settings: Settings) -> str:
-    """All settings that a loaded model depends on, as text."""
-    of = (settings["model"], settings["engine"]["precision"], settings.get("plugins", ()))
-    return json.dumps(of, sort_keys=True)
+def _announce_work(out: str, worklist: Worklist) -> None:
+    """Print how many rows are stored and how many will be computed."""
+    counts = worklist.counts
+    stored = f"{counts.rows - counts.missing_rows} of {counts.rows} rows are there"
+    missing = f"computing {counts.missing_rows} rows of {counts.missing_images} images"
+    note = "" if worklist.is_scanned else " (shards are still being indexed)"
+    _log(f"{out}: {stored}; {missing}{note}")
+
+
+def _log(message: str) -> None:
+    """Print a message at once, even if the output is redirected to a file."""
+    print(message, flush=True)

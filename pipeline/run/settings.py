@@ -1,10 +1,13 @@
-"""The settings `cluster` of a job, typed; conf/cluster says what each means."""
+"""The types of the `cluster` settings, and the environment variables of a worker process."""
 
 from typing import TypedDict
 
 
 class ClusterSettings(TypedDict):
-    """As `pipeline.config.schema.ClusterConfig` has checked them."""
+    """The `cluster` settings after validation. `conf/cluster/local.yaml` explains each of them.
+
+    The schema `ClusterConfig` has the same fields, but this package may not import `config`.
+    """
 
     address: str | None
     actors: int | None
@@ -19,13 +22,16 @@ class ClusterSettings(TypedDict):
 
 
 WORKER_ENVIRONMENT = {
+    # A waiting OpenMP thread sleeps after some microseconds. By default it spins for a tenth of a
+    # second, on a core that the thread it waits for may need.
     "GOMP_SPINCOUNT": "3000",
+    # These have the effect of `keep_freed_memory`, but for all threads.
     "MALLOC_ARENA_MAX": "1",
     "MALLOC_MMAP_MAX_": "0",
     "MALLOC_TRIM_THRESHOLD_": str(2**31 - 1),
     "MALLOC_TOP_PAD_": str(64 << 20),
 }
-"""Environment for a CPU process whose engine runs beside other threads and processes, all of which
-can only be had before the first allocation: `keep_freed_memory` for all threads; and OpenMP threads
-that wait for each other sleep after some microseconds instead of spinning for a tenth of a second
-on a core that the one waited for may need."""
+"""Variables for a process whose engine shares the CPU with other threads and processes.
+
+They take effect only if they are set before the process first allocates memory.
+"""

@@ -1,13 +1,12 @@
-"""Which rows are missing: those that are asked for, less those that the parts of `out` hold.
+"""Find the missing rows: the requested rows that the parts in the run directory do not hold.
 
-Nothing else says what is done. Shards are looked at one after another, on a thread of their own, so
-that images of the first are computed while the last are still being indexed.
+The parts are the only record of finished work. The shards are scanned one after another on a
+background thread, so that the first images are computed while later shards are still being indexed.
+
+In array names, n is the number of samples in a shard and W the number of rows expected per image.
 """
 
-import json
-import logging
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -16,42 +15,52 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
-from pipeline.data.shards import STAMP_SEPARATOR
 from pipeline.data.tar_index import ShardIndex
 from pipeline.errors import UsageError
 from pipeline.run.resume import drop_changed_rows, drop_failed_rows
-from pipeline.run.schedule import CrashBisection, Image, Lease, Span
-from pipeline.storage import CommittedIndex, PartRef, RunDir, Storage, writer
-from pipeline.storage.writer import RowIdentity
-from pipeline.system.retry import call_with_retries
+from pipeline.run.schedule import Image, Lease, Span
+from pipeline.run.stamps import ShardStamps as ShardStamps
+from pipeline.storage import CommittedIndex, PartRef, RunDir
+from pipeline.storage.writer import RowIdentity, recover_staging
 
 if TYPE_CHECKING:
     from pipeline.studies.work import RequestedRows, Work
 
-logger = logging.getLogger(__name__)
-
-KEEP_S = 10.0
-SUSPECTS_FILE = "suspects.json"
-LOOKED_AT = 3
-"""Samples whose labels are looked for before work begins."""
+LABEL_CHECK_SAMPLES = 3
+"""The number of samples that are checked for a label before any work starts."""
 ShardSelection = tuple[ShardIndex, np.ndarray]
-"""A shard's index, and the places in it that are asked for."""
+"""A shard's index, and the positions of the requested samples in it."""
 
 
 class ScannedShard(NamedTuple):
-    """A shard that was looked at, W rows wanted of each of its n samples; `holder_nW`: which of
-    `parts` holds the order of a missing one, -1 for none."""
+    """The missing rows of one shard.
+
+    Attributes:
+        index: The shard's index.
+        positions: The positions of the requested samples in the index.
+        missing_nW: Whether each row of each sample still has to be computed.
+        order_part_nW: For each row, the index in `parts` of a part that holds its order, or -1.
+        parts: The parts that hold reusable orders.
+    """
 
     index: ShardIndex
-    places: np.ndarray
+    positions: np.ndarray
     missing_nW: np.ndarray
-    holder_nW: np.ndarray
+    order_part_nW: np.ndarray
     parts: Sequence[PartRef]
 
 
 @dataclass
 class ScanCounts:
-    """Counts of what has been looked at so far."""
+    """Totals over the shards that have been scanned so far.
+
+    Attributes:
+        images: The number of requested images.
+        rows: The number of requested rows.
+        missing_images: The number of images with at least one missing row.
+        missing_rows: The number of missing rows.
+        forwards: The estimated number of forward passes that the missing rows need.
+    """
 
     images: int = 0
     rows: int = 0
@@ -62,12 +71,23 @@ class ScanCounts:
 
 @dataclass
 class Worklist:
-    """Images that lack rows of a work, by number of the shard and place in it. `spans`: those that
-    nobody has taken yet; `scanned`: whether all shards were looked at; `over`: no more need be."""
+    """The images that have missing rows. One thread fills it with `scan` while another reads it.
+
+    Attributes:
+        work: The computation, which defines the rows expected for each image.
+        committed: The rows that the run directory already holds.
+        selections: The requested samples, shard by shard.
+        counts: The totals of the scan so far.
+        is_scanned: Whether the scan has ended, successfully or with `scan_error`.
+        is_cancelled: Set this to end the scan before the next shard.
+        scan_error: The exception that ended the scan, if any.
+        shards: The scanned shards. An `Image` refers to its shard by the position in this list.
+        spans: The images with missing rows that `take_spans` has not returned yet.
+    """
 
     work: "Work"
     committed: CommittedIndex
-    chosen: Iterable[ShardSelection]
+    selections: Iterable[ShardSelection]
     counts: ScanCounts = field(default_factory=ScanCounts)
     is_scanned: bool = False
     is_cancelled: bool = False
@@ -76,42 +96,24 @@ class Worklist:
     spans: list[Span] = field(default_factory=list)
     _changed: threading.Condition = field(default_factory=threading.Condition)
 
-    def scan(self, stamps: "ShardStamps | None" = None) -> None:
-        """Look at every shard, and note its stamp. To be run on a thread of its own."""
+    @property
+    def is_complete(self) -> bool:
+        """Whether every shard has been scanned without an error."""
+        return self.is_scanned and self.scan_error is None
+
+    def scan(self, stamps: ShardStamps | None = None) -> None:
+        """Find the missing rows of every shard. An exception is stored in `scan_error`.
+
+        Args:
+            stamps: If passed, it records the stamp of each shard.
+        """
         try:
-            for index, places in self.chosen:
+            for index, positions in self.selections:
                 if self.is_cancelled:
                     return
                 if stamps is not None:
-                    stamps.now[index.shard] = index.stamp
-                    if time.monotonic() - stamps.kept_at > KEEP_S:
-                        stamps.save()
-                there = self.committed.get_shard_status(index.shard, index.keys)
-                missing_nW = np.zeros(there.row_counts_nW.shape, bool)
-                missing_nW[places] = there.row_counts_nW[places] == 0
-                todo = np.flatnonzero(missing_nW.any(1))
-                runs = np.split(todo, np.flatnonzero(np.diff(todo) > 1) + 1) if len(todo) else []
-
-                # images that lack the same cost the same; sorting would hold up all threads
-                alike = np.hstack([missing_nW, missing_nW & (there.order_part_nW >= 0)])[todo]
-                forwards, wanted = 0, self.work.expected_rows
-                for both, images in Counter(map(bytes, alike)).items():
-                    known = frozenset(compress(wanted, both[len(wanted) :]))
-                    forwards += images * self.work.estimate_forwards(
-                        list(compress(wanted, both)), known
-                    )
-
-                shard = ScannedShard(index, places, missing_nW, there.order_part_nW, there.parts)
-                with self._changed:
-                    number = len(self.shards)
-                    self.shards.append(shard)
-                    self.spans += [Span(number, int(run[0]), int(run[-1]) + 1) for run in runs]
-                    self.counts.images += len(places)
-                    self.counts.rows += len(places) * len(wanted)
-                    self.counts.missing_images += len(todo)
-                    self.counts.missing_rows += int(missing_nW.sum())
-                    self.counts.forwards += forwards
-                    self._changed.notify_all()
+                    stamps.record(index)
+                self._scan_shard(index, positions)
         except BaseException as error:
             self.scan_error = error
         with self._changed:
@@ -119,8 +121,14 @@ class Worklist:
             self._changed.notify_all()
 
     def wait_for_missing_rows(self) -> bool:
-        """Until something is missing or all was looked at; whether something is. Raises what went
-        wrong."""
+        """Block until the scan has found a missing row or has ended.
+
+        Returns:
+            Whether any row is missing.
+
+        Raises:
+            BaseException: The error that ended the scan.
+        """
         with self._changed:
             self._changed.wait_for(lambda: self.spans or self.is_scanned)
         if self.scan_error is not None:
@@ -128,169 +136,204 @@ class Worklist:
         return bool(self.spans)
 
     def take_spans(self) -> list[Span]:
-        """What was found missing since the last time. Raises what went wrong."""
+        """Remove the images that the scan has found since the previous call.
+
+        Returns:
+            The images with missing rows, in the order of the dataset.
+
+        Raises:
+            BaseException: The error that ended the scan.
+        """
         if self.scan_error is not None:
             raise self.scan_error
         with self._changed:
-            spans, self.spans = self.spans, []
+            spans = self.spans
+            self.spans = []
         return spans
 
     def build_leases(self, spans: Iterable[Span]) -> Iterator[Lease]:
-        """What an actor needs to know of each image."""
+        """Collect everything that a worker needs in order to compute some images.
+
+        Args:
+            spans: The images that are assigned to the worker.
+
+        Yields:
+            One lease per image.
+        """
         for span in spans:
             shard = self.shards[span.shard]
-            places = np.arange(span.start, span.stop)
-            for place, ref in zip(places.tolist(), shard.index.iter_refs(places), strict=True):
-                wanted = list(compress(self.work.expected_rows, shard.missing_nW[place]))
-                holders = zip(self.work.expected_rows, shard.holder_nW[place].tolist(), strict=True)
-                orders = {row: shard.parts[part] for row, part in holders if part >= 0}
-                yield Lease((span.shard, place), ref, wanted, orders)
+            refs = shard.index.iter_refs(np.arange(span.start, span.stop))
+            for image, ref in zip(span.list_images(), refs, strict=True):
+                part_numbers = shard.order_part_nW[image[1]].tolist()
+                orders = {
+                    row: shard.parts[number]
+                    for row, number in zip(self.work.expected_rows, part_numbers, strict=True)
+                    if number >= 0
+                }
+                yield Lease(image, ref, self.get_missing_rows(image), orders)
 
     def get_shard_and_key(self, image: Image) -> tuple[str, str]:
-        """Shard and key."""
-        index = self.shards[image[0]].index
-        return index.shard, index.keys[image[1]].as_py()
+        """Look up the names under which an image is stored in the results.
+
+        Args:
+            image: An image of a scanned shard.
+
+        Returns:
+            The name of its shard and its sample key.
+        """
+        shard_number, position = image
+        index = self.shards[shard_number].index
+        return index.shard, index.keys[position].as_py()
 
     def get_missing_rows(self, image: Image) -> "RequestedRows":
-        """Rows that an image lacks."""
-        missing_W = self.shards[image[0]].missing_nW[image[1]]
+        """Look up which rows of an image still have to be computed.
+
+        Args:
+            image: An image of a scanned shard.
+
+        Returns:
+            The (method, variant) of each missing row.
+        """
+        shard_number, position = image
+        missing_W = self.shards[shard_number].missing_nW[position]
         return list(compress(self.work.expected_rows, missing_W))
 
     def mark_durable_rows(self, image: Image, durable: Collection[RowIdentity]) -> bool:
-        """Take note of an image's rows that are durable after all; whether all of them are."""
-        missing_W, place = self.shards[image[0]].missing_nW[image[1]], self.get_shard_and_key(image)
-        for j in np.flatnonzero(missing_W).tolist():
-            method, facet = self.work.expected_rows[j]
-            missing_W[j] = (*place, self.work.fingerprints[method], facet) not in durable
+        """Mark the rows of an image that a dead worker has written as no longer missing.
+
+        Args:
+            image: An image that the worker held.
+            durable: The identities of the rows that were recovered from the worker's files.
+
+        Returns:
+            Whether the image now has all of its rows.
+        """
+        shard_number, position = image
+        missing_W = self.shards[shard_number].missing_nW[position]
+        shard, key = self.get_shard_and_key(image)
+        for column in np.flatnonzero(missing_W).tolist():
+            method, variant = self.work.expected_rows[column]
+            missing_W[column] = (shard, key, self.work.fingerprints[method], variant) not in durable
         return not missing_W.any()
 
+    def _scan_shard(self, index: ShardIndex, positions: np.ndarray) -> None:
+        """Find the missing rows of one shard's requested samples, and add them to the list."""
+        stored = self.committed.get_shard_status(index.shard, index.keys)
+        missing_nW = np.zeros(stored.row_counts_nW.shape, bool)
+        missing_nW[positions] = stored.row_counts_nW[positions] == 0
+        incomplete = np.flatnonzero(missing_nW.any(1))
+        shard = ScannedShard(index, positions, missing_nW, stored.order_part_nW, stored.parts)
+        forwards = self._estimate_forwards(shard, incomplete)
+        spans = _split_into_spans(len(self.shards), incomplete)
+        with self._changed:
+            self.shards.append(shard)
+            self.spans += spans
+            self.counts.images += len(positions)
+            self.counts.rows += len(positions) * len(self.work.expected_rows)
+            self.counts.missing_images += len(incomplete)
+            self.counts.missing_rows += int(missing_nW.sum())
+            self.counts.forwards += forwards
+            self._changed.notify_all()
 
-def select_samples(work: "Work", settings: Mapping[str, Any]) -> Iterable[ShardSelection]:
-    """The samples asked for, indexed up to the first, whose label is looked for. Raises UsageError
-    where there is none, or labels are wanted that are not there."""
-    seen, rest = [], work.data.select_samples()
-    for index, places in rest:
-        seen.append((index, places))
-        if len(places):
-            if work.classes.warning or work.target == "label" or work.data.label != "cls":
-                work.check_labels(index.iter_refs(places[:LOOKED_AT]))
-            return chain(seen, rest)
-    data = settings["dataset"]
-    keys, name = data["keys"], "path" if "path" in data else "shards"
-    which = f"none of the samples that dataset.keys={keys} lists is" if keys else "no samples"
-    raise UsageError(f"dataset.{name}: {which} in {data[name]}")
+    def _estimate_forwards(self, shard: ScannedShard, positions: np.ndarray) -> int:
+        """Estimate the forward passes that the missing rows of these samples need."""
+        expected_rows = self.work.expected_rows
+        has_order_nW = shard.missing_nW & (shard.order_part_nW >= 0)
+        # Images with the same missing rows and stored orders cost the same. They are grouped by
+        # hashing, because sorting them would block all other threads.
+        patterns = np.hstack([shard.missing_nW, has_order_nW])[positions]
+        forwards = 0
+        for pattern, n_images in Counter(map(bytes, patterns)).items():
+            missing_rows = list(compress(expected_rows, pattern))
+            rows_with_order = frozenset(compress(expected_rows, pattern[len(expected_rows) :]))
+            forwards += n_images * self.work.estimate_forwards(missing_rows, rows_with_order)
+        return forwards
 
 
-class ShardStamps:
-    """Which shards a run directory's rows are of: <out>/shards.json, name -> stamp of the file.
-    Rows other than curves have a file of their own, as they learn of a change at another time."""
+def _split_into_spans(shard_number: int, positions: np.ndarray) -> list[Span]:
+    """Turn ascending positions in one shard into spans of consecutive positions."""
+    if not len(positions):
+        return []
+    groups = np.split(positions, np.flatnonzero(np.diff(positions) > 1) + 1)
+    return [Span(shard_number, int(group[0]), int(group[-1]) + 1) for group in groups]
 
-    def __init__(self, run: RunDir):
-        self.run = run
-        folder = run.kind.folder
-        self._file = "shards.json" if folder == "results" else f"shards-{folder}.json"
-        self._kept, self.kept_at = run.read_optional_json(self._file, dict), time.monotonic()
-        self.now: dict[str, Any] = dict(self._kept)
-        if not self._kept and folder != "results":  # earlier releases had one file for all
-            self.now = run.read_optional_json("shards.json", dict)
 
-    def save(self) -> None:
-        """Write the stamps down."""
-        stamps = dict(sorted(self.now.items()))
-        if stamps != self._kept:
-            content = json.dumps(stamps, indent=0).encode()
-            call_with_retries(lambda: self.run.write(self.run.path(self._file), content))
-        self._kept, self.kept_at = stamps, time.monotonic()
+def select_samples(work: "Work", dataset_settings: Mapping[str, Any]) -> Iterable[ShardSelection]:
+    """Check that the dataset has samples and usable labels, indexing only as far as necessary.
 
-    def has_changed(self, index: ShardIndex) -> bool:
-        """Whether a shard is another than when its rows were computed."""
-        before = self.now.get(index.shard, "")
-        if "" in (before, index.stamp):  # not known, or the store does not tell
-            return False
-        if isinstance(before, int):  # as older runs noted it: the size alone
-            return index.stamp.partition("-")[0] != str(before)
-        return before != index.stamp
+    Args:
+        work: The computation, with its dataset.
+        dataset_settings: The `dataset` settings, which an error message quotes.
 
-    def is_same_file(self, index: ShardIndex) -> bool:
-        """Whether only the way its images are read is another."""
-        before = str(self.now.get(index.shard, ""))
-        return before.partition(STAMP_SEPARATOR)[0] == index.stamp.partition(STAMP_SEPARATOR)[0]
+    Returns:
+        The requested samples, shard by shard. Later shards are indexed during the iteration.
+
+    Raises:
+        UsageError: If no sample is selected, or if the run needs labels that the samples lack.
+    """
+    indexed: list[ShardSelection] = []
+    remaining = work.data.select_samples()
+    for index, positions in remaining:
+        indexed.append((index, positions))
+        if len(positions):
+            work.check_labels(index.iter_refs(positions[:LABEL_CHECK_SAMPLES]))
+            return chain(indexed, remaining)
+    name = "path" if "path" in dataset_settings else "shards"
+    location = dataset_settings[name]
+    if keys := dataset_settings["keys"]:
+        raise UsageError(
+            f"dataset.{name}: None of the samples that dataset.keys={keys} lists is in {location}. "
+            "Check that the list belongs to this dataset."
+        )
+    raise UsageError(
+        f"dataset.{name}: There are no samples in {location}. Check the path and the settings that "
+        "select samples, such as dataset.split."
+    )
 
 
 def prepare_worklist(
     run: RunDir,
     work: "Work",
-    chosen: Iterable[ShardSelection],
+    selections: Iterable[ShardSelection],
     stamps: ShardStamps,
     *,
     retry: bool,
     log: Callable[[str], None],
 ) -> Worklist:
-    """Put an interrupted run in order; what is still missing of the samples that are chosen.
+    """Recover the rows of an interrupted run, drop invalid rows, and create the worklist.
 
-    `retry`: rows of this work that failed are dropped, to be computed anew. So are those of samples
-    whose bytes have changed, which takes reading the shards that have another stamp.
+    The rows of samples whose bytes have changed are dropped, so that they are computed again. To
+    find these samples, every shard with a changed stamp is read.
+
+    Args:
+        run: The run directory. The caller must hold its lock.
+        work: The computation.
+        selections: The requested samples.
+        stamps: The stamps that the shards had when their rows were computed.
+        retry: Whether to drop the failed rows of this work too.
+        log: Called with a message whenever rows are dropped.
+
+    Returns:
+        A worklist that has not been scanned yet.
     """
-    writer.recover_staging(run)
-    wanted = [(work.fingerprints[method], facet) for method, facet in work.expected_rows]
-    orders = [work.order_fingerprints.get(method, "") for method, _ in work.expected_rows]
-    own = work.source_kind in (None, run.kind)
-    committed = CommittedIndex(len(wanted), {})
+    recover_staging(run)
+    row_types = [(work.fingerprints[method], variant) for method, variant in work.expected_rows]
+    order_fingerprints = [
+        work.order_fingerprints.get(method, "") for method, _ in work.expected_rows
+    ]
+    has_orders_in_own_rows = work.source_kind in (None, run.kind)
+    committed = CommittedIndex(len(row_types), {})
     if run.list_parts():
-        if retry and (dropped := drop_failed_rows(run, work)):
-            log(f"{run.out}: {dropped} rows that failed are computed again")
-        chosen = list(chosen)
-        if changed := {index.shard: index for index, _ in chosen if stamps.has_changed(index)}:
-            alike = {name for name, index in changed.items() if stamps.is_same_file(index)}
-            drop_changed_rows(run, work, changed, alike, log)
-        committed = CommittedIndex.read(run, wanted, orders if own and any(orders) else ())
-    lender = RunDir(work.source_run, work.source_kind or run.kind)
-    if work.source_run and not (own and lender.path() == run.path()):
-        committed = committed.with_orders_from(lender, wanted, orders)
-    return Worklist(work, committed, chosen)
-
-
-@dataclass(eq=False)
-class CrashHistory:
-    """Which images may kill their workers, for the next driver: <out>/suspects.json. `before`: what
-    an earlier one left, groups of suspects by shard and key, and the deaths of one that was alone;
-    `kept`: whether there is such a file."""
-
-    run: Storage
-    suspects: CrashBisection
-    worklist: Worklist
-    before: list[tuple[list[Sequence[str]], int]] = field(default_factory=list)
-    kept: bool = False
-
-    def save(self) -> None:
-        """Write down who is suspected."""
-        place, found = self.worklist.get_shard_and_key, self.suspects
-        waiting = [group for group in found.groups if group[0] not in found.deaths]
-        groups = [([place(i) for i in group], 0) for group in waiting]
-        alone = [([place(image)], count) for image, count in found.deaths.items()]
-        if self.kept or groups or alone:
-            content = json.dumps([*groups, *alone, *self.before]).encode()
-            call_with_retries(lambda: self.run.write(self.run.path(SUSPECTS_FILE), content))
-            self.kept = True
-
-    def extract_suspects(self, spans: Sequence[Span]) -> Iterator[Span]:
-        """Spans less the images that an earlier driver suspected, which become suspects again."""
-        suspected = {(s, k): n for n, (group, _) in enumerate(self.before) for s, k in group}
-        here = {span.shard: self.worklist.shards[span.shard].index.shard for span in spans}
-        again: list[list[Image]] = [[] for _ in self.before]
-        for span in spans:
-            start = span.start
-            for image in (
-                span.list_images() if any(here[span.shard] == s for s, _ in suspected) else ()
-            ):
-                if (group := suspected.get(self.worklist.get_shard_and_key(image))) is not None:
-                    again[group].append(image)
-                    if image[1] > start:
-                        yield span._replace(start=start, stop=image[1])
-                    start = image[1] + 1
-            if span.stop > start:
-                yield span._replace(start=start)
-        for images, (_, deaths) in zip(again, self.before, strict=True):
-            self.suspects.add(images, deaths)
-        left = [([p for p in group if p[0] not in here.values()], n) for group, n in self.before]
-        self.before = [one for one in left if one[0]]
+        if retry and (n_dropped := drop_failed_rows(run, work)):
+            log(f"{run.out}: {n_dropped} failed rows will be computed again.")
+        selections = list(selections)
+        changed = {index.shard: index for index, _ in selections if stamps.has_changed(index)}
+        if changed:
+            same_files = {name for name, index in changed.items() if stamps.is_same_file(index)}
+            drop_changed_rows(run, work, changed, same_files, log)
+        reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
+        committed = CommittedIndex.read(run, row_types, order_fingerprints if reuses_orders else ())
+    source_run = RunDir(work.source_run, work.source_kind or run.kind)
+    if work.source_run and not (has_orders_in_own_rows and source_run.path() == run.path()):
+        committed = committed.with_orders_from(source_run, row_types, order_fingerprints)
+    return Worklist(work, committed, selections)

@@ -1,4 +1,4 @@
-"""What is asked of a cluster, and whether it is there; Ray itself is made up, but for once."""
+"""Actor placement, the health monitor and stop signals. Ray is mocked except in one test."""
 
 import signal
 import subprocess
@@ -9,9 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from pipeline.errors import UsageError
-from pipeline.run import cluster as module
-from pipeline.run.cluster import HealthMonitor, plan_actor_layout
-from pipeline.run.lock import ClusterLostError, listen_for_stop
+from pipeline.run import health as module
+from pipeline.run.errors import ClusterLostError
+from pipeline.run.health import HealthMonitor
+from pipeline.run.placement import plan_actor_layout
+from pipeline.run.stopping import listen_for_stop
 from tests.support.processes import ROOT
 
 
@@ -75,20 +77,21 @@ def test_without_gpus_threads_share_the_cores(has):
 
 def test_what_a_machine_has_not_is_said_at_once(has, caplog):
     has(CPU=16, GPU=1)
-    with pytest.raises(UsageError, match=r"this machine has not what one actor needs \(GPUS: 2\)"):
+    with pytest.raises(UsageError, match="One actor needs 2 GPU, which is more than this machine"):
         plan_actor_layout(asked(gpus_per_actor=2.0))
     plan_actor_layout(asked(gpus_per_actor=2.0, address="auto"))  # a cluster may grow
-    assert "waiting up to 60 s for it to grow" in caplog.text
+    assert "Waiting up to 60 s for new nodes" in caplog.text
 
 
 @pytest.mark.thorough
 def test_a_ray_of_our_own_starts_no_agents():
     code = """
 import psutil
-from pipeline.run.cluster import IDLE, session
-with session({"address": None}):
+from pipeline.run.cluster import connect_to_ray
+from pipeline.run.embedded_ray import IDLE_SCRIPT
+with connect_to_ray({"address": None}):
     begun = psutil.Process().children(recursive=True)
-    print(*("idle" if IDLE in process.cmdline() else process.name() for process in begun))
+    print(*("idle" if IDLE_SCRIPT in process.cmdline() else process.name() for process in begun))
 """
     found = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT, check=True
@@ -107,7 +110,7 @@ def alive(monkeypatch):
     monkeypatch.setattr(module.worker, "_global_node", node)
     draining = SimpleNamespace(get_draining_nodes=lambda: found.leaving)
     monkeypatch.setattr(module.state, "state", draining)
-    monkeypatch.setattr(module, "LOOK_S", 0.01)
+    monkeypatch.setattr(module, "HEALTH_CHECK_INTERVAL_S", 0.01)
     return found
 
 
@@ -146,7 +149,7 @@ def test_ray_client_has_a_task_ask_which_nodes_are_about_to_go(alive, monkeypatc
     )
     monkeypatch.setattr(module.ray, "wait", lambda tasks, timeout: (answers, tasks))
     monkeypatch.setattr(module.ray, "get", get)
-    monkeypatch.setattr(module, "SILENT_S", 0.1)
+    monkeypatch.setattr(module, "CLUSTER_TIMEOUT_S", 0.1)
     health = HealthMonitor()
     assert looked(health) == frozenset()  # the task waits for a place: Ray is alive all the same
     answers.append("an answer")
@@ -159,7 +162,7 @@ def test_one_request_to_end_that_arrives_twice_is_one(monkeypatch):
         for _ in range(2):
             signal.raise_signal(signal.SIGTERM)
         assert stop.reason == "SIGTERM"
-        monkeypatch.setattr("pipeline.run.lock.DUPLICATE_SIGTERM_S", 0.0)
+        monkeypatch.setattr("pipeline.run.stopping.DUPLICATE_SIGTERM_S", 0.0)
         with pytest.raises(KeyboardInterrupt):
             signal.raise_signal(signal.SIGTERM)
 
@@ -168,7 +171,7 @@ def test_a_dead_ray_is_one_line(alive):
     health = HealthMonitor()
     alive.dead = [("raylet", None)]
     with pytest.raises(
-        ClusterLostError, match=r"^Ray has died \(its raylet ended\); what is committed"
+        ClusterLostError, match=r"^Ray has died \(its raylet ended\)\. The finished rows are kept"
     ):
         looked(health)
     alive.dead, alive.nodes = [], [{"NodeID": "me", "Alive": False}]
@@ -177,8 +180,8 @@ def test_a_dead_ray_is_one_line(alive):
 
 
 def test_a_ray_that_does_not_answer_is_given_up(alive, monkeypatch):
-    monkeypatch.setattr(module, "SILENT_S", 0.1)
+    monkeypatch.setattr(module, "CLUSTER_TIMEOUT_S", 0.1)
     monkeypatch.setattr(module.ray, "nodes", lambda: time.sleep(60))
     health = HealthMonitor()
-    with pytest.raises(ClusterLostError, match="no answer for 0 s"):
+    with pytest.raises(ClusterLostError, match="no response for 0 s"):
         looked(health)

@@ -1,4 +1,4 @@
-"""What the driver does when actors die, stores fail, somebody says stop; no Ray, no processes."""
+"""The driver's response to dying actors, failing stores and stop requests, without Ray."""
 
 import errno
 from collections import Counter
@@ -10,17 +10,18 @@ from unittest.mock import Mock
 import pytest
 from ray.exceptions import OutOfMemoryError, RayActorError, RayTaskError
 
+from pipeline.components.options import read_options
 from pipeline.data.shards import Shards
 from pipeline.engine import Counters
 from pipeline.errors import RunError, UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.run import actors
 from pipeline.run import driver as module
-from pipeline.run.cluster import ActorGroup, ActorLayout
 from pipeline.run.driver import Driver
-from pipeline.run.lock import StopSignal
+from pipeline.run.placement import ActorGroup, ActorLayout
 from pipeline.run.schedule import ActorReport
-from pipeline.run.session import RunSession
+from pipeline.run.session import RunSession, _Run, _RunOptions
+from pipeline.run.stopping import StopSignal
 from pipeline.run.worklist import Worklist
 from pipeline.storage import CommittedIndex, RunDir
 from pipeline.system import retry
@@ -33,21 +34,21 @@ DEATH = RayActorError(error_msg="killed")
 
 class Toy(SimpleNamespace):
     kind = CURVES
-    wanted = [("moxi", "insertion")]
+    expected_rows = [("moxi", "insertion")]
     fingerprints = {"moxi": "f"}
     order_fingerprints: dict = {}
 
-    def forwards(self, wanted, known):
+    def estimate_forwards(self, wanted, known):
         return 1
 
-    def failures(self, shard, key, wanted, error):
+    def build_failed_rows(self, shard, key, wanted, error):
         return [curve(key, "f", status="failed", error=error)]
 
 
 @pytest.fixture
 def make(monkeypatch, tmp_path):
     """A driver of so many images; its actors are up and never answer by themselves."""
-    monkeypatch.setattr(module, "provenance", lambda *_: {})
+    monkeypatch.setattr(module, "build_provenance", lambda *_: {})
     monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
 
@@ -78,7 +79,7 @@ def answer(driver: Driver, name: str, event: str, what) -> None:
         future.set_exception(what)
     else:
         future.set_result(what)
-    driver._answered(driver.pool.members[name], event, future)
+    driver._handle_answer(driver.pool.members[name], event, future)
 
 
 def rise(driver: Driver, name: str, window: int, node: str = "node") -> None:
@@ -132,9 +133,11 @@ def test_what_was_durable_is_not_computed_again(make):
 def test_a_shard_that_cannot_be_read_ends_a_run_whose_other_images_are_done(make):
     driver = make(images=2)
     answer(driver, "a", "exchange", report(0, 1))
-    assert driver.finished
-    driver.worklist.trouble = UsageError("y.tar is damaged")  # found while nothing else was to do
-    assert not driver.finished
+    assert driver.is_finished
+    driver.worklist.scan_error = UsageError(
+        "y.tar is damaged"
+    )  # found while nothing else was to do
+    assert not driver.is_finished
     with pytest.raises(UsageError, match="damaged"):
         driver._tick()
 
@@ -146,13 +149,16 @@ def test_suspects_whose_rows_were_all_durable_leave_nobody_to_suspect(make):
     rise(driver, "b", 4)  # has all four, suspects
     driver.pool.durable["b"] = {row(f"{i:03}") for i in range(4)}
     answer(driver, "b", "exchange", DEATH)
-    assert driver.finished and driver.pool.job.rows == 4
+    assert driver.is_finished and driver.pool.job.rows == 4
 
 
 FULL = OutOfMemoryError("1 worker was killed due to the node running low on memory\nand so on")
 
 
-@pytest.mark.parametrize(("death", "said"), [(DEATH, "killed"), (FULL, "memory was short")])
+@pytest.mark.parametrize(
+    ("death", "said"),
+    [(DEATH, "killed"), (FULL, "Ray killed the worker because the machine ran out of memory")],
+)
 def test_a_poison_becomes_failed_rows(make, death, said):
     driver = make(images=1)
     for name in "abc":
@@ -160,9 +166,9 @@ def test_a_poison_becomes_failed_rows(make, death, said):
         if name != "c":
             driver._tick()
             rise(driver, "bcd"["abc".index(name)], 4)
-    assert driver.finished and driver.schedule.done == 1
+    assert driver.is_finished and driver.schedule.done == 1
     (found,) = RunDir(driver.run.out, CURVES).read(["key", "error"]).to_pylist()
-    assert found["error"].startswith(f"its worker process died 3 times: {said}")
+    assert found["error"].startswith(f"The worker process died 3 times on this image: {said}")
     assert sum(driver.pool.job.failures.values()) == 1
 
 
@@ -178,7 +184,7 @@ def test_early_deaths_count_in_a_row_and_only_while_nobody_works(make):
     for name in "ab":
         answer(driver, name, "begin", DEATH)
     driver._tick()
-    with pytest.raises(RunError, match="workers cannot start: killed"):
+    with pytest.raises(RunError, match="The workers cannot start: killed"):
         answer(driver, "c", "begin", DEATH)
     driver = make(images=90, actors=2, up=False)
     rise(driver, "a", 1)  # this one works
@@ -209,13 +215,13 @@ def test_actors_that_rise_together_share_what_there_is(make):
 def test_nobody_is_placed_only_where_nobody_ever_was(make):
     driver = make(images=9, up=False)
     rise(driver, "a", 1)
-    driver._started -= 100
+    driver._started_at -= 100
     answer(driver, "a", "exchange", DEATH)
     driver._tick()  # its place is filled again
     assert list(driver.pool.members) == ["b"]
     driver = make(images=9, up=False)
-    driver._started -= 100
-    with pytest.raises(UsageError, match="no actor could be placed"):
+    driver._started_at -= 100
+    with pytest.raises(UsageError, match="No actor could be placed"):
         driver._tick()
 
 
@@ -232,7 +238,7 @@ def test_an_actor_that_cannot_commit_is_replaced_and_its_images_go_back(make, ca
     driver._tick()
     rise(driver, "c", 2)
     assert given(driver) == {"b": [2], "c": [0, 1]} and not driver.schedule.suspects.groups
-    assert "could not commit and is replaced: [Errno 16] SlowDown" in caplog.text
+    assert "could not commit its rows and is replaced: [Errno 16] SlowDown" in caplog.text
 
 
 def test_actors_that_can_never_commit_end_the_run_with_the_reason(make):
@@ -247,7 +253,7 @@ def test_actors_that_can_never_commit_end_the_run_with_the_reason(make):
         answer(driver, name, "exchange", report(refused=OSError("no space left")))
         driver._tick()
         rise(driver, chr(ord(name) + 1), 64)
-    with pytest.raises(RunError, match="a worker cannot go on: no space left"):
+    with pytest.raises(RunError, match="A worker cannot continue: no space left"):
         answer(driver, "e", "exchange", report(refused=OSError("no space left")))
 
 
@@ -258,19 +264,19 @@ def test_a_node_that_can_never_commit_ends_no_run_that_others_are_at_work_on(mak
         rise(driver, name, 1, "bad")
         answer(driver, name, "exchange", report(refused=OSError("its clock is wrong")))
         driver._tick()
-    with pytest.raises(RunError, match="a worker cannot go on: no space left"):
+    with pytest.raises(RunError, match="A worker cannot continue: no space left"):
         answer(driver, "a", "exchange", report(refused=OSError("no space left")))
 
 
 def test_settings_that_a_worker_refuses_end_the_run(make):
     driver = make(images=4, up=False)
-    with pytest.raises(UsageError, match="a worker cannot go on: grid=9"):
+    with pytest.raises(UsageError, match="A worker cannot continue: grid=9"):
         answer(driver, "a", "begin", refusal(UsageError("grid=9")))
 
 
 def test_a_silent_actor_is_ended(make, monkeypatch):
     driver = make(images=4, window=4)
-    later = driver.schedule.states["a"].heard + 61
+    later = driver.schedule.states["a"].last_report_at + 61
     monkeypatch.setattr(module.time, "monotonic", lambda: later)
     driver._tick()
     assert driver.pool.ended == ["a"]
@@ -284,12 +290,12 @@ def test_a_stop_waits_for_what_is_under_way(make):
     driver._tick()
     assert driver.pool.drained == ["a"]
     answer(driver, "a", "drain", list(driver.schedule.states["a"].held)[4:])
-    assert not driver._grace_over()
+    assert not driver._should_end()
     before = list(driver.pool.given["a"])
     held = [place for _, place in driver.schedule.states["a"].held]
     assert len(held) <= 4
     answer(driver, "a", "exchange", report(*held))
-    assert driver._grace_over() and not driver.finished
+    assert driver._should_end() and not driver.is_finished
     assert driver.pool.given["a"] == before
 
 
@@ -297,10 +303,10 @@ def test_a_stop_ends_when_the_grace_is_over(make, monkeypatch):
     driver = make(images=100, window=4)
     driver.stop.reason = "Ctrl-C"
     driver._tick()
-    assert not driver._grace_over()
+    assert not driver._should_end()
     later = module.time.monotonic() + 6
     monkeypatch.setattr(module.time, "monotonic", lambda: later)
-    assert driver._grace_over()
+    assert driver._should_end()
 
 
 def test_a_node_that_is_about_to_go_is_left(make):
@@ -320,8 +326,8 @@ def test_a_node_that_is_about_to_go_is_left(make):
 def test_nothing_is_sealed_once_the_lock_is_lost(make, monkeypatch):
     driver = make(images=4)
     pool, health = driver.pool, driver.health
-    monkeypatch.setattr(module, "Health", lambda: health)
-    driver.check, driver._ticked = Mock(side_effect=RunError("taken over")), 0.0
+    monkeypatch.setattr(module, "HealthMonitor", lambda: health)
+    driver.check_lock, driver._last_tick_at = Mock(side_effect=RunError("taken over")), 0.0
     with pytest.raises(RunError, match="taken over"):
         driver.evaluate()
     assert pool.closed == pool.ended == [] and not pool.members
@@ -330,18 +336,18 @@ def test_nothing_is_sealed_once_the_lock_is_lost(make, monkeypatch):
 
 def test_images_that_are_done_say_what_the_others_take(make):
     driver = make(images=50)
-    driver.worklist.found.forwards = 50 * 400
-    assert driver.status().forwards == 20_000  # as searches usually do
+    driver.worklist.counts.forwards = 50 * 400
+    assert driver.get_status().forwards == 20_000  # as searches usually do
     driver.pool.job.counters = Counters(images=4, finished=4 * 900, forwards=5000)
-    assert driver.status().forwards == 50 * (400 + 4 * 900) / 5
+    assert driver.get_status().forwards == 50 * (400 + 4 * 900) / 5
 
 
 def test_failures_and_counters_survive_the_actor(make):
     driver = make(images=4, window=4)
     answer(driver, "a", "exchange", report(0, failed="no image"))
     answer(driver, "a", "exchange", DEATH)
-    assert driver.status().failures == {"no image": 1}
-    assert driver.status().done == 1
+    assert driver.get_status().failures == {"no image": 1}
+    assert driver.get_status().done == 1
 
 
 @pytest.mark.parametrize("how", ["told", "durable"])
@@ -349,8 +355,8 @@ def test_what_an_actor_did_last_is_counted_when_the_grace_is_over(make, how):
     driver = make(images=4, window=4)
     did = {"told": [(0, 1), (0, 3)], "durable": {row("001"), row("003")}}
     setattr(driver.pool, how, {"a": did[how]})
-    driver._close(list(driver.pool.members.values()), whole=False)
-    assert driver.schedule.done == 2 and not driver.finished
+    driver._close_members(list(driver.pool.members.values()), run_is_complete=False)
+    assert driver.schedule.done == 2 and not driver.is_finished
 
 
 @pytest.fixture
@@ -377,7 +383,7 @@ def closing(tmp_path, monkeypatch):
 
 def test_an_answer_that_nobody_heard_is_heard_when_its_actor_is_closed(closing):
     pool, member = closing()
-    found = pool.close([member], whole=False)
+    found = pool.close_members([member], run_is_complete=False)
     assert found == {"a": ([(0, 0), (0, 1), (0, 2)], set())}
     assert pool.job.rows == 3 and not pool.members
     actors.ray.kill.assert_called_once_with(member.handle)
@@ -386,7 +392,7 @@ def test_an_answer_that_nobody_heard_is_heard_when_its_actor_is_closed(closing):
 @pytest.mark.parametrize(("under_way", "idle"), [(0, 1), (1, 0)])
 def test_an_actor_waits_for_the_next_run_unless_it_is_still_busy(closing, under_way, idle):
     pool, member = closing(in_flight=under_way)
-    pool.close([member], whole=True)
+    pool.close_members([member], run_is_complete=True)
     assert len(pool.idle) == idle and not pool.members
 
 
@@ -398,9 +404,10 @@ def test_a_run_that_is_stopped_has_computed_the_rows_that_are_durable(make, monk
     started = Mock(**{"result.return_value": driver.pool})
     settings = {"out": driver.run.out, "cluster": {"address": "auto"}, "lock": {"wait_s": 0}}
     with RunSession("curves", StopSignal(), record=Mock()) as session:
-        monkeypatch.setattr(session, "_start_workers", lambda _: started)
+        monkeypatch.setattr(session._workers, "start", lambda _: started)
         session.lock_run_directory(settings)
-        outcome = session._computed(settings, driver.worklist, None, "")
+        run = _Run(settings, read_options(_RunOptions, settings), driver.run, "")
+        outcome = session._compute_missing_rows(run, driver.worklist, None)
     assert (outcome.computed_images, outcome.computed_rows) == (1, 1) and "1 of 4 images" in str(
         outcome.error
     )

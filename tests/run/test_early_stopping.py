@@ -1,4 +1,4 @@
-"""A question that ends a run, asked of rows as they come; and of finished runs."""
+"""The sequential test that stops a run early, on a running run and on a finished run."""
 
 import json
 import threading
@@ -53,7 +53,7 @@ def work(tmp_path_factory):
     return SimpleNamespace(
         data=Shards(name="toy", shards=f"{folder}/s.tar"),
         fingerprints={"moxi": "moxi", "gradcam": "gradcam"},
-        wanted=[("moxi", "insertion"), ("gradcam", "insertion")],
+        expected_rows=[("moxi", "insertion"), ("gradcam", "insertion")],
     )
 
 
@@ -74,13 +74,13 @@ def test_images_are_begun_in_an_order_that_is_random_and_always_the_same(tmp_pat
     assert sorted(span.start for span in spans) == list(range(120))
     assert all(len(span.list_images()) == 1 for span in spans) and spans != sorted(spans)
     one.update_decision()
-    assert [KEYS[span.start] for span in spans] == [key for _, _, key in one._order]
+    assert [KEYS[span.start] for span in spans] == [key for _, _, key in one._image_order]
 
 
 def test_rows_count_as_soon_as_they_are_staged_and_only_without_a_gap(tmp_path, work):
     run, one = RunDir(str(tmp_path / "run"), CURVES), until(tmp_path / "run", work)
     one.update_decision()
-    order = [key for _, _, key in one._order]
+    order = [key for _, _, key in one._image_order]
     writer = Writer(run, register_writer(run), made("x") | PRINTS)
     writer.stage([r for key in order[1:40] for r in pair(key)])
     assert (
@@ -116,7 +116,9 @@ def test_it_watches_by_itself(tmp_path, work, monkeypatch):
 
 
 def test_a_method_that_does_not_run_is_refused(tmp_path, work):
-    with pytest.raises(UsageError, match=r"until.against=rise: methods= has no such method"):
+    with pytest.raises(
+        UsageError, match=r"until.against=rise: This run computes no insertion rows"
+    ):
         until(tmp_path, work, against="rise")
 
 
@@ -161,7 +163,9 @@ def test_a_run_and_its_rows_decide_alike_where_the_judge_turns_the_curve(tmp_pat
 def test_what_cannot_be_asked_is_said_in_a_line(tmp_path):
     out = finished(tmp_path / "run").out
     wrong = decide.main.settings([f"out={out}", "method=moxie", "against=gradcam"])
-    with pytest.raises(UsageError, match="method=moxie: no rows of it; use one of moxi"):
+    with pytest.raises(
+        UsageError, match=r"method=moxie: The run has no rows of this method. Use one of moxi"
+    ):
         decide.main.job(wrong)
     twice = [r | {"fingerprint": "other"} for key in KEYS[:2] for r in pair(key)]
     seal(tmp_path / "run", (twice, made("x") | PRINTS))

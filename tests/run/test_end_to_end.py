@@ -1,4 +1,4 @@
-"""End to end: real Ray, tars, photographs, random weights; processes are killed."""
+"""Whole runs with real Ray, tar shards and random weights, including killed processes."""
 
 import io
 import json
@@ -414,7 +414,9 @@ def test_a_run_that_is_asked_to_stop_keeps_what_is_done(tmp_path, demo_shards):
     mine = {child.pid for child in children}
     said = process.wait(100)
     assert process.returncode == 1 and "Traceback" not in said
-    (done,) = re.findall(r"error: stopped by SIGTERM: (\d+) of 8 images are done and stay", said)
+    (done,) = re.findall(
+        r"error: The run was stopped by SIGTERM\. (\d+) of 8 images are done", said
+    )
     assert len(by_identity(out)) == int(done) < 8
     assert not list(out.glob("staging/results/*/*.parquet"))  # all of it is sealed
     until = time.monotonic() + 10  # a machine with much to do buries later
@@ -436,7 +438,7 @@ def test_two_identical_commands_make_every_row_once(tmp_path, demo_shards, share
     said = [process.wait() for process in both]
     assert [process.returncode for process in both] == [0, 0], said
     assert len(by_identity(out)) == 3 * (2 + 2)
-    first, second = sorted(said, key=lambda text: "waiting up to" in text)
-    assert "waiting up to" not in first and "0 of 12 rows are there" in first
-    assert re.search(rf"out={out} is in use by .* pid \d+ since .*; waiting up to 600 s", second)
+    first, second = sorted(said, key=lambda text: "Waiting up to" in text)
+    assert "Waiting up to" not in first and "0 of 12 rows are there" in first
+    assert re.search(rf"out={out} is in use by .* pid \d+ since .*\. Waiting up to 600 s", second)
     assert "12 of 12 rows are there; nothing to compute" in second

@@ -1,4 +1,4 @@
-"""Rows that failed: told by their reasons at the end, on top of the report, in the exit status."""
+"""Failed rows appear in the final message, at the top of the report and in the exit status."""
 
 from collections import Counter
 from dataclasses import replace
@@ -29,12 +29,12 @@ def finish(monkeypatch):
 
 def test_too_many_failures_are_an_error_that_says_why(finish, capsys):
     with pytest.raises(
-        RunError, match=r"^2 of 20 rows failed: bad \(2\); .*max_failed=0.05: .*retry="
+        RunError, match=r"^2 of 20 rows failed: bad \(2\)\. .*max_failed=0.05 allows.*retry="
     ):
         finish(outcome(bad=2))
     assert "next" not in capsys.readouterr().out
     finish(outcome(bad=2), max_failed=0.1)
-    assert "2 of 20 rows failed: bad (2); retry=failed" in capsys.readouterr().out
+    assert "2 of 20 rows failed: bad (2). Add retry=failed" in capsys.readouterr().out
     finish(outcome(), max_failed=0)
     assert "failed" not in capsys.readouterr().out
 

@@ -1,5 +1,8 @@
-"""Processes of a Ray cluster of several nodes are killed while they work: every row is there once,
-equal to those of a run that nobody disturbed, and little is computed twice. Takes half an hour."""
+"""Kill or disturb the processes of real Ray clusters while they work. This takes half an hour.
+
+Afterwards every row must be stored once and equal that of an undisturbed run, and few images may
+have been computed twice.
+"""
 
 import os
 import random
@@ -10,111 +13,25 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 
 import psutil
 import pytest
-from PIL import Image
 
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RunDir
 from pipeline.storage.writer import iter_staged_paths
-from tests.support.files import encode, write_tar
+from tests.support import fault_runs
+from tests.support.fault_runs import IMAGES, Run, same
+from tests.support.files import write_tar
 from tests.support.processes import ROOT
 
 pytestmark = pytest.mark.slow
 
-IMAGES = 90
+shards = fault_runs.shards  # A fixture.
 WINDOW = 9
 """Images in flight in an actor at the most: six in the engine, the others decoded or on their way
 to the store."""
-
-
-@pytest.fixture(scope="module")
-def shards(tmp_path_factory) -> str:
-    folder = tmp_path_factory.mktemp("tars")
-    for shard in range(3):
-        members = {}
-        for i in range(IMAGES // 3):
-            image = Image.effect_noise((80, 80), 20 + i).convert("RGB")
-            members[f"{shard}-{i:03}.jpg"] = encode(image, quality=90)
-            members[f"{shard}-{i:03}.cls"] = b"1"
-        write_tar(folder / f"noise-{shard}.tar", members)
-    return f"{folder}/noise-*.tar"
-
-
-class Run:
-    """One run directory and the commands that work on it."""
-
-    popen: Callable[..., subprocess.Popen] = subprocess.Popen
-    job = "evaluate"
-    model = (
-        "model=timm model.name=test_efficientnet model.weights=random +model.kwargs.num_classes=10"
-    )
-
-    def __init__(self, folder: Path, shards: str, *more: str, **env: str):
-        self.out, self.log, self.more = folder / "run", folder / "log", more
-        self.env = {"FAULT_LOG": str(self.log), "PYTHONPATH": f"{ROOT}/tests/fixtures", **env}
-        self.log.touch()
-        self.shards = shards
-
-    def start(self, *more: str) -> subprocess.Popen:
-        command = [
-            *(sys.executable, "-m", "jobs", *self.job.split(), "dataset.name=noise"),
-            *(f"dataset.shards={self.shards}", *self.model.split(), "tracking=disabled"),
-            *("plugins=[faulty]", "players._target_=faulty.players.Faulty", "players.grid=4"),
-            *("methods=[moxi_insertion,random_0]", "cluster.threads=1", "cluster.actors=2"),
-            *(f"out={self.out}", *self.more, *more),
-        ]
-        return self.popen(
-            command,
-            cwd=ROOT,
-            env=os.environ | self.env,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            start_new_session=True,  # so that Ctrl-C can be sent as a terminal does, to all of it
-        )
-
-    def until(self, process: subprocess.Popen, images: int) -> None:
-        """So many images were begun since the run was."""
-        limit = time.monotonic() + 200
-        while len(self.begun()) < images:
-            assert process.poll() is None, process.stdout.read()
-            assert time.monotonic() < limit, "nothing happens"
-            time.sleep(0.05)
-
-    def begun(self) -> list[str]:
-        return self.log.read_text().split()
-
-    def end(self, process: subprocess.Popen, code: int | None = 0) -> str:
-        said, _ = process.communicate(timeout=400)
-        assert code is None or process.returncode == code, said
-        assert "Traceback" not in said, said
-        return said
-
-    def whole(self) -> dict[tuple, dict]:
-        """Every row, each once; nothing is left in staging."""
-        run = RunDir(str(self.place()), CURVES)
-        rows = [row for name in run.list_parts() for row in run.read_rows(name)]
-        found = {(r["key"], r["method"], r["objective"]): r for r in rows}
-        assert len(found) == len(rows) == 3 * IMAGES
-        left = list((self.place() / "staging").rglob("*.parquet"))
-        assert left == []
-        verify = [sys.executable, "-m", "jobs.verify", f"out={self.out}", "plugins=[faulty]"]
-        process = self.popen(verify, cwd=ROOT, env=os.environ | self.env, stdout=subprocess.PIPE)
-        said, _ = process.communicate()
-        assert process.returncode == 0, said
-        return found
-
-    def place(self) -> Path:
-        """Where this process sees its files."""
-        return self.out
-
-    def again(self) -> int:
-        """Images that were begun more often than once."""
-        return sum(n - 1 for n in Counter(self.begun()).values())
 
 
 @pytest.fixture(scope="module")
@@ -123,13 +40,6 @@ def undisturbed(tmp_path_factory, shards) -> dict[tuple, dict]:
     run.end(run.start())
     assert run.again() == 0
     return run.whole()
-
-
-def same(found: dict[tuple, dict], other: dict[tuple, dict], *but: str) -> None:
-    for identity, row in other.items():
-        if identity[0] not in but:
-            assert row["status"] == found[identity]["status"] == "ok", found[identity]["error"]
-            assert row["order"] == found[identity]["order"]
 
 
 def actors(process: subprocess.Popen | None = None) -> list[psutil.Process]:
@@ -217,7 +127,7 @@ def test_an_image_that_ends_its_workers(tmp_path, shards, undisturbed, kind):
     assert len(found) == 2 * IMAGES
     failed = [key for key, row in found.items() if row["status"] != "ok"]
     assert {key for key, _ in failed} == {"1-007"}
-    assert "its worker process died 3 times" in found["1-007", "random_0"]["error"]
+    assert "The worker process died 3 times" in found["1-007", "random_0"]["error"]
     told(kind, run)
     run.env.pop(kind)
     run.end(run.start("retry=failed"))
@@ -249,7 +159,9 @@ def test_signals_end_a_run_in_order(tmp_path, shards, undisturbed):
         else:
             process.send_signal(number)
         said = run.end(process, 1)
-        assert re.search(r"error: stopped by (SIGTERM|Ctrl-C): \d+ of \d+ images", said)
+        assert re.search(
+            r"error: The run was stopped by (SIGTERM|Ctrl-C)\. \d+ of \d+ images", said
+        )
         left = {p.pid: p.info["status"] for p in psutil.process_iter(["status"]) if p.pid in mine}
         assert set(left.values()) <= {psutil.STATUS_ZOMBIE}, left  # init buries them in its time
     process = run.start("cluster.time_limit_s=60")  # 30 of which are the grace
@@ -304,7 +216,7 @@ def test_fifty_kills(tmp_path, shards, undisturbed):
         if process.poll() is not None:
             # it gives up where nine in a row are killed while they load
             said = "" if process.returncode < 0 else process.stdout.read()
-            assert process.returncode < 0 or "error: workers cannot start" in said, said
+            assert process.returncode < 0 or "error: The workers cannot start" in said, said
             process = run.start("cluster.tries=9")
         elif (victims := actors(process)) and rng.random() < 0.92:
             rng.choice(victims).kill()

@@ -1,15 +1,15 @@
-"""A run that has nothing to do says so without its model, unless anything is not as it was."""
+"""A finished run is recognised without loading the model, unless an input has changed."""
 
 import pytest
 from PIL import Image
 
 from jobs import evaluate
 from pipeline.data.shards import Shards
-from pipeline.run import outcome
-from pipeline.run.lock import StopSignal
-from pipeline.run.outcome import CachedFingerprints
+from pipeline.run import fingerprint_cache
+from pipeline.run.fingerprint_cache import CachedFingerprints
 from pipeline.run.session import RunSession
-from pipeline.run.worklist import ShardStamps
+from pipeline.run.stamps import ShardStamps
+from pipeline.run.stopping import StopSignal
 from pipeline.storage import Storage
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
@@ -28,7 +28,7 @@ def shard(path, *colours):
 
 def rows(*keys, **more) -> list[dict]:
     here = {"shard": "x.tar"} | more
-    return [curve(key, "ab", objective=o, **here) for key in keys for _, o in ASKED.wanted]
+    return [curve(key, "ab", objective=o, **here) for key in keys for _, o in ASKED.expected_rows]
 
 
 @pytest.fixture
@@ -47,7 +47,9 @@ def asked(tmp_path, monkeypatch):
         return evaluate.main.settings([*given, *more])
 
     found = settings()
-    outcome.save_cached_fingerprints(run, outcome.compute_cache_key("curves", found), ASKED)
+    fingerprint_cache.save_cached_fingerprints(
+        run, fingerprint_cache.compute_cache_key("curves", found), ASKED
+    )
     return settings
 
 
@@ -59,7 +61,7 @@ def again(monkeypatch):
         raise LoadedError
 
     monkeypatch.setattr("pipeline.studies.work.load_configured_model", loaded)
-    monkeypatch.setattr(RunSession, "_start_workers", loaded)
+    monkeypatch.setattr("pipeline.run.worker_cache.WorkerCache.start", loaded)
 
     def complete(settings):
         with RunSession("curves", StopSignal(), record=lambda *_: None) as session:
@@ -108,11 +110,11 @@ def test_weights_are_known_by_their_bytes(asked, tmp_path):
     weights = tmp_path / "mine.pth"
     mine = asked("model=timm", "model.name=resnet18", f"model.weights={weights}")
     weights.write_bytes(b"one")
-    first = outcome.compute_cache_key("curves", mine)
+    first = fingerprint_cache.compute_cache_key("curves", mine)
     weights.write_bytes(b"two")
-    assert first != outcome.compute_cache_key("curves", mine)
+    assert first != fingerprint_cache.compute_cache_key("curves", mine)
     weights.write_bytes(b"one")
-    assert first == outcome.compute_cache_key("curves", mine)
+    assert first == fingerprint_cache.compute_cache_key("curves", mine)
 
 
 @pytest.mark.parametrize(
@@ -127,12 +129,12 @@ def test_weights_are_known_by_their_bytes(asked, tmp_path):
     ],
 )
 def test_what_may_move_unseen_is_asked_of_the_model(asked, more):
-    assert outcome.compute_cache_key("curves", asked(*more)) is None
+    assert fingerprint_cache.compute_cache_key("curves", asked(*more)) is None
 
 
 def test_a_damaged_file_is_none(tmp_path):
-    (tmp_path / outcome.CACHE_FILE).write_text("[")
+    (tmp_path / fingerprint_cache.CACHE_FILE).write_text("[")
     place = Storage(str(tmp_path))
-    assert outcome.load_cached_fingerprints(place, "x") is None
-    outcome.save_cached_fingerprints(place, "x", ASKED)
-    assert outcome.load_cached_fingerprints(place, "x") == ASKED
+    assert fingerprint_cache.load_cached_fingerprints(place, "x") is None
+    fingerprint_cache.save_cached_fingerprints(place, "x", ASKED)
+    assert fingerprint_cache.load_cached_fingerprints(place, "x") == ASKED

@@ -1,5 +1,7 @@
-"""How busy GPUs are kept, on hosts that have none: a network that takes its time is in their place.
-The simulation of the schedule is held against it, and says what more would do."""
+"""GPU utilisation on hosts without GPUs, measured with a model that simulates their timing.
+
+The simulation of the schedule is checked against the measurement and extrapolates it to more GPUs.
+"""
 
 import os
 from collections import defaultdict
@@ -9,21 +11,35 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.run.test_faults import IMAGES
 from tests.support import hosted
+from tests.support.fault_runs import IMAGES
 from tests.support.hosted import WORKERS, Driven, gpu
 from tests.support.simulation import Cluster
 
 made, shards = hosted.made, hosted.shards
 pytestmark = pytest.mark.slow
 WINDOW = 7
-"""Images that a worker has under way: five in the engine, which fill two batches, and two more."""
+"""A worker's images in flight: five in the engine, which fill two batches, and two more."""
 
 
-@pytest.mark.parametrize(("gpus", "seconds", "copies"), [(24, 0.05, 12), (3, 0.005, 3)])
-def test_stand_ins_of_gpus_are_busy(tmp_path, shards, made, gpus, seconds, copies):
-    """From when all are at work. Beside their time GPUs need hosts, which here is one machine for
-    all: batches are of 49 rows, and at 5 ms few GPUs keep two cores busy."""
+@pytest.mark.parametrize(
+    ("gpus", "seconds", "copies", "min_busy", "tolerance"),
+    [(24, 0.05, 12, 0.9, 0.05), (3, 0.005, 3, 0.75, 0.2)],
+)
+def test_stand_ins_of_gpus_are_busy(
+    tmp_path, shards, made, gpus, seconds, copies, min_busy, tolerance
+):
+    """Utilisation is measured from the moment at which every simulated GPU has started.
+
+    At 50 ms per batch the schedule is the limit, so the floor is 90% and the simulation must agree
+    within 5 points. At 5 ms per batch of 49 rows, three GPUs already saturate the two cores that
+    all hosts share. The GPUs then wait for the CPU, which the simulation does not model. That case
+    has a floor of 75% and a tolerance of 20 points.
+
+    `copies` repeats the images so that the 50 ms case lasts about two minutes. At the end of any
+    run the GPUs fall idle one by one for a few seconds, and in a shorter run that fixed cost would
+    be most of the measured loss. The result is therefore the utilisation of a long run.
+    """
     cluster, log = made, Path(made.env["FAULT_GPUS"])
     log.write_text("")
     cluster.begin(worker="--num-cpus={0} --num-gpus={0}".format(24 // WORKERS))
@@ -51,6 +67,5 @@ def test_stand_ins_of_gpus_are_busy(tmp_path, shards, made, gpus, seconds, copie
         many = Cluster(np.full(images, each), actors=count, window=WINDOW, start_s=0)
         simulated[count] = many.utilisation(many.run())
         print(f"| {count} simulated | {simulated[count]:.1%} |")
-    # the simulation knows nothing of processors, which at 5 ms are what a GPU waits for
-    assert abs(simulated[gpus] - busy) < (0.05 if seconds == 0.05 else 0.2)
-    assert busy > 0.9 or seconds < 0.05
+    assert busy > min_busy
+    assert abs(simulated[gpus] - busy) < tolerance

@@ -1,7 +1,8 @@
-"""A cluster whose hosts lose their power, their cable, their store or the time of day: every row is
-there once, with the orders of a run that nobody disturbed.
+"""Runs on a cluster whose hosts lose power, the network, the object store or the correct time.
 
-Testers take these one by one, each to a cluster of its own; those that wait longest come first.
+Afterwards every row must be stored once, with the orders of an undisturbed run. Parallel test
+processes each create their own cluster and take the tests in order, so the longest tests come
+first.
 """
 
 import json

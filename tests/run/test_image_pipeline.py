@@ -1,4 +1,4 @@
-"""An actor's inner life with a toy study: no model, no Ray."""
+"""The threads inside a worker, with a toy study and without a model or Ray."""
 
 import threading
 import time
@@ -29,18 +29,18 @@ class Toy:
         self.order_fingerprints = {}
         self.kind = CURVES
 
-    def read(self, ref, wanted, known):
+    def prepare_image(self, ref, wanted, known):
         self.read_keys.append(ref.key)
         if ref.key.startswith("x"):
             raise ValueError("no image")
         assert self.gate.wait(20)
         return ref
 
-    def explain(self, ref, wanted, known):
+    def compute_rows(self, ref, wanted, known):
         yield from ()
         return [curve(ref.key, "f")]
 
-    def failures(self, shard, key, wanted, error):
+    def build_failed_rows(self, shard, key, wanted, error):
         return [curve(key, "f", status="failed", error=str(error))]
 
 
@@ -95,7 +95,7 @@ def reported(one: ImagePipeline, n: int) -> list:
     """Images that are reported until there are so many."""
     found, until = [], time.monotonic() + 20
     while len(found) < n and time.monotonic() < until:
-        found += one.wait_for_report(low=10**6, patience_s=0.2).done
+        found += one.wait_for_report(low_watermark=10**6, timeout_s=0.2).done
     return found
 
 
@@ -160,7 +160,7 @@ def test_no_more_than_the_window_are_under_way_and_first_come_first_begun(run):
 def test_what_cannot_be_read_is_a_failed_row_with_its_reason(run):
     one = line(run, Toy())
     one.add_leases(leases([(0, "a"), (1, "x"), (2, "b")]))
-    report = one.wait_for_report(low=0, patience_s=10)
+    report = one.wait_for_report(low_watermark=0, timeout_s=10)
     assert sorted(report.done) == [(0, 0), (0, 1), (0, 2)]
     assert report.failures == {"no image": 1}
     one.close()
@@ -173,10 +173,10 @@ def test_one_waits_for_the_low_mark_or_until_time_is_up(run):
     one = line(run, work)
     one.add_leases(images(4))
     began = time.monotonic()
-    one.wait_for_report(low=4, patience_s=0.3)
+    one.wait_for_report(low_watermark=4, timeout_s=0.3)
     assert 0.25 < time.monotonic() - began < 5
     work.gate.set()
-    assert len(one.wait_for_report(low=0, patience_s=10).done) == 4
+    assert len(one.wait_for_report(low_watermark=0, timeout_s=10).done) == 4
     one.close()
 
 
@@ -203,7 +203,7 @@ def test_rows_are_sealed_when_there_are_many_or_time_has_passed(run, monkeypatch
     assert len(reported(one, 40)) == 40
     assert one.wait_for_report().sealed >= 1 and run.sealed()
     one.close()
-    monkeypatch.setattr(module, "FIRST_PART_S", 0.1)
+    monkeypatch.setattr(module, "FIRST_SEAL_INTERVAL_S", 0.1)
     one = line(run, Toy())
     one.add_leases(leases([(0, "z")]))
     time.sleep(0.6)
@@ -220,7 +220,7 @@ def test_a_store_that_refuses_is_told_and_its_images_are_not_done(run, monkeypat
     with monkeypatch.context() as patch:
         patch.setattr(type(run), "write", full)
         one.add_leases(images(3))
-        report = one.wait_for_report(low=0, patience_s=10)
+        report = one.wait_for_report(low_watermark=0, timeout_s=10)
         assert str(report.commit_error) == "no space left" and report.done == []
         one.close()
     assert take_over_writer(run, one.writer.name) == set()  # nothing was durable
@@ -229,10 +229,10 @@ def test_a_store_that_refuses_is_told_and_its_images_are_not_done(run, monkeypat
 def test_a_writer_that_was_taken_over_says_so(run):
     one = line(run, Toy())
     one.add_leases(images(1))
-    one.wait_for_report(low=0, patience_s=10)
+    one.wait_for_report(low_watermark=0, timeout_s=10)
     assert take_over_writer(run, one.writer.name) == {("s.tar", "000", "f", "insertion")}
     one.add_leases(leases([(1, "late")]))
-    one.wait_for_report(low=0, patience_s=10)
+    one.wait_for_report(low_watermark=0, timeout_s=10)
     one._rows.put(None)
     one._committer.join()
     with pytest.raises(Exception, match="was taken over"):

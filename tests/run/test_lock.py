@@ -1,3 +1,5 @@
+"""The lock of a run directory: exclusion, expiry, takeover and failing stores."""
+
 import errno
 import os
 import signal
@@ -16,13 +18,13 @@ from pipeline.run.lock import Lock
 from pipeline.storage.directory import Storage
 from tests.support.processes import ROOT
 
-Quick = partial(Lock, wait_s=20.0, beat_s=0.05, expiry_s=2.0, say=lambda _: None)
+Quick = partial(Lock, wait_s=20.0, heartbeat_s=0.05, expiry_s=2.0, log=lambda _: None)
 
 HOLD = """
 import sys, time
 from pipeline.run.lock import Lock
 from pipeline.storage.directory import Storage
-with Lock(Storage(sys.argv[1]), wait_s=0, beat_s=0.05, expiry_s=0.5) as lock:
+with Lock(Storage(sys.argv[1]), wait_s=0, heartbeat_s=0.05, expiry_s=0.5) as lock:
     print("held", flush=True)
     while True:
         time.sleep(0.05)
@@ -100,11 +102,11 @@ def test_the_second_says_that_it_waits_and_is_refused(place):
         with pytest.raises(UsageError, match=rf"is in use by .* pid {os.getpid()} since .*wait_s"):
             Lock(place, wait_s=0.3, heartbeat_s=0.05, expiry_s=20.0, log=said.append).__enter__()
         held.check()
-    assert len(said) == 1 and "waiting up to 0.3 s (lock.wait_s)" in said[0]
+    assert len(said) == 1 and "Waiting up to 0.3 s (lock.wait_s)" in said[0]
     with Quick(place) as again:
         time.sleep(0.2)
         again.check()
-        assert place.names("lock") == ["000002.json"]  # what is over is swept
+        assert place.list_names("lock") == ["000002.json"]  # what is over is swept
 
 
 def test_what_an_interrupted_write_has_left_is_not_listed_and_is_swept(tmp_path):
@@ -135,7 +137,7 @@ def test_a_killed_holder_is_known_to_be_dead(tmp_path, other):
 
 
 def test_a_holder_elsewhere_is_replaced_when_it_falls_silent(tmp_path, other, monkeypatch):
-    monkeypatch.setattr(lock, "MACHINE", "another")
+    monkeypatch.setattr(lock, "read_machine_id", lambda: "another")
     other.kill()
     with Quick(Storage(str(tmp_path)), expiry_s=0.5) as held:
         held.check()
@@ -146,7 +148,7 @@ def test_a_pid_that_was_given_to_another_process_is_a_dead_holder(tmp_path):
     with Quick(place) as one:
         one._stop.set()
         one._thread.join()
-        one._write(started="long ago")
+        one._update_record(started="long ago")
         with Quick(place, expiry_s=60.0):
             pass
 
@@ -157,7 +159,7 @@ def test_a_suspended_holder_stops_when_it_wakes(tmp_path, other):
     with Quick(place, expiry_s=0.5) as held:
         other.send_signal(signal.SIGCONT)
         _, said = other.communicate(timeout=20)
-        assert f"taken over by {held._me['host']} pid {os.getpid()}" in said
+        assert f"taken over by {held._record['host']} pid {os.getpid()}" in said
         held.check()
 
 
@@ -169,7 +171,9 @@ def test_a_lock_that_was_taken_over_says_by_whom(place):
             with pytest.raises(RunError, match=rf"taken over by .* pid {os.getpid()}"):
                 one.check()
             other.check()
-    assert b'"released": true' in place.fs.cat_file(place.path("lock", place.names("lock")[-1]))
+    assert b'"released": true' in place.fs.cat_file(
+        place.path("lock", place.list_names("lock")[-1])
+    )
 
 
 def test_a_lock_that_cannot_be_renewed_counts_as_lost(place, monkeypatch):
@@ -191,8 +195,8 @@ def test_a_generation_swept_while_it_is_made_does_not_count(place, monkeypatch):
 
     late = Quick(place, wait_s=0)
     with Quick(place), monkeypatch.context() as patch:
-        real, answers = late._highest, iter([(0, {})])
-        late._highest = lambda: next(answers, None) or real()
+        real, answers = late._read_highest_generation, iter([(0, {})])
+        late._read_highest_generation = lambda: next(answers, None) or real()
         patch.setattr(Storage, "create", swept)
         with pytest.raises(UsageError, match="in use"):
             late.__enter__()
@@ -207,7 +211,7 @@ def test_a_generation_made_too_late_does_not_count(place):
     with Quick(place):  # generation 2; 1 is swept
         late = Quick(place, wait_s=0)
         time.sleep(0.2)
-        real, answers = late._highest, iter([(0, {})])
-        late._highest = lambda: next(answers, None) or real()
+        real, answers = late._read_highest_generation, iter([(0, {})])
+        late._read_highest_generation = lambda: next(answers, None) or real()
         with pytest.raises(UsageError, match="in use"):
             late.__enter__()

@@ -1,4 +1,4 @@
-"""What a run tells: soon, never silent, no line twice, and how sure it is."""
+"""The progress display: prompt and regular lines without repeats, and honest time estimates."""
 
 import io
 import json
@@ -6,13 +6,9 @@ import json
 import pytest
 
 from pipeline.engine import Counters
-from pipeline.run.progress import (
-    ActorStatus,
-    Progress,
-    RateEstimator,
-    Status,
-    format_duration_range,
-)
+from pipeline.run.progress import Progress, format_duration_range
+from pipeline.run.rate import RateEstimator
+from pipeline.run.status import ActorStatus, Status
 from pipeline.system.failures import (
     format_failure_reasons,
     format_failure_summary,
@@ -44,7 +40,7 @@ def status(done=0, forwards=0, **more):
 def test_something_new_is_told_at_once_and_the_rest_every_ten_seconds():
     run = Run()
     run.now = 60.0  # in the first minute there is more to tell
-    run.tell(images=5, known=False)
+    run.tell(images=5, total_is_known=False)
     run.tell(**status())
     run.tell(**status(forwards=4))
     for step in range(60):  # half a minute
@@ -124,11 +120,11 @@ def test_what_is_slow_or_silent_is_named():
     run = Run()
     workers = [ActorStatus(name="a"), ActorStatus(name="b", state="silent")]
     run.tell(**status(forwards=1, actors=workers, slowest=("s.tar/17", 12.0)))
-    assert run.lines[-1].endswith("1 of 2 workers silent")
+    assert run.lines[-1].endswith("1 of 2 workers not responding")
     run.tell(seconds=50, **status(forwards=101, actors=workers, slowest=("s.tar/17", 95.0)))
-    assert run.lines[-1].endswith("silent")  # two images take 100 s
+    assert run.lines[-1].endswith("not responding")  # two images take 100 s
     run.tell(seconds=50, **status(forwards=701, actors=workers, slowest=("s.tar/17", 95.0)))
-    assert run.lines[-1].endswith("s.tar/17 takes 95 s so far")
+    assert run.lines[-1].endswith("s.tar/17 has been running for 95 s")
 
 
 def test_a_file_holds_the_same_for_dashboards(tmp_path):
@@ -177,8 +173,8 @@ def test_reasons_that_differ_in_names_and_numbers_are_one():
     classes = "class # is not one of the model's #"
     most = [(common, alike.total()) for common, alike in group_failure_reasons(failures)[:2]]
     assert most == [(classes, 10), ("cannot read ...", 3)]
-    said = "class 0 is not one of the model's 10 (10 such); cannot read /data/b.tar (3 such)"
-    assert format_failure_reasons(failures) == f"{said}; x (1); others (2)"
+    said = "class 0 is not one of the model's 10 (10 similar); cannot read /data/b.tar (3 similar)"
+    assert format_failure_reasons(failures) == f"{said}; x (1); other errors (2)"
     assert (
         format_failure_summary({}, 5) == ""
         and format_failure_summary({"x": 2}, 5) == "2 of 5 rows failed: x (2)"

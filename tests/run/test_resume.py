@@ -1,4 +1,4 @@
-"""What a run finds when it begins: rows that are there, shards that changed, suspects."""
+"""Resuming a run: stored rows, changed shards, and images suspected of crashing workers."""
 
 import json
 import logging
@@ -12,14 +12,10 @@ from PIL import Image
 
 from pipeline.data.shards import Shards
 from pipeline.evaluation.rows import CURVES
+from pipeline.run.crash_history import CrashHistory
 from pipeline.run.schedule import CrashBisection, Span
-from pipeline.run.worklist import (
-    SUSPECTS_FILE,
-    CrashHistory,
-    ShardStamps,
-    Worklist,
-    prepare_worklist,
-)
+from pipeline.run.stamps import ShardStamps
+from pipeline.run.worklist import Worklist, prepare_worklist
 from pipeline.storage import RunDir, Writer, rewrite
 from pipeline.storage.writer import register_writer
 from tests.support.files import encode, write_tar
@@ -51,15 +47,15 @@ def work(shards: list[str], **methods: str) -> SimpleNamespace:
     prints = methods or METHODS
     data = Shards(name="toy", shards=shards)
     return SimpleNamespace(
-        holder=None,
+        source_kind=None,
         data=data,
-        sample=data.read,
+        read_sample=data.read,
         kind=CURVES,
-        wanted=[(name, "insertion") for name in prints],
+        expected_rows=[(name, "insertion") for name in prints],
         fingerprints=prints,
         order_fingerprints={name: f"o-{name}" for name in prints},
-        lender="",
-        forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
+        source_run="",
+        estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
 
 
@@ -92,7 +88,7 @@ def looked(out, of, said=None, **options) -> Worklist:
 
 def missing(worklist: Worklist) -> dict[tuple[str, str], list[str]]:
     leases = worklist.build_leases(worklist.take_spans())
-    return {(one.ref.shard, one.ref.key): [m for m, _ in one.wanted] for one in leases}
+    return {(one.ref.shard, one.ref.key): [m for m, _ in one.missing_rows] for one in leases}
 
 
 def test_just_what_is_missing_is_leased(tmp_path, shards):
@@ -151,7 +147,7 @@ def test_orders_of_another_run_are_known(tmp_path, shards):
         assert leases["x.tar", "b"].orders == {("one", "insertion"): held}
         assert leases["y.tar", "c"].orders == {("two", "insertion"): held}  # a row there, none here
         assert worklist.counts.missing_rows == 16 - there
-    assert [m for m, _ in leases["x.tar", "a"].wanted] == ["two"]
+    assert [m for m, _ in leases["x.tar", "a"].missing_rows] == ["two"]
     assert not leases["x.tar", "a"].orders
     assert (
         looked(of.source_run, of).counts.missing_rows == 15
@@ -172,7 +168,7 @@ def test_rows_of_this_work_that_failed_are_tried_again_when_asked(tmp_path, shar
     said: list[str] = []
     again = missing(looked(tmp_path / "run", work(shards, one="f1"), said, retry=True))
     assert ("x.tar", "a") in again and ("x.tar", "b") not in again
-    assert said == [f"{run.out}: 1 rows that failed are computed again"]
+    assert said == [f"{run.out}: 1 failed rows will be computed again."]
     left = run.read(["key", "status", "fingerprint"]).to_pylist()
     assert len(left) == 2 and {r["fingerprint"] for r in left} == {"f1", "other"}
 
@@ -184,13 +180,13 @@ def test_a_shard_that_changed_costs_the_samples_whose_bytes_did(tmp_path, shards
     pack(tmp_path / "x.tar", "abcd", c=PHOTOGRAPH[::-1])  # of the same size
     said: list[str] = []
     assert missing(looked(out, of, said)) == {("x.tar", "c"): ["one"]}
-    assert said[1] == "x.tar has changed: the bytes of 1 of its 4 samples did"
+    assert said[1] == "x.tar has changed: 1 of its 4 samples have different bytes."
     again: list[str] = []
     looked(out, of, again)
     assert again == []  # it is known now
     os.utime(tmp_path / "y.tar", ns=(1, 1))  # copied anew: other times, the same bytes
     assert missing(looked(out, of, said)) == {("x.tar", "c"): ["one"]}
-    assert said[-1] == "y.tar has changed: the bytes of 0 of its 4 samples did"
+    assert said[-1] == "y.tar has changed: 0 of its 4 samples have different bytes."
 
 
 def test_rows_of_photographs_on_their_side_do_not_pass_for_those_of_upright_ones(tmp_path):
@@ -203,7 +199,7 @@ def test_rows_of_photographs_on_their_side_do_not_pass_for_those_of_upright_ones
     pack(path, "abc", a=encode(photo), **turned)
     stored, out = work([str(path)], one="f1"), tmp_path / "run"
     stored.data = replace(stored.data, exif=False)
-    stored.sample = stored.data.read
+    stored.read_sample = stored.data.read
     bytes_alone = row("x", "c", "one", stored, content="0" * 16)  # as the first release had it
     commit(out, row("x", "a", "one", stored), row("x", "b", "one", stored), bytes_alone)
     RunDir(str(out), CURVES).write(
@@ -212,7 +208,7 @@ def test_rows_of_photographs_on_their_side_do_not_pass_for_those_of_upright_ones
     upright = work([str(path)], one="f1")
     said: list[str] = []
     assert missing(looked(out, upright, said)).keys() == {("x.tar", "b"), ("x.tar", "c")}
-    assert said[1] == "x.tar: 2 of its 3 images are read otherwise by now"
+    assert said[1] == "x.tar: 2 of its 3 images are now decoded differently."
     commit(out, *(row("x", key, "one", upright) for key in "bc"))
     assert missing(looked(out, upright, said)) == {} and len(said) == 3
     assert missing(looked(out, stored)).keys() == {("x.tar", "b")}
@@ -259,7 +255,7 @@ def test_suspects_outlive_the_driver(tmp_path, shards):
     worklist = looked(tmp_path / "run", of)
 
     def history(of: CrashBisection) -> CrashHistory:
-        return CrashHistory(run, of, worklist, run.read_optional_json(SUSPECTS_FILE, list))
+        return CrashHistory(run, of, worklist)
 
     suspects: CrashBisection = CrashBisection(3)
     tries = history(suspects)

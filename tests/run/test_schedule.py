@@ -1,4 +1,4 @@
-"""Who computes which images, and what becomes of them: no Ray, no clock."""
+"""The assignment of images to actors and the recovery from their deaths, without Ray or a clock."""
 
 import resource
 from math import log2
@@ -40,7 +40,10 @@ def test_slices_are_large_first_and_small_at_the_end():
             sizes.append(len(given(made, actor, float(now))))
     assert made.is_finished and made.done == 1000
     sizes = [size for size in sizes if size]
-    assert max(sizes) > 40 and sizes[-1] <= 2
+    # An actor's share of the waiting images is rounded up. The measured speeds of two equal actors
+    # differ slightly, so a share just above a half takes both of the last two images. A larger
+    # slice would mean that one actor hoards a queue while the other is idle.
+    assert max(sizes) > 40 and max(sizes[-10:]) <= 2
 
 
 def test_an_actor_is_held_to_its_own_speed():
@@ -51,7 +54,9 @@ def test_an_actor_is_held_to_its_own_speed():
             made.assign_images(actor, float(now))
     fast, slow = (len(made.states[actor].held) for actor in "ab")
     assert fast > 150 and 20 < slow < 30
-    assert made.plan_next_report("a")[0] > 90
+    # The window of 2 plus half of PREFETCH_S at 10 images/s would be 102. The measured speed is
+    # 9.8, because the average includes the first seconds, in which the actor had few images.
+    assert 100 <= made.plan_next_report("a")[0] <= 102
 
 
 def test_what_had_not_begun_is_nobodys_fault():

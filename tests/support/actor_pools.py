@@ -1,20 +1,29 @@
-"""Actors without processes, for tests of the driver."""
+"""A fake actor pool without processes, for the tests of the driver."""
 
 import queue
 from unittest.mock import Mock
 
 from pipeline.run.actors import ActorPool, PoolActor, PoolJob
-from pipeline.run.cluster import ActorGroup, ActorLayout
+from pipeline.run.placement import ActorGroup, ActorLayout
 
 GROUP = ActorGroup(actors=2, resources={})
 
 
 class Crew:
-    """Actors that remember what they were given, and say what they are told to."""
+    """Replaces `ActorPool`. Its actors record their calls and never answer by themselves.
+
+    Attributes:
+        given: The positions of the images that each actor has received.
+        durable: The rows that are recovered when an actor ends. A test sets them.
+        told: The images in an actor's last report when it is closed. A test sets them.
+        ended: The names of the killed actors.
+        closed: The names of the closed actors.
+        drained: The names of the actors that were asked to drain.
+    """
 
     def __init__(self, actors: int = 1):
         group = ActorGroup(actors=actors, resources={})
-        self.plan = ActorLayout(groups=(group,), threads=1)
+        self.layout = ActorLayout(groups=(group,), threads=1)
         self.members: dict[str, PoolActor] = {}
         self.inbox: queue.SimpleQueue = queue.SimpleQueue()
         self.job = PoolJob(Mock(), {})
@@ -26,25 +35,25 @@ class Crew:
         self.drained: list[str] = []
         self._names = iter("abcdefghijklmnopqrstuvwxyz")
 
-    def start(self, count, now):
+    def add_members(self, count, now):
         for name in [next(self._names) for _ in range(count)]:
             self.members[name] = PoolActor(name, Mock(), GROUP, now)
             self.given[name] = []
 
-    def ask(self, member, what, leases=(), low=0, patience_s=0.0):
-        if what == "drain":
+    def call_actor(self, member, method, leases=(), low_watermark=0, timeout_s=0.0):
+        if method == "drain":
             self.drained.append(member.name)
         self.given[member.name] += [lease.image[1] for lease in leases]
         return object()
 
-    reported = ActorPool.record_report
+    record_report = ActorPool.record_report
 
-    def end(self, member):
+    def kill_member(self, member):
         del self.members[member.name]
         self.ended.append(member.name)
         return self.durable.get(member.name, set())
 
-    def close(self, members, *, whole):
+    def close_members(self, members, *, run_is_complete):
         for member in members:
             del self.members[member.name]
             self.closed.append(member.name)
@@ -52,5 +61,5 @@ class Crew:
             m.name: (self.told.get(m.name, []), self.durable.get(m.name, set())) for m in members
         }
 
-    def kill(self):
+    def kill_all(self):
         self.members.clear()

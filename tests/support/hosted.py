@@ -1,4 +1,4 @@
-"""Runs on several hosts: what tests of these share."""
+"""Fixtures and helpers for the tests that run on several simulated hosts."""
 
 import os
 import subprocess
@@ -9,18 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.run import test_faults
-from tests.run.test_faults import IMAGES, Run, same
-from tests.support import hosts
+from tests.support import fault_runs, hosts
+from tests.support.fault_runs import IMAGES, Run, same
 from tests.support.forked_workers import forked_workers
 
-shards = test_faults.shards  # a fixture
+shards = fault_runs.shards  # A fixture.
 WORKERS = int(os.environ.get("WORKER_HOSTS", 2))
-"""`make hosts` has four."""
+"""The number of worker hosts. `make hosts` uses four."""
 
 
 def gpu(seconds: float = 0.0, side: int = 8) -> str:
-    """A network of so many pixels that takes so long for a batch, in a GPU's place."""
+    """Return the overrides for a simulated GPU model with this batch time and input size."""
     network = "model=module model.name=faulty.gpu.StandIn"
     size = f"+model.kwargs.side={side} model.preprocessing={{input_size:[3,{side},{side}]}}"
     return f"{network} {size} +model.kwargs.seconds={seconds}"
@@ -28,14 +27,15 @@ def gpu(seconds: float = 0.0, side: int = 8) -> str:
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory):
-    if lacks := hosts.lacking():
-        pytest.skip(lacks)
+    """Create the hosts without starting Ray, or skip the test if this machine cannot."""
+    if reason := hosts.find_missing_requirement():
+        pytest.skip(reason)
     folder = tmp_path_factory.mktemp("hosts")
     env = {
         "RAY_AUTH_MODE": "token",
         "RAY_AUTH_TOKEN": "0" * 64,
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "RAY_worker_niceness": "0",  # or they wait for all that other hosts do
+        "RAY_worker_niceness": "0",  # Otherwise the workers would wait for the other hosts' work.
         "FAULT_LOG": str(folder / "log"),
         "FAULT_GPUS": str(folder / "gpus"),
     }
@@ -48,13 +48,14 @@ def made(tmp_path_factory):
 
 @pytest.fixture
 def cluster(made):
-    """All hosts are well."""
+    """Return the hosts with a healthy Ray node on each."""
     made.begin()
     return made
 
 
 @pytest.fixture(scope="module")
 def undisturbed(tmp_path_factory, shards) -> dict[tuple, dict]:
+    """Return the rows of a run without any fault, as the reference."""
     run = Run(tmp_path_factory.mktemp("undisturbed"), shards)
     run.model = gpu()
     run.end(run.start())
@@ -62,7 +63,7 @@ def undisturbed(tmp_path_factory, shards) -> dict[tuple, dict]:
 
 
 class Driven(Run):
-    """A run on the cluster, driven by one of its hosts."""
+    """A run on the cluster whose driver is on one of the hosts, by default the head."""
 
     model = f"{gpu(0.15)} engine.images_in_flight=6"
 
@@ -75,26 +76,26 @@ class Driven(Run):
         self.ended: list[int] = []
 
     def end(self, process: subprocess.Popen, code: int | None = 0) -> str:
-        said = super().end(process, code)
+        output = super().end(process, code)
         self.ended.append(process.returncode)
-        return said
+        return output
 
     def at_work(self, cluster: hosts.Hosts) -> hosts.Host:
-        """The host that has computed the last batch: a fault of an idle one would show nothing."""
+        """Return the host that computed the last batch. A fault on an idle host tests nothing."""
         process = Path(self.env["FAULT_GPUS"]).read_text().splitlines()[-1].split()[0]
         return next(host for host in cluster.workers if process in host.processes())
 
     def goes_on(self, process: subprocess.Popen) -> float:
-        """Seconds until three more images are begun, or it ends."""
+        """Wait until three more images are started or the run ends, and return the seconds."""
         since, before = time.monotonic(), len(self.begun())
         while len(self.begun()) < before + 3 and process.poll() is None:
-            assert time.monotonic() - since < 300, "nothing happens"
+            assert time.monotonic() - since < 300, "The run makes no progress."
             time.sleep(0.05)
         return time.monotonic() - since
 
 
 class Stored(Driven):
-    """One whose images and results are in the object store."""
+    """A run on the cluster whose images and results are in the object store."""
 
     def __init__(self, folder, shards, cluster: hosts.Hosts):
         if hosts.STORE is None:
@@ -105,23 +106,24 @@ class Stored(Driven):
         self.shards = "s3://bucket/noise-*.tar"
         self._do(f"s.makedirs('bucket', exist_ok=True); s.put({glob(shards)}, 's3://bucket/')")
 
-    def place(self) -> Path:
+    def get_local_path(self) -> Path:
         if not self.copy.exists():
             self._do(f"s.get({self.out!r}, {str(self.copy)!r}, recursive=True)")
         return self.copy
 
-    def _do(self, what: str) -> None:
-        code = f"import s3fs; s = s3fs.S3FileSystem(); {what}"
+    def _do(self, statement: str) -> None:
+        """Run a Python statement on the driver's host, with the S3 file system as `s`."""
+        code = f"import s3fs; s = s3fs.S3FileSystem(); {statement}"
         process = self.popen([sys.executable, "-c", code], env=os.environ | self.env)
         assert process.wait(100) == 0
 
 
-def unharmed(fault: str, run: Driven, undisturbed: dict, goes_on: float, said: str) -> None:
-    """Every row is there once, as without the fault; a line says what that has cost."""
+def unharmed(fault: str, run: Driven, undisturbed: dict, goes_on: float, output: str) -> None:
+    """Assert that the rows equal those of an undisturbed run, and print the cost of the fault."""
     rows = run.whole()
     same(rows, undisturbed)
     print(
         f"| {fault} | {3 * IMAGES} rows expected, {len(rows)} there, none twice "
         f"| {run.again()} images again | went on after {goes_on:.0f} s | exit status {run.ended} "
-        f"| {said.strip().splitlines()[-1]} |"
+        f"| {output.strip().splitlines()[-1]} |"
     )

@@ -1,6 +1,7 @@
-"""Several hosts on one machine: network namespaces on a bridge of their own, which leads nowhere.
+"""Simulate several hosts on one machine, as network namespaces on an isolated bridge.
 
-Each host has an address, and a Ray whose files others do not see. Needs root and Linux.
+Each host has its own IP address and its own Ray directory. This needs root and Linux. Run as a
+script, the module checks those requirements and installs the programs that the tests need.
 """
 
 import os
@@ -17,9 +18,9 @@ PORT = 6379
 RAY = Path(sys.executable).with_name("ray")
 PROGRAMS = f"{sys.prefix}/hosts/bin:{os.environ['PATH']}"
 STORE = shutil.which("weed", path=PROGRAMS)
-"""SeaweedFS, which speaks S3."""
+"""The path of SeaweedFS, an S3-compatible store, or None if it is not installed."""
 HEAD, WORKER = "--include-dashboard=false", "--num-cpus=1"
-"""What Ray's nodes are given as a rule."""
+"""The default options of `ray start` for the head and for a worker."""
 QUIET = "--disable-usage-stats --include-log-monitor=false"
 SPARING = {
     "PYTHONUNBUFFERED": "1",
@@ -28,47 +29,48 @@ SPARING = {
     "RAY_enable_metrics_collection": "0",
     "REPORTER_UPDATE_INTERVAL_MS": "60000",
 }
-"""All hosts have the cores of one machine: none are spent on idle workers, metrics and logs."""
+"""Variables that save CPU time on idle workers and metrics, because all hosts share the cores."""
 CLOCK = shutil.which("faketime", path=PROGRAMS)
 INSTALL = (
     f"create -qy -p {sys.prefix}/hosts --override-channels -c conda-forge seaweedfs libfaketime"
 )
 
 
-def lacking() -> str:
-    """What this machine would need; empty where it has all."""
+def find_missing_requirement() -> str:
+    """Return why this machine cannot create hosts, or an empty string if it can."""
     if sys.platform != "linux" or not shutil.which("ip"):
-        return "hosts are network namespaces: needs root, Linux and iproute2"
-    tried = subprocess.run(["ip", "netns", "add", f"pq-{os.getpid()}"], capture_output=True)
-    if tried.returncode:
-        return "needs root, to make hosts with addresses of their own"
+        return "The hosts are network namespaces, which need root, Linux and iproute2."
+    probe = subprocess.run(["ip", "netns", "add", f"pq-{os.getpid()}"], capture_output=True)
+    if probe.returncode:
+        return "Creating hosts with their own addresses needs root."
     subprocess.run(["ip", "netns", "delete", f"pq-{os.getpid()}"], check=True)
     return ""
 
 
-def lacking_programs() -> str:
-    """Likewise, of the store and the wrong clock, which are installed if that can be done."""
+def install_programs() -> str:
+    """Install SeaweedFS and libfaketime if necessary. Return an error message if that fails."""
     conda = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
     if (STORE and CLOCK) or (conda and not subprocess.call([conda, *INSTALL.split()])):
         return ""
-    return f"needs SeaweedFS and libfaketime: micromamba {INSTALL}"
+    return f"SeaweedFS and libfaketime are missing. Run: micromamba {INSTALL}"
 
 
 def _ip(command: str) -> None:
+    """Run `ip` with these arguments."""
     subprocess.run(["ip", *command.split()], check=True)
 
 
 class Host:
-    """One of them; `number` is the last part of its address."""
+    """One simulated host. `number` is the last part of its IP address."""
 
     def __init__(self, net: str, bridge: str, number: int, folder: Path):
         self.space, self.link = f"{bridge}-{number}", f"{bridge}v{number}"
-        self.address, self.own = f"{net}.{number}", folder / str(number)
-        self.well = False
-        """Whether Ray runs on it as it was begun."""
+        self.address, self.directory = f"{net}.{number}", folder / str(number)
+        self.is_healthy = False
+        """Whether its Ray node is running and has not been disturbed."""
         self.ahead_h = 0
-        """By how much its clock is wrong; processes have it from their start."""
-        self.own.mkdir()
+        """The hours by which the clock is ahead for processes that are started from now on."""
+        self.directory.mkdir()
         _ip(f"netns add {self.space}")
         _ip(f"link add {self.link} type veth peer name eth0 netns {self.space}")
         _ip(f"link set {self.link} master {bridge} up")
@@ -77,55 +79,59 @@ class Host:
             _ip(f"-n {self.space} link set {device} up")
 
     def popen(self, command: Sequence[str], **options) -> subprocess.Popen:
-        """`subprocess.Popen` on it, where the host's own files of Ray are seen."""
-        mine = 'mkdir -p /tmp/ray && mount --bind "$0" /tmp/ray && exec "$@"'
+        """Start a process on this host, with the host's own directory mounted at /tmp/ray."""
+        mount_script = 'mkdir -p /tmp/ray && mount --bind "$0" /tmp/ray && exec "$@"'
         clock = f"{CLOCK} -m --exclude-monotonic -f +{self.ahead_h}h" if self.ahead_h else ""
-        given = ["ip", "netns", "exec", self.space, "sh", "-c", mine, str(self.own)]
-        return subprocess.Popen([*given, *clock.split(), *command], **options)
+        prefix = ["ip", "netns", "exec", self.space, "sh", "-c", mount_script, str(self.directory)]
+        return subprocess.Popen([*prefix, *clock.split(), *command], **options)
 
     def ray(self, options: str, env: Mapping[str, str]) -> None:
-        """Start a node of Ray in the place of whatever is there, and wait for it: nodes that begin
-        together on few cores give themselves up."""
+        """Kill everything on this host, start a Ray node, and wait until it is ready.
+
+        Nodes must start one after another, because on few cores they would time out together.
+        """
         command = f"start --block {QUIET} --node-ip-address={self.address} {options}"
-        said, env = self.own / "ray.log", os.environ | dict(env) | SPARING
+        log_path, env = self.directory / "ray.log", os.environ | dict(env) | SPARING
         self.join()
         for _ in range(3):
             self.kill()
-            for session in self.own.glob("session_2*"):  # as a reboot does, for its old sockets
+            for session in self.directory.glob(
+                "session_2*"
+            ):  # A reboot also removes the old sockets.
                 shutil.rmtree(session)
-            with said.open("wb") as log:
+            with log_path.open("wb") as log:
                 words = [str(RAY), *command.split()]
                 node = self.popen(words, env=env, cwd=ROOT, stdout=log, stderr=log)
             limit = time.monotonic() + 90
             while node.poll() is None and time.monotonic() < limit:
-                if b"Ray runtime started" in said.read_bytes():
-                    self.well = not self.ahead_h
+                if b"Ray runtime started" in log_path.read_bytes():
+                    self.is_healthy = not self.ahead_h
                     return
                 time.sleep(0.1)
-        raise RuntimeError(f"Ray does not start on {self.address}: {said.read_text()}")
+        raise RuntimeError(f"Ray does not start on {self.address}: {log_path.read_text()}")
 
     def reaches(self, address: str, port: int) -> None:
-        """Wait until somebody listens there."""
+        """Wait until this host can connect to an address and port."""
         opened = f"until : > /dev/tcp/{address}/{port}; do sleep 0.5; done"
         self.popen(["bash", "-c", opened], stderr=subprocess.DEVNULL).wait(120)
 
     def cut(self) -> None:
-        """Pull its cable."""
-        self.well = False
+        """Disconnect this host from the network."""
+        self.is_healthy = False
         _ip(f"link set {self.link} down")
 
     def join(self) -> None:
-        """Put it back."""
+        """Reconnect this host to the network."""
         _ip(f"link set {self.link} up")
 
     def processes(self) -> list[str]:
-        """By their ids."""
+        """Return the IDs of all processes on this host."""
         listed = subprocess.run(["ip", "netns", "pids", self.space], capture_output=True, text=True)
         return listed.stdout.split()
 
     def kill(self) -> None:
-        """Everything on it, as if it lost its power."""
-        self.well = False
+        """Kill all processes on this host, as a power failure would."""
+        self.is_healthy = False
         while processes := self.processes():
             for process in processes:
                 with suppress(ProcessLookupError):
@@ -134,20 +140,22 @@ class Host:
 
 
 class Hosts:
-    """A head without room for actors, and workers with room for one each."""
+    """A head without CPUs for actors, workers with one CPU each, an object store and a laptop."""
 
     def __init__(self, folder: Path, bridge: str, workers: int, env: Mapping[str, str]):
         self.folder, self.bridge, self.env = folder, bridge, dict(env)
         used = subprocess.run(["ip", "-o", "addr"], capture_output=True, text=True).stdout
         free = [net for i in range(1, 255) if f" {(net := f'10.77.{i}')}." not in used]
-        self.net = free[os.getpid() % len(free)]  # Ray looks for others of its address everywhere
+        self.net = free[os.getpid() % len(free)]  # Ray finds nodes by address across namespaces.
         _ip(f"link add {bridge} type bridge")
         _ip(f"link set {bridge} up")
-        self.every = [Host(self.net, bridge, number, folder) for number in range(1, workers + 2)]
-        self.head, *self.workers = self.every
+        self.ray_hosts = [
+            Host(self.net, bridge, number, folder) for number in range(1, workers + 2)
+        ]
+        self.head, *self.workers = self.ray_hosts
         self.laptop = Host(self.net, bridge, workers + 3, folder)
         self.store = Host(self.net, bridge, workers + 2, folder)
-        self.disk, self.faults = self.store.own / "disk", self.store.own / "faults"
+        self.disk, self.faults = self.store.directory / "disk", self.store.directory / "faults"
         self.env |= {
             "AWS_ENDPOINT_URL_S3": f"http://{self.store.address}:8000",
             "AWS_ACCESS_KEY_ID": "x",
@@ -156,13 +164,13 @@ class Hosts:
             "FAULTS": str(self.faults),
         }
         self.options = (HEAD, WORKER)
-        # SeaweedFS's parts meet at sockets in /tmp that are named by their ports: two stores with
-        # the same ports would answer for each other, whatever hosts they are on
+        # The services of SeaweedFS use sockets in /tmp that are named after their ports. Two stores
+        # with the same ports would answer each other's requests, even on different hosts.
         first = 20000 + 4 * (os.getpid() % 600)
         self.ports = {part: first + i for i, part in enumerate(("master", "volume", "filer", "s3"))}
 
     def open(self) -> None:
-        """Have the store begin, on a small disk, behind a door that can be slow."""
+        """Start the object store on a small disk, behind a proxy that can inject faults."""
         if self.disk.exists():
             return
         self.disk.mkdir()
@@ -170,47 +178,47 @@ class Hosts:
         self.trouble()
         weed = f"{STORE} server -s3 -volume.max=20 -master.volumeSizeLimitMB=64 -dir={self.disk}"
         weed += "".join(f" -{part}.port={port}" for part, port in self.ports.items())
-        door = (
+        proxy = (
             f"{sys.executable} {ROOT}/tests/support/slow_store.py 8000 127.0.0.1:{self.ports['s3']}"
         )
-        for command in (f"{weed} -ip=127.0.0.1", door):
-            with (self.store.own / "store.log").open("ab") as log:
+        for command in (f"{weed} -ip=127.0.0.1", proxy):
+            with (self.store.directory / "store.log").open("ab") as log:
                 self.store.popen(command.split(), env=os.environ | self.env, stdout=log, stderr=log)
         self.store.reaches("127.0.0.1", self.ports["s3"])
 
     def trouble(self, *, wait_s: float = 0, refuse: int = 0) -> None:
-        """What the store does from here on: answer late, refuse each so-many-th request."""
+        """Make the store delay each response by `wait_s` and reject every `refuse`-th request."""
         self.faults.write_text(f"{wait_s} {refuse}")
 
     def fill(self, *, full: bool) -> None:
-        """Leave no room in the store, or make some again."""
+        """Fill the store's disk, or free it again."""
         with suppress(OSError):
             (self.disk / "filler").write_bytes(bytes(2**26 * full))
 
     @property
     def address(self) -> str:
-        """Of the cluster."""
+        """The address of the Ray cluster."""
         return f"{self.head.address}:{PORT}"
 
     def begin(self, head: str = HEAD, worker: str = WORKER) -> None:
-        """Ray on all hosts, with these options; it stays where it is well."""
-        if not self.head.well or self.options != (head, worker):
+        """Start Ray on all hosts with these options. Healthy nodes are left running."""
+        if not self.head.is_healthy or self.options != (head, worker):
             self.options = (head, worker)
-            for host in self.every:
+            for host in self.ray_hosts:
                 host.kill()
             self.head.ray(f"--head --port={PORT} --num-cpus=0 {head}", self.env)
-        for one in self.workers:
-            if not one.well:
-                self.serve(one, worker)
+        for host in self.workers:
+            if not host.is_healthy:
+                self.serve(host, worker)
 
     def serve(self, worker: Host, options: str = WORKER, **env: str) -> None:
-        """Ray on one of the workers."""
+        """Start a Ray node on one worker host."""
         memory = "--object-store-memory=200000000"
         worker.ray(f"--address={self.address} {memory} {options}", self.env | env)
 
     def end(self) -> None:
-        """Leave nothing behind."""
-        for host in [*self.every, self.laptop, self.store]:
+        """Remove all hosts with their processes, mounts and sockets."""
+        for host in [*self.ray_hosts, self.laptop, self.store]:
             host.kill()
             _ip(f"netns delete {host.space}")
         if self.disk.exists():
@@ -223,14 +231,14 @@ class Hosts:
 
 @contextmanager
 def hosts(folder: Path, workers: int, env: Mapping[str, str]) -> Iterator[Hosts]:
-    """So many workers and a head, and their end."""
+    """Create a head and this many worker hosts, and remove them when the block ends."""
     folder.mkdir()
-    made = Hosts(folder, f"pq{os.getpid() % 10**6}", workers, env)
+    cluster = Hosts(folder, f"pq{os.getpid() % 10**6}", workers, env)
     try:
-        yield made
+        yield cluster
     finally:
-        made.end()
+        cluster.end()
 
 
 if __name__ == "__main__":
-    sys.exit(lacking() or lacking_programs() or 0)
+    sys.exit(find_missing_requirement() or install_programs() or 0)

@@ -1,0 +1,160 @@
+"""Decide how many actors a run gets, and which CPUs and GPUs each of them reserves."""
+
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import ray
+
+from pipeline.errors import UsageError
+from pipeline.run.settings import ClusterSettings
+
+logger = logging.getLogger(__name__)
+
+Resources = Mapping[str, float]
+"""Ray's resources of a node or a cluster, such as `{"CPU": 8.0, "GPU": 1.0}`."""
+RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}
+"""The resource that each of Ray's actor options reserves."""
+RESOURCE_STEPS = 1e4
+"""The number of steps into which Ray divides one CPU or GPU."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ActorGroup:
+    """Actors that reserve the same resources.
+
+    Attributes:
+        actors: The number of actors.
+        resources: The Ray options of each actor: `num_cpus`, and `num_gpus` for a GPU actor.
+    """
+
+    actors: int
+    resources: Mapping[str, float]
+
+    @property
+    def demand(self) -> dict[str, float]:
+        """The resources of one actor under the names that nodes use, `CPU` and `GPU`."""
+        return {RESOURCE_NAMES[option]: amount for option, amount in self.resources.items()}
+
+
+@dataclass(frozen=True, kw_only=True)
+class ActorLayout:
+    """All actors of a run.
+
+    Attributes:
+        groups: One group, or a group with GPUs followed by a group without.
+        threads: The number of PyTorch threads in each actor.
+    """
+
+    groups: tuple[ActorGroup, ...]
+    threads: int
+
+
+def plan_actor_layout(
+    cluster: ClusterSettings, total: Resources | None = None, nodes: Sequence[Resources] = ()
+) -> ActorLayout:
+    """Give each actor a GPU or a fraction of a GPU if the cluster has any, and otherwise CPU cores.
+
+    No actor spans two nodes, and a fraction of a GPU never spans two GPUs.
+
+    Args:
+        cluster: The cluster settings.
+        total: The resources of the whole cluster. By default, they and `nodes` are read from the
+            cluster that this process has joined.
+        nodes: The resources of each node. By default, `total` is treated as a single node.
+
+    Returns:
+        The actors to start.
+
+    Raises:
+        UsageError: If an embedded Ray lacks the resources for even one actor.
+    """
+    if total is None:
+        total = ray.cluster_resources()
+        nodes = [node["Resources"] for node in ray.nodes() if node["Alive"]]
+    nodes = nodes or [total]
+    if total.get("GPU", 0.0):
+        return _plan_with_gpus(cluster, total, nodes)
+    return _plan_without_gpus(cluster, total, nodes)
+
+
+def _plan_with_gpus(
+    cluster: ClusterSettings, total: Resources, nodes: Sequence[Resources]
+) -> ActorLayout:
+    """Plan the GPU actors, and the `cluster.cpu_actors` that work beside them."""
+    threads = cluster["threads"]
+    n_cpu_actors = cluster["cpu_actors"]
+    gpus_per_actor = cluster["gpus_per_actor"]
+    cpu_actor_fraction = n_cpu_actors * threads / max(total.get("CPU", 1.0), 1.0)
+    n_slots, cores = _count_gpu_slots(gpus_per_actor, nodes, max(0.0, 1 - cpu_actor_fraction))
+    n_actors = cluster["actors"] or n_slots or 1
+    if cluster["address"] is None and n_slots:
+        n_actors = min(
+            n_actors, n_slots
+        )  # An embedded Ray never grows, so more would wait forever.
+    resources = {"num_gpus": gpus_per_actor, "num_cpus": cores}
+    groups = [ActorGroup(actors=n_actors, resources=resources)]
+    if n_cpu_actors:
+        groups.append(ActorGroup(actors=n_cpu_actors, resources={"num_cpus": float(threads)}))
+    for group in groups:
+        _check_one_actor_fits(group, total, cluster)
+    return ActorLayout(groups=tuple(groups), threads=threads)
+
+
+def _plan_without_gpus(
+    cluster: ClusterSettings, total: Resources, nodes: Sequence[Resources]
+) -> ActorLayout:
+    """Plan CPU actors. If the requested actors do not fit, each gets fewer cores and threads."""
+    n_slots = sum(int(node.get("CPU", 0.0)) // cluster["threads"] for node in nodes)
+    n_actors = cluster["actors"] or cluster["cpu_actors"] or max(1, n_slots)
+    cores_per_actor = _round_down(total.get("CPU", 1.0) / n_actors)
+    threads = max(1, min(cluster["threads"], int(cores_per_actor)))
+    group = ActorGroup(actors=n_actors, resources={"num_cpus": min(threads, cores_per_actor)})
+    return ActorLayout(groups=(group,), threads=threads)
+
+
+def _count_gpu_slots(
+    gpus_per_actor: float, nodes: Sequence[Resources], free_cpu_fraction: float
+) -> tuple[int, float]:
+    """Return how many GPU actors fit on the nodes, and the CPU cores that each one reserves.
+
+    An actor reserves one core, or less if `free_cpu_fraction` of some node's cores is not enough.
+    """
+    n_slots = 0
+    cores = 1.0
+    for node in nodes:
+        gpus = node.get("GPU", 0.0)
+        cpus = node.get("CPU", 0.0)
+        if gpus_per_actor >= 1:
+            node_slots = int(gpus / gpus_per_actor)
+        else:
+            node_slots = int(gpus) * int(1 / gpus_per_actor + 1e-9)
+        if node_slots and cpus:
+            n_slots += node_slots
+            cores = min(cores, cpus * free_cpu_fraction / node_slots)
+    return n_slots, _round_down(cores)
+
+
+def _round_down(amount: float) -> float:
+    """Round down to Ray's precision. Ray may round up, and the actors would then not all fit."""
+    return math.floor(amount * RESOURCE_STEPS) / RESOURCE_STEPS
+
+
+def _check_one_actor_fits(group: ActorGroup, total: Resources, cluster: ClusterSettings) -> None:
+    """Report that not even one actor fits: as an error if Ray is embedded, else as a warning."""
+    missing = ", ".join(
+        f"{amount:g} {name}" for name, amount in group.demand.items() if total.get(name, 0) < amount
+    )
+    if not missing:
+        return
+    if cluster["address"] is None:
+        raise UsageError(
+            f"One actor needs {missing}, which is more than this machine has. Lower "
+            "cluster.gpus_per_actor or cluster.threads."
+        )
+    logger.warning(
+        "One actor needs %s, which is more than the cluster has. Waiting up to %g s for new nodes.",
+        missing,
+        cluster["placement_timeout_s"],
+    )

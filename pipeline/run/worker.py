@@ -1,0 +1,165 @@
+"""The Ray actor that computes rows. The driver calls it through `ActorPool`.
+
+A worker process imports this module first. PyTorch is imported only when the worker is constructed.
+"""
+
+import asyncio
+import gc
+import os
+import socket
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import ray
+
+from pipeline.components.options import read_options
+from pipeline.errors import UsageError
+from pipeline.run.schedule import ActorReport, Image, Lease
+from pipeline.run.settings import ClusterSettings
+from pipeline.storage import RunDir, Writer
+from pipeline.system.files import ensure_writable_cache_dirs
+
+
+@dataclass(frozen=True)
+class _EngineOptions:
+    """The `engine` settings that size the batches. None lets the engine choose."""
+
+    tokens_per_batch: int | None = None
+    images_in_flight: int | None = None
+
+
+@dataclass(frozen=True)
+class _WorkerOptions:
+    """The settings that a worker reads itself. The other settings describe components."""
+
+    out: str
+    engine: _EngineOptions
+    cluster: ClusterSettings
+
+
+class Worker:
+    """Loads a model once, and then computes images with it for one run after another.
+
+    For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`.
+
+    Args:
+        settings: The complete settings of the first run, which describe the model.
+        threads: The number of PyTorch threads.
+        working_directory: The driver's working directory.
+
+    Raises:
+        UsageError: If `out` is a relative path and this host lacks the working directory.
+    """
+
+    def __init__(self, settings: Mapping[str, Any], threads: int, working_directory: str):
+        options = read_options(_WorkerOptions, settings)
+        # This must precede the imports below, because those libraries read the cache variables.
+        ensure_writable_cache_dirs()
+        gc.disable()  # Garbage collection would take a fifth of the import time and free nothing.
+        import torch
+
+        from pipeline.engine import Engine
+        from pipeline.studies.work import load_configured_model
+
+        gc.freeze()  # Later collections skip the imported objects, so they do not stall the device.
+        gc.enable()
+        _enter_working_directory(working_directory, options.out)
+        device = "cuda" if torch.cuda.is_available() and ray.get_gpu_ids() else "cpu"
+        torch.set_num_threads(threads)
+        self.threads = threads
+        self.model = load_configured_model(settings, device)
+        self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
+
+    async def begin(
+        self, study: str, settings: Mapping[str, Any], writer_name: str
+    ) -> tuple[int, str, str]:
+        """Prepare for the images of a run. The driver makes no other call until this returns.
+
+        Args:
+            study: The name of the study, such as `curves`.
+            settings: The complete settings of the run.
+            writer_name: The registered writer under whose name this worker stages its rows.
+
+        Returns:
+            The number of images that can be in flight here, the ID of this Ray node, and the name
+            of this host.
+        """
+        from pipeline import studies
+        from pipeline.run.image_pipeline import ImagePipeline
+        from pipeline.studies.work import build_provenance
+
+        options = read_options(_WorkerOptions, settings)
+        work = studies.build_work(study, settings, model=self.model)
+        if self.model.device.type != "cpu":  # The driver has run the same check on a CPU.
+            work.check_settings()
+        writer = Writer(
+            RunDir(options.out, work.kind), writer_name, build_provenance(settings, work)
+        )
+        images_in_engine = options.engine.images_in_flight
+        if not images_in_engine:
+            images_in_engine = self.engine.choose_images_in_flight(*work.measure_smallest_request())
+        self.pipeline = ImagePipeline(
+            work,
+            self.engine,
+            writer,
+            images_in_engine=images_in_engine,
+            threads=self.threads,
+            deadline_s=options.cluster["image_deadline_s"],
+            on_fatal_error=_exit_process,
+        )
+        return self.pipeline.window, ray.get_runtime_context().get_node_id(), socket.gethostname()
+
+    async def exchange(
+        self, leases: Sequence[Lease], low_watermark: int, timeout_s: float
+    ) -> ActorReport:
+        """Accept more images, and report progress when this worker is about to need more.
+
+        Args:
+            leases: The new images.
+            low_watermark: Report once an image is done and at most this many images are left.
+            timeout_s: Report after this time at the latest.
+
+        Returns:
+            The progress since the previous report.
+        """
+        self.pipeline.add_leases(leases)
+        return await asyncio.to_thread(self.pipeline.wait_for_report, low_watermark, timeout_s)
+
+    async def drain(self) -> list[Image]:
+        """Give back the images that have not been started. The images in flight are finished.
+
+        Returns:
+            The images that this worker will not compute.
+        """
+        return self.pipeline.drain()
+
+    async def close(self) -> ActorReport:
+        """End the run here: seal all staged rows, and abandon the images in flight.
+
+        Returns:
+            The last report.
+        """
+        return await asyncio.to_thread(self.pipeline.close)
+
+
+def _enter_working_directory(directory: str, out: str) -> None:
+    """Change to the driver's directory, so that relative paths mean the same as in the driver.
+
+    A host without that directory can still work if `out` is an absolute path or a URL.
+    """
+    try:
+        os.chdir(directory)
+    except OSError:
+        if "://" not in out and not os.path.isabs(out):
+            raise UsageError(
+                f"out={out}: This path is relative to {directory}, which does not exist on the "
+                f"host {socket.gethostname()}. Use a URL, or an absolute path that all nodes share."
+            ) from None
+
+
+def _exit_process(error: BaseException) -> None:
+    """End this worker after a fatal error. The driver then sees a dead actor and replaces it."""
+    time.sleep(0.1)  # This gives the log message time to be written.
+    os._exit(1)

@@ -1,0 +1,93 @@
+"""Keep Ray and the actors that hold a model alive from one run to the next."""
+
+import json
+from collections.abc import Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+from pipeline.run.settings import ClusterSettings
+
+if TYPE_CHECKING:
+    from pipeline.run.actors import ActorPool
+
+
+def build_model_key(settings: Mapping[str, Any]) -> str:
+    """Serialise the settings that a loaded model depends on.
+
+    Args:
+        settings: The complete settings of a run.
+
+    Returns:
+        A text that is equal for two runs exactly if they can share a loaded model.
+    """
+    values = (settings["model"], settings["engine"]["precision"], settings.get("plugins", ()))
+    return json.dumps(values, sort_keys=True)
+
+
+class WorkerCache(ExitStack):
+    """Starts Ray and an actor pool in the background, and reuses them while the model is the same.
+
+    Leaving the context kills the actors and then disconnects from Ray.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._ray_stack = self.enter_context(ExitStack())
+        self._pool_stack = self.enter_context(ExitStack())
+        self._is_connected = False
+        self._model_key: str | None = None
+        self._pool: Future[ActorPool] | None = None
+        # An embedded Ray ends with the thread that started it, so that thread must stay alive.
+        self._starter = ThreadPoolExecutor(1, "start")
+
+    def start(self, settings: Mapping[str, Any]) -> "Future[ActorPool]":
+        """Start a pool for a run's model without waiting, unless there already is such a pool.
+
+        The actors of another model are killed first.
+
+        Args:
+            settings: The complete settings of the run.
+
+        Returns:
+            The future pool. It is done once Ray is connected and the first actor is requested.
+        """
+        model_key = build_model_key(settings)
+        if self._pool is None or self._model_key != model_key:
+            self._pool_stack.close()
+            self._pool = self._starter.submit(self._create_pool, settings)
+            self._pool_stack.callback(_kill_pool, self._pool)
+            self._model_key = model_key
+        return self._pool
+
+    def restart(self, settings: Mapping[str, Any]) -> "Future[ActorPool]":
+        """Discard the current pool, and try to start a new one.
+
+        Args:
+            settings: The complete settings of the run.
+
+        Returns:
+            The future pool.
+        """
+        self._pool = None
+        return self.start(settings)
+
+    def _create_pool(self, settings: Mapping[str, Any]) -> "ActorPool":
+        """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
+        from pipeline.run.actors import ActorPool
+        from pipeline.run.cluster import connect_to_ray
+        from pipeline.run.placement import plan_actor_layout
+
+        cluster: ClusterSettings = settings["cluster"]
+        if not self._is_connected:
+            self._ray_stack.enter_context(connect_to_ray(cluster))
+            self._is_connected = True
+        pool = ActorPool(settings, plan_actor_layout(cluster))
+        pool.add_idle_actor()
+        return pool
+
+
+def _kill_pool(pool: "Future[ActorPool]") -> None:
+    """Wait until a pool has started or failed to start, and kill its actors."""
+    if pool.exception() is None:
+        pool.result().kill_all()
