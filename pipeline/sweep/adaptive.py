@@ -1,9 +1,8 @@
-"""Search among cells with Optuna, which keeps a journal in the run directory.
+"""The adaptive strategy, which searches for the best cell with Optuna.
 
-    <out>/optuna.journal    every trial: asked for, told, or under way when its driver was killed
-
-A trial that was under way is taken up again with its own parameters. What it is worth is read from
-the rows of its cell, which are content-addressed: nothing is computed twice.
+Optuna records every trial in `<out>/optuna.journal`. A trial that was running when the driver was
+killed is resumed with the same parameters. A trial's value is read from the rows of its cell, which
+are found by their fingerprints, so nothing is computed twice.
 """
 
 import json
@@ -15,166 +14,225 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components import compute_fingerprint, limits
-from pipeline.components.limits import at_least, setting
+from pipeline.components import compute_fingerprint
+from pipeline.components.limits import at_least, check_limits, setting
 from pipeline.errors import UsageError
-from pipeline.storage import RunDir
+from pipeline.storage import RunDir, Storage
 from pipeline.studies import Study
-from pipeline.sweep import Axis, format_options
+from pipeline.sweep.definition import Axis, format_options
 
 if TYPE_CHECKING:
     import optuna
 
 JOURNAL_FILE = "optuna.journal"
-FREE = ("cluster", "tracking", "lock", "retry", "max_failed", "out", "published", "table")
-"""Settings that no row depends on: a search goes on whatever they are."""
-Worth = Callable[[Mapping[str, str]], float | None]
-"""What a cell of these options is worth, None where it failed."""
+IGNORED_SETTINGS = (
+    "cluster",
+    "tracking",
+    "lock",
+    "retry",
+    "max_failed",
+    "out",
+    "published",
+    "table",
+)
+"""The settings that no row depends on. A search is continued even if they have changed."""
+EvaluateCell = Callable[[Mapping[str, str]], float | None]
+"""Runs the cell with these options and returns its value, or None if the cell has failed."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Adaptive:
-    """Cells one after another, by what came out of those before."""
+    """Chooses each cell with Optuna, from the results of the earlier cells."""
 
     adaptive: ClassVar[bool] = True
-    trials: int = setting(20, at_least(1))  # in all, those of earlier commands among them
+    # The total number of trials, including those of earlier commands.
+    trials: int = setting(20, at_least(1))
     seed: int = 0
-    # what is optimised: this column of the rows, averaged over images
+    # The column of the rows to optimise. It is averaged over the images.
     measure: str = "auc_probability"
-    # of rows of this objective (of masks: this trial); null: all
+    # Use only the rows of this objective, or for masks of this trial number. null uses all rows.
     facet: str | int | None = "deletion"
-    method: str | None = None  # of this method's rows, by its name in methods; null: all
-    # minimize | maximize; null: what is better, as the judge says
+    # Use only the rows of this method, by its name in `methods`. null uses all methods.
+    method: str | None = None
+    # minimize | maximize. null chooses the direction in which the metric is better.
     direction: Literal["minimize", "maximize"] | None = None
-    fail_fast: bool = False  # true: the first trial that goes wrong ends the sweep
+    fail_fast: bool = False  # If true, the first trial that fails ends the sweep.
 
     def __post_init__(self):
-        limits.check_limits(self, "sweep")
+        check_limits(self, "sweep")
+
+    def check(self, run: RunDir, methods: Sequence[str]) -> None:
+        """Verify that the rows will have the method and the column to optimise.
+
+        Args:
+            run: The run directory, which defines the columns.
+            methods: The names of the methods that the cells run.
+
+        Raises:
+            UsageError: If `method` is not run, or `measure` is not a floating-point column.
+        """
+        if self.method is not None and self.method not in methods:
+            raise UsageError(
+                f"sweep.method={self.method}: This method is not in methods=. Use one of "
+                f"{', '.join(methods)}."
+            )
+        columns = [field.name for field in run.kind.schema if pa.types.is_floating(field.type)]
+        if self.measure not in columns:
+            raise UsageError(
+                f"sweep.measure={self.measure}: The rows have no such floating-point column. Use "
+                f"one of {', '.join(columns)}."
+            )
 
     def resolve_direction(self, study: Study, settings: Mapping[str, Any]) -> "Adaptive":
-        """With the direction that is better in rows of such settings, unless one is given. Raises
-        UsageError where these rows do not agree."""
+        """Fill in `direction` from the metric, unless the user has set it.
+
+        Args:
+            study: The study, which decides whether a higher value is better.
+            settings: The complete settings of any cell.
+
+        Returns:
+            This strategy with a direction.
+
+        Raises:
+            UsageError: If the selected rows do not agree on the direction.
+        """
         if self.direction is not None:
             return self
-        facet = None if self.facet is None else str(self.facet)
-        more = study.is_more_better(settings, self.measure, facet, self.method)
-        if more is None:
+        variant = None if self.facet is None else str(self.facet)
+        more_is_better = study.is_more_better(settings, self.measure, variant, self.method)
+        if more_is_better is None:
             raise UsageError(
-                f"sweep.facet=null: more {self.measure} is better of insertion, less of deletion; "
-                "give sweep.facet=insertion or deletion, or sweep.direction"
+                f"sweep.facet=null: A higher {self.measure} is better for insertion but worse for "
+                "deletion. Set sweep.facet to insertion or deletion, or set sweep.direction."
             )
-        return replace(self, direction="maximize" if more else "minimize")
+        return replace(self, direction="maximize" if more_is_better else "minimize")
 
     def search(
-        self, out: str, axes: Sequence[Axis], settings: Mapping[str, Any], worth: Worth
+        self,
+        out: str,
+        axes: Sequence[Axis],
+        settings: Mapping[str, Any],
+        evaluate_cell: EvaluateCell,
     ) -> Iterator[str]:
-        """Trials until there are enough, those of earlier commands among them; what has become of
-        each. `settings`: of any cell; others than FREE begin another search.
+        """Run trials until the journal holds `trials` of them.
 
-        To be called under the run directory's lock, once it is `directed`. Raises
-        UsageError where Optuna is not installed, and where `out` is no local folder.
+        The caller must hold the lock of the run directory and must have resolved the direction.
+
+        Args:
+            out: The run directory, which holds the journal.
+            axes: The swept settings.
+            settings: The complete settings of any cell. A change in them starts a new search,
+                unless the setting is swept or is one of `IGNORED_SETTINGS`.
+            evaluate_cell: Runs the cell of one trial.
+
+        Yields:
+            A line with the result of each trial, and finally a line with the best trial.
+
+        Raises:
+            UsageError: If Optuna is not installed, or `out` is not a local directory.
         """
-        study = self._study(out, axes, settings)
-        import optuna
+        study = self._open_study(out, axes, settings)
+        from optuna.samplers import TPESampler
+        from optuna.trial import Trial, TrialState
 
-        waiting = [t._trial_id for t in study.get_trials(states=(optuna.trial.TrialState.RUNNING,))]
-        while waiting or len(study.trials) < self.trials:
-            # its own seed for each, so that a search which was killed goes on as it would have
-            study.sampler = optuna.samplers.TPESampler(seed=self.seed + len(study.trials))
-            trial = optuna.trial.Trial(study, waiting.pop(0)) if waiting else study.ask()
-            value = worth({axis.option: _suggested(trial, axis) for axis in axes})
+        interrupted = [trial._trial_id for trial in study.get_trials(states=(TrialState.RUNNING,))]
+        while interrupted or len(study.trials) < self.trials:
+            # With one seed per trial, a resumed search continues as if it had not been killed.
+            study.sampler = TPESampler(seed=self.seed + len(study.trials))
+            trial = Trial(study, interrupted.pop(0)) if interrupted else study.ask()
+            value = evaluate_cell({axis.option: _suggest_value(trial, axis) for axis in axes})
             if value is None:
-                study.tell(trial, state=optuna.trial.TrialState.FAIL)
+                study.tell(trial, state=TrialState.FAIL)
                 yield f"trial {trial.number}: failed"
             else:
                 study.tell(trial, value)
                 yield f"trial {trial.number}: {self.measure} {value:.4f}"
-        done = study.get_trials(states=(optuna.trial.TrialState.COMPLETE,))
-        if done:
+        if completed := study.get_trials(states=(TrialState.COMPLETE,)):
             best = study.best_trial
-            said = format_options({option: _text(value) for option, value in best.params.items()})
-            what = f"{self.measure} {best.value:.4f}"
-            yield f"best of {len(done)} trials: {best.number}, {what}; {said}"
-
-    def check(self, run: RunDir, methods: Sequence[str]) -> None:
-        """Raise UsageError for rows that there will not be."""
-        if self.method is not None and self.method not in methods:
-            raise UsageError(
-                f"sweep.method={self.method}: it is not among methods; use one of "
-                f"{', '.join(methods)}"
-            )
-        known = run.kind.schema
-        if self.measure not in known.names or not pa.types.is_floating(
-            known.field(self.measure).type
-        ):
-            names = [f.name for f in known if pa.types.is_floating(f.type)]
-            raise UsageError(f"sweep.measure={self.measure}: use one of {', '.join(names)}")
+            options = format_options({option: str(value) for option, value in best.params.items()})
+            result = f"{self.measure} {best.value:.4f}"
+            yield f"best of {len(completed)} trials: trial {best.number}, {result}, with {options}"
 
     def compute_trial_value(self, run: RunDir, fingerprints: Mapping[str, str]) -> float | None:
-        """Mean over a cell's rows, given its fingerprints by method; None where none is ok."""
-        mine = [p for name, p in fingerprints.items() if self.method in (None, name)]
-        rows = run.read(["fingerprint", "status", run.kind.variant_column, self.measure])
-        kept = pc.and_(
-            pc.is_in(rows["fingerprint"], value_set=pa.array(mine)), pc.equal(rows["status"], "ok")
+        """Average `measure` over the successful rows of a cell that match `method` and `facet`.
+
+        Args:
+            run: The run directory.
+            fingerprints: The fingerprint of each method's rows in the cell.
+
+        Returns:
+            The mean, or None if there is no such row or the mean is NaN.
+        """
+        selected = [value for name, value in fingerprints.items() if self.method in (None, name)]
+        variant_column = run.kind.variant_column
+        rows = run.read(["fingerprint", "status", variant_column, self.measure])
+        mask = pc.and_(
+            pc.is_in(rows["fingerprint"], value_set=pa.array(selected)),
+            pc.equal(rows["status"], "ok"),
         )
         if self.facet is not None:
-            facet = pc.equal(pc.cast(rows[run.kind.variant_column], pa.string()), str(self.facet))
-            kept = pc.and_(kept, facet)
-        values = rows.filter(kept)[self.measure].drop_null().to_numpy()
+            has_variant = pc.equal(pc.cast(rows[variant_column], pa.string()), str(self.facet))
+            mask = pc.and_(mask, has_variant)
+        values = rows.filter(mask)[self.measure].drop_null().to_numpy()
         mean = float(np.mean(values)) if len(values) else float("nan")
         return None if np.isnan(mean) else mean
 
-    def _study(self, out: str, axes: Sequence[Axis], settings: Mapping[str, Any]) -> "optuna.Study":
+    def _open_study(
+        self, out: str, axes: Sequence[Axis], settings: Mapping[str, Any]
+    ) -> "optuna.Study":
+        """Load or create the Optuna study whose name is the fingerprint of this search."""
         try:
             import optuna
             from optuna.storages import JournalStorage
             from optuna.storages.journal import JournalFileBackend, JournalFileOpenLock
         except ImportError:
             raise UsageError(
-                "sweep=optuna: Optuna is not installed; pip install 'pixel-quorum[sweep]'"
+                "sweep=optuna: Optuna is not installed. Run `pip install 'pixel-quorum[sweep]'`."
             ) from None
-        place = RunDir(out, kind=None)  # type: ignore[arg-type]
-        if not place.is_local:
-            raise UsageError(f"out={out}: Optuna's journal is a local file; give a folder")
+        storage = Storage(out)
+        if not storage.is_local:
+            raise UsageError(
+                f"out={out}: Optuna keeps its journal in a local file. Use a local directory."
+            )
         optuna.logging.set_verbosity(optuna.logging.WARNING)
-        swept = {axis.option for axis in axes}
         direction = self.direction or "minimize"
-        content = {
+        row_settings = {
+            name: value for name, value in settings.items() if name not in IGNORED_SETTINGS
+        }
+        identity = {
             "axes": [asdict(axis) for axis in axes],
-            "settings": _without({k: v for k, v in settings.items() if k not in FREE}, swept),
+            "settings": _remove_swept_settings(row_settings, {axis.option for axis in axes}),
             "worth": [self.measure, self.facet, self.method, direction, self.seed],
         }
-        journal = place.path(JOURNAL_FILE)
-        lock = JournalFileOpenLock(journal)  # the usual one is a link, which not all disks have
+        journal = storage.path(JOURNAL_FILE)
+        # Optuna's default lock is a symbolic link, which some file systems do not support.
+        lock = JournalFileOpenLock(journal)
         return optuna.create_study(
-            study_name=compute_fingerprint(content),
+            study_name=compute_fingerprint(identity),
             storage=JournalStorage(JournalFileBackend(journal, lock)),
             direction=direction,
             load_if_exists=True,
         )
 
 
-def _without(settings: Mapping[str, Any], swept: set[str]) -> Any:
-    """Settings less those that the options name, whatever depends on them being told by axes."""
-    tree = json.loads(json.dumps(settings))
-    for option in swept:
-        *path, last = option.lstrip("+~").partition("@")[0].replace("/", ".").split(".")
-        node = tree
-        for name in path:
-            node = node.get(name, {}) if isinstance(node, dict) else {}
+def _remove_swept_settings(settings: Mapping[str, Any], options: set[str]) -> Any:
+    """Return a deep copy of the settings without the swept ones, which the axes describe."""
+    remaining = json.loads(json.dumps(settings))
+    for option in options:
+        key = option.lstrip("+~").partition("@")[0].replace("/", ".")
+        *parents, name = key.split(".")
+        node = remaining
+        for parent in parents:
+            node = node.get(parent, {}) if isinstance(node, dict) else {}
         if isinstance(node, dict):
-            node.pop(last, None)
-    return tree
+            node.pop(name, None)
+    return remaining
 
 
-def _suggested(trial: "optuna.Trial", axis: Axis) -> str:
-    """What Optuna proposes, or has proposed when the trial was begun, as a command line has it."""
+def _suggest_value(trial: "optuna.Trial", axis: Axis) -> str:
+    """Return Optuna's value for an axis as text. A resumed trial gets its earlier value again."""
     if axis.values:
         return str(trial.suggest_categorical(axis.option, list(axis.values)))
     if axis.whole:
-        return _text(trial.suggest_int(axis.option, int(axis.low), int(axis.high), log=axis.log))
-    return _text(trial.suggest_float(axis.option, axis.low, axis.high, log=axis.log))
-
-
-def _text(value: Any) -> str:
-    return repr(value) if isinstance(value, float) else str(value)
+        return str(trial.suggest_int(axis.option, int(axis.low), int(axis.high), log=axis.log))
+    return str(trial.suggest_float(axis.option, axis.low, axis.high, log=axis.log))

@@ -1,4 +1,4 @@
-"""Compare the cells of a sweep: a table with one row per cell, and maps over two options."""
+"""Compare the cells of a sweep in a table, and in charts over two options."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -15,17 +15,23 @@ from matplotlib.patches import Rectangle
 from pipeline.report import Section, figures
 from pipeline.report.tables import Table, choose_number_format, format_number, render_template
 from pipeline.studies import CellScore
-from pipeline.sweep import CellRecord, format_options
+from pipeline.sweep.cell_records import CellRecord
+from pipeline.sweep.definition import Axis, format_options
 
-VALUES = 12
-"""Of an option, up to which there is a map of it."""
-PANELS = 24
-COLUMNS = 3
+MAX_CHART_VALUES = 12
+"""An option with more values than this is not used as an axis of a chart."""
+MAX_PANELS = 24
+PANELS_PER_ROW = 3
 
 
 @dataclass(frozen=True, kw_only=True)
 class CellScores:
-    """A cell with its scores, by what tables call them."""
+    """The results of one cell.
+
+    Attributes:
+        options: The value of each swept setting.
+        scores: The cell's scores by column title.
+    """
 
     options: Mapping[str, str]
     scores: Mapping[str, CellScore]
@@ -34,146 +40,193 @@ class CellScores:
 def match_scores_to_cells(
     cells: Sequence[CellRecord], scores: Sequence[CellScore]
 ) -> list[CellScores]:
-    """Cells whose rows are scored. A score is called by its name, and by its method where cells
-    have several."""
-    several = any(len(cell.fingerprints) > 1 for cell in cells)
-    by_print: dict[str, list[CellScore]] = {}
+    """Assign the scores of a run directory to the cells of its sweeps, by fingerprint.
+
+    A score's title is its name, preceded by the method if any cell has several methods.
+
+    Args:
+        cells: The stored cells.
+        scores: The scores of all rows in the run directory.
+
+    Returns:
+        The cells that have at least one score.
+    """
+    has_several_methods = any(len(cell.fingerprints) > 1 for cell in cells)
+    scores_by_fingerprint: dict[str, list[CellScore]] = {}
     for score in scores:
-        by_print.setdefault(score.fingerprint, []).append(score)
-    found = []
+        scores_by_fingerprint.setdefault(score.fingerprint, []).append(score)
+    scored_cells = []
     for cell in cells:
-        mine = {
-            f"{method} {score.name}" if several else score.name: score
+        scores_by_title = {
+            f"{method} {score.name}" if has_several_methods else score.name: score
             for method, fingerprint in cell.fingerprints.items()
-            for score in by_print.get(fingerprint, ())
+            for score in scores_by_fingerprint.get(fingerprint, ())
         }
-        if mine:
-            found.append(CellScores(options=cell.options, scores=mine))
-    for one in [*found]:  # may be what is left of another, since some of its rows were replaced
-        twins = [other.scores.items() for other in found if other.options == one.options]
-        if any(one.scores.items() < scores for scores in twins):
-            found.remove(one)
-    return found
+        if scores_by_title:
+            scored_cells.append(CellScores(options=cell.options, scores=scores_by_title))
+    return [cell for cell in scored_cells if not _is_superseded(cell, scored_cells)]
 
 
-def build_sweep_table(found: Sequence[CellScores]) -> Table:
-    """A row a cell, the best of each column marked; `records` hold the numbers."""
-    options = _options(found)
-    titles = list(dict.fromkeys(title for line in found for title in line.scores))
-    best = {title: _best([line.scores.get(title) for line in found]) for title in titles}
-    rows, records = [], []
-    for place, line in enumerate(found):
-        values = {title: _value(line, title) for title in titles}
-        cells = [line.options.get(option, "-") for option in options]
+def build_sweep_table(cells: Sequence[CellScores]) -> Table:
+    """Build a table with one row per cell, in which `*` marks the best value of each column.
+
+    Args:
+        cells: The cells with their scores.
+
+    Returns:
+        The table. Its `records` hold the unformatted numbers.
+    """
+    options = _list_options(cells)
+    titles = list(dict.fromkeys(title for cell in cells for title in cell.scores))
+    best_by_title = {title: _find_best_cell(cells, title) for title in titles}
+    rows = []
+    records = []
+    for index, cell in enumerate(cells):
+        values = {title: _get_score(cell, title) for title in titles}
+        n_images = max(score.n for score in cell.scores.values())
+        row = [cell.options.get(option, "-") for option in options]
         for title, value in values.items():
-            mark = " *" if best[title] == place else ""
-            cells.append(format_number(value, choose_number_format([value], ".4f")) + mark)
-        images = max(score.n for score in line.scores.values())
-        rows.append([*cells, f"{images}"])
-        own = {option: line.options.get(option) for option in options}
-        records.append({**own, **values, "images": images})
-    heads = [*options, *titles, "images"]
-    return Table(heads, rows, title="cells of the sweep; * the best of a column", records=records)
+            mark = " *" if best_by_title[title] == index else ""
+            row.append(format_number(value, choose_number_format([value], ".4f")) + mark)
+        rows.append([*row, f"{n_images}"])
+        option_values = {option: cell.options.get(option) for option in options}
+        records.append({**option_values, **values, "images": n_images})
+    caption = "Cells of the sweep (* marks the best value in a column)"
+    return Table([*options, *titles, "images"], rows, title=caption, records=records)
 
 
 def add_sweep_columns(
     summary: Sequence[Mapping[str, Any]], cells: Sequence[CellRecord]
 ) -> list[dict[str, Any]]:
-    """Rows of a summary with what was swept, as sweep.<option>; several values where cells share
-    a row."""
-    options = list(dict.fromkeys(option for cell in cells for option in cell.options))
-    found = []
+    """Add a column `sweep.<option>` for each swept setting to the rows of a summary.
+
+    Args:
+        summary: The summary rows, each with a `fingerprint`.
+        cells: The stored cells.
+
+    Returns:
+        Copies of the rows. If several cells share a row, their values are joined with commas. If no
+        cell with that option has the row, the value is None.
+    """
+    options = _list_options(cells)
+    extended_rows = []
     for row in summary:
-        mine = [c.options for c in cells if row["fingerprint"] in c.fingerprints.values()]
-        said = {o: dict.fromkeys(one[o] for one in mine if o in one) for o in options}
-        found.append(dict(row) | {f"sweep.{o}": ", ".join(v) or None for o, v in said.items()})
-    return found
+        matching = [cell for cell in cells if row["fingerprint"] in cell.fingerprints.values()]
+        extended = dict(row)
+        for option in options:
+            extended[f"sweep.{option}"] = ", ".join(_list_values(matching, option)) or None
+        extended_rows.append(extended)
+    return extended_rows
 
 
-def build_sweep_section(found: Sequence[CellScores]) -> Section:
-    """Table and maps for the report."""
-    html = render_template(
-        Path(__file__).with_name("section.html"), table=build_sweep_table(found), maps=_maps(found)
-    )
+def build_sweep_section(cells: Sequence[CellScores]) -> Section:
+    """Render the sweep's table and charts for the HTML report.
+
+    Args:
+        cells: The cells with their scores.
+
+    Returns:
+        The section of the report.
+    """
+    template = Path(__file__).with_name("section.html")
+    html = render_template(template, table=build_sweep_table(cells), charts=_draw_charts(cells))
     return Section(html=html, models=[], datasets=[])
 
 
-def _maps(found: Sequence[CellScores]) -> Markup | None:
-    """Each score over two options, a panel for every combination of the others; None where there
-    are no two options of a few values."""
-    values: dict[str, list[str]] = {option: [] for option in _options(found)}
-    for line in found:
-        for option, value in line.options.items():
-            values[option] += [] if value in values[option] else [value]
-    some = [option for option, mine in values.items() if 1 < len(mine) <= VALUES]
-    some.sort(key=lambda option: option == "methods")  # whose values are panels where others vary
-    if len(some) < 2:
+def _is_superseded(cell: CellScores, cells: Sequence[CellScores]) -> bool:
+    """Return whether a cell with the same options has all scores of this cell and more.
+
+    That happens to an old record of a cell after some of its rows have been replaced.
+    """
+    return any(
+        other.options == cell.options and cell.scores.items() < other.scores.items()
+        for other in cells
+    )
+
+
+def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
+    """Draw each score over two options as an SVG, with a panel per combination of the others.
+
+    Returns None unless at least two options have from 2 to `MAX_CHART_VALUES` values.
+    """
+    axes = [Axis(option=name, values=_list_values(cells, name)) for name in _list_options(cells)]
+    axes = [axis for axis in axes if 1 < len(axis.values) <= MAX_CHART_VALUES]
+    axes.sort(key=lambda axis: axis.option == "methods")  # Methods get separate panels if possible.
+    if len(axes) < 2:
         return None
-    down, across = some[:2]
-    panels: dict[tuple[str, str], list[CellScores]] = {}
-    for line in found:
-        if {down, across} <= line.options.keys():
-            rest = {o: v for o, v in line.options.items() if o in some[2:]}
-            for title in line.scores:
-                panels.setdefault((title, format_options(rest)), []).append(line)
-    shown = list(panels.items())[:PANELS]
-    columns = min(COLUMNS, len(shown))
-    height = -(-len(shown) // columns)
-    size = (figures.FIGURE_WIDTH_INCHES, height * (1.2 + 0.45 * len(values[down])))
+    y_axis, x_axis, *panel_axes = axes
+    panel_options = {axis.option for axis in panel_axes}
+    cells_by_panel: dict[tuple[str, str], list[CellScores]] = {}
+    for cell in cells:
+        if y_axis.option in cell.options and x_axis.option in cell.options:
+            fixed = {name: value for name, value in cell.options.items() if name in panel_options}
+            for title in cell.scores:
+                cells_by_panel.setdefault((title, format_options(fixed)), []).append(cell)
+    contents = list(cells_by_panel.items())[:MAX_PANELS]
+
+    n_columns = min(PANELS_PER_ROW, len(contents))
+    n_rows = math.ceil(len(contents) / n_columns)
+    size = (figures.FIGURE_WIDTH_INCHES, n_rows * (1.2 + 0.45 * len(y_axis.values)))
     figure = Figure(figsize=size, layout="constrained")
-    axes = figure.subplots(height, columns, squeeze=False).ravel()
-    for panel, ((title, rest), mine) in zip(axes, shown, strict=False):
-        _map(panel, mine, title, (down, values[down]), (across, values[across]))
-        panel.set_title(f"{title}\n{rest}" if rest else title, fontsize=9)
-    for panel in axes[len(shown) :]:
+    panels = figure.subplots(n_rows, n_columns, squeeze=False).ravel()
+    for panel, ((title, subtitle), panel_cells) in zip(panels, contents, strict=False):
+        _draw_panel(panel, panel_cells, title, y_axis, x_axis)
+        panel.set_title(f"{title}\n{subtitle}" if subtitle else title, fontsize=9)
+    for panel in panels[len(contents) :]:
         panel.set_axis_off()
-    return figures.render_svg(figure, "sweep", "scores over two swept options")
+    return figures.render_svg(figure, "sweep", "Scores over two swept settings")
 
 
-def _map(
-    panel: Axes,
-    found: Sequence[CellScores],
-    title: str,
-    down: tuple[str, Sequence[str]],
-    across: tuple[str, Sequence[str]],
+def _draw_panel(
+    panel: Axes, cells: Sequence[CellScores], title: str, y_axis: Axis, x_axis: Axis
 ) -> None:
-    """A score over two options, the best cell framed."""
-    place = [
-        (down[1].index(line.options[down[0]]), across[1].index(line.options[across[0]]))
-        for line in found
+    """Draw one score as a coloured grid over two options, and frame the best cell."""
+    coordinates = [
+        (
+            y_axis.values.index(cell.options[y_axis.option]),
+            x_axis.values.index(cell.options[x_axis.option]),
+        )
+        for cell in cells
     ]
-    score_YX = np.full((len(down[1]), len(across[1])), np.nan)
-    for (y, x), line in zip(place, found, strict=True):
-        score_YX[y, x] = _value(line, title)
-    picture = panel.imshow(score_YX, cmap="viridis", aspect="auto")
+    score_YX = np.full((len(y_axis.values), len(x_axis.values)), np.nan)
+    for (y, x), cell in zip(coordinates, cells, strict=True):
+        score_YX[y, x] = _get_score(cell, title)
+    image = panel.imshow(score_YX, cmap="viridis", aspect="auto")
     for (y, x), value in np.ndenumerate(score_YX):
         if not math.isnan(value):
-            light = float(picture.norm(value)) > 0.6  # type: ignore[arg-type]
-            colour = "black" if light else "white"
+            is_light = float(image.norm(value)) > 0.6  # type: ignore[arg-type]
+            colour = "black" if is_light else "white"
             panel.text(x, y, f"{value:.3f}", ha="center", va="center", color=colour, fontsize=8)
-    best = _best([line.scores.get(title) for line in found])
+    best = _find_best_cell(cells, title)
     if best is not None:
-        y, x = place[best]
-        frame = {"fill": False, "edgecolor": "#d23105", "linewidth": 2}
-        panel.add_patch(Rectangle((x - 0.48, y - 0.48), 0.96, 0.96, **frame))
-    panel.set_xticks(range(len(across[1])), across[1], fontsize=8)
-    panel.set_yticks(range(len(down[1])), down[1], fontsize=8)
-    panel.set_xlabel(across[0], fontsize=8)
-    panel.set_ylabel(down[0], fontsize=8)
+        y, x = coordinates[best]
+        style = {"fill": False, "edgecolor": "#d23105", "linewidth": 2}
+        panel.add_patch(Rectangle((x - 0.48, y - 0.48), 0.96, 0.96, **style))
+    panel.set_xticks(range(len(x_axis.values)), x_axis.values, fontsize=8)
+    panel.set_yticks(range(len(y_axis.values)), y_axis.values, fontsize=8)
+    panel.set_xlabel(x_axis.option, fontsize=8)
+    panel.set_ylabel(y_axis.option, fontsize=8)
 
 
-def _best(scores: Sequence[CellScore | None]) -> int | None:
-    """Which is best, the first of several; None of none."""
-    known = [(i, s) for i, s in enumerate(scores) if s is not None and not math.isnan(s.value)]
-    if not known:
+def _find_best_cell(cells: Sequence[CellScores], title: str) -> int | None:
+    """Return the index of the first cell with the best score, or None if no cell has that score."""
+    scored = [i for i, cell in enumerate(cells) if not math.isnan(_get_score(cell, title))]
+    if not scored:
         return None
-    sign = 1 if known[0][1].more_is_better else -1
-    return max(known, key=lambda one: sign * one[1].value)[0]
+    sign = 1 if cells[scored[0]].scores[title].more_is_better else -1
+    return max(scored, key=lambda i: sign * _get_score(cells[i], title))
 
 
-def _value(line: CellScores, title: str) -> float:
-    return line.scores[title].value if title in line.scores else float("nan")
+def _get_score(cell: CellScores, title: str) -> float:
+    """Return the value of a cell's score, or NaN if the cell has no such score."""
+    return cell.scores[title].value if title in cell.scores else float("nan")
 
 
-def _options(found: Sequence[CellScores]) -> list[str]:
-    return list(dict.fromkeys(option for line in found for option in line.options))
+def _list_options(cells: Sequence[CellScores | CellRecord]) -> list[str]:
+    """Return the swept settings of all cells, in the order of their first appearance."""
+    return list(dict.fromkeys(option for cell in cells for option in cell.options))
+
+
+def _list_values(cells: Sequence[CellScores | CellRecord], option: str) -> list[str]:
+    """Return the distinct values of one swept setting, in the order of their first appearance."""
+    return list(dict.fromkeys(cell.options[option] for cell in cells if option in cell.options))

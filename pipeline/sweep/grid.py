@@ -1,4 +1,4 @@
-"""Every combination of what is swept."""
+"""The grid strategy, which runs every combination of the swept values."""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -6,24 +6,35 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from pipeline.errors import UsageError
-from pipeline.sweep import Axis
+from pipeline.sweep.definition import Axis
 
 
 @dataclass(frozen=True, kw_only=True)
 class Grid:
-    """All cells at once."""
+    """Runs every combination of the swept values."""
 
     adaptive: ClassVar[bool] = False
-    fail_fast: bool = False  # true: the first cell that goes wrong ends the sweep
+    fail_fast: bool = False  # If true, the first cell that fails ends the sweep.
 
 
 def iterate_combinations(axes: Sequence[Axis]) -> Iterator[dict[str, str]]:
-    """Options of each, the last axis fastest, each once. Raises UsageError for an interval."""
+    """Enumerate the distinct cells of a grid. The last axis varies fastest.
+
+    Args:
+        axes: The swept settings.
+
+    Yields:
+        The value of each swept setting in one cell.
+
+    Raises:
+        UsageError: If an axis is an interval and not a list of values.
+    """
     for axis in axes:
         if not axis.values:
             raise UsageError(
-                f"{axis.option}: an interval has no grid; give values, range() or sweep=optuna"
+                f"{axis.option}: A grid cannot sweep over an interval. List the values, use "
+                "range(), or add sweep=optuna."
             )
-    names = [axis.option for axis in axes]
+    options = [axis.option for axis in axes]
     for values in dict.fromkeys(itertools.product(*(axis.values for axis in axes))):
-        yield dict(zip(names, values, strict=True))
+        yield dict(zip(options, values, strict=True))

@@ -1,4 +1,4 @@
-"""Run a sweep and print its table."""
+"""Run the cells of a sweep one after another in one session."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -6,81 +6,52 @@ from typing import Any
 
 from pipeline.components import build_component
 from pipeline.errors import RunError, UsageError
-from pipeline.report.tables import format_text_table
-from pipeline.run.lock import ClusterLostError, listen_for_stop
+from pipeline.run.errors import ClusterLostError
 from pipeline.run.outcome import Outcome
-from pipeline.run.session import RunSession, SettingsRecorder, build_model_key
+from pipeline.run.session import RunSession, SettingsRecorder
+from pipeline.run.stopping import listen_for_stop
+from pipeline.run.worker_cache import build_model_key
 from pipeline.storage import RowKind, RunDir, Storage
 from pipeline.studies import load_study
-from pipeline.sweep import CellRecord, Combination, Sweep, format_options, save_cell_records
 from pipeline.sweep.adaptive import Adaptive
+from pipeline.sweep.cell_records import CellRecord, save_cell_records
+from pipeline.sweep.definition import Combination, Sweep, format_options
 from pipeline.sweep.grid import iterate_combinations
+from pipeline.sweep.results import CellResult, SweepResult
 from pipeline.system.error_messages import format_one_line
 
 PrepareSettings = Callable[[Mapping[str, Any]], dict[str, Any]]
-"""Looks up what settings refer to; raises UsageError where it is not there."""
-LONGEST = 100
-
-
-@dataclass(frozen=True, kw_only=True)
-class CellResult:
-    """A cell and what became of it; no outcome where the sweep ended before."""
-
-    cell: Combination
-    outcome: Outcome | None = None
-
-    @property
-    def failure(self) -> UsageError | RunError | None:
-        """Why it is no success."""
-        early = RunError("not begun") if self.outcome is None else self.outcome.failure
-        return self.cell.error or early
-
-
-@dataclass(frozen=True, kw_only=True)
-class SweepResult:
-    """All cells, and the whole."""
-
-    cells: Sequence[CellResult]
-    total: Outcome
-
-    @property
-    def exit_status(self) -> int:
-        """For the shell: 0 where every cell is complete, 2 where none could even begin."""
-        troubles = [one.failure for one in self.cells]
-        if troubles and all(isinstance(trouble, UsageError) for trouble in troubles):
-            return 2
-        return int(any(troubles))
-
-    def format_table(self) -> str:
-        """A line a cell."""
-        heads = ["cell", "images", "rows", "computed", "forwards", "failed", "status"]
-        lines = []
-        for one in self.cells:
-            found, trouble = one.outcome or Outcome(), one.failure
-            said = "ok" if trouble is None else f"error: {format_one_line(trouble)}"
-            said = said if len(said) <= LONGEST else f"{said[: LONGEST - 3]}..."
-            rows, forwards = found.row_counts, f"{found.counters.forwards:,}"
-            numbers = [
-                f"{found.images}",
-                f"{rows.present}/{rows.expected}",
-                f"{found.computed_rows}",
-            ]
-            lines.append([one.cell.name, *numbers, forwards, f"{rows.failures.total()}", said])
-        return format_text_table(heads, lines)
+"""Resolves what a cell's settings refer to, and raises `UsageError` if something is missing."""
 
 
 def run_sweep(
     study: str, kind: RowKind, sweep: Sweep, prepare: PrepareSettings, record: SettingsRecorder
 ) -> SweepResult:
-    """Complete the cells of a sweep one after another; what goes wrong with one is told beside
-    it."""
-    how = build_component(sweep.strategy, "sweep")
-    runner = _Runner(study, kind, sweep, prepare, record, how.fail_fast)
-    return runner.search(how) if how.adaptive else runner.grid()
+    """Run the cells of a sweep. A failing cell does not end the sweep, unless `fail_fast` is set.
+
+    Args:
+        study: The name of the study, such as `curves`.
+        kind: The kind of rows that the study writes.
+        sweep: The axes and the strategy.
+        prepare: Applied to the settings of each cell before it runs.
+        record: Called with the settings of each cell once they have passed all checks.
+
+    Returns:
+        The result of each cell, including its error if it has failed.
+
+    Raises:
+        UsageError: If the settings of the sweep itself are invalid.
+        RunError: If Ray dies, or an adaptive search is stopped.
+    """
+    strategy = build_component(sweep.strategy, "sweep")
+    runner = _SweepRunner(study, kind, sweep, prepare, record, strategy.fail_fast)
+    return runner.run_search(strategy) if strategy.adaptive else runner.run_grid()
 
 
 @dataclass(frozen=True)
-class _Runner:
+class _SweepRunner:
+    """Holds the arguments of `run_sweep` for the steps of both strategies."""
+
     study: str
     kind: RowKind
     sweep: Sweep
@@ -88,92 +59,96 @@ class _Runner:
     record: SettingsRecorder
     fail_fast: bool
 
-    def grid(self) -> SweepResult:
-        """Every combination, those of one run directory and model after another."""
-        found = [self._composed(options) for options in iterate_combinations(self.sweep.axes)]
-        good = [cell for cell in found if cell.error is None]
-        if not good or (len(good) < len(found) and self.fail_fast):
-            return SweepResult(cells=[CellResult(cell=cell) for cell in found], total=Outcome())
-        groups: dict[tuple[str, str], list[Combination]] = {}
-        for cell in good:
-            key = (cell.settings["out"], build_model_key(cell.settings))
-            groups.setdefault(key, []).append(cell)
+    def run_grid(self) -> SweepResult:
+        """Run every combination of the swept values."""
+        cells = [self._compose(options) for options in iterate_combinations(self.sweep.axes)]
+        valid_cells = [cell for cell in cells if cell.error is None]
+        if not valid_cells or (len(valid_cells) < len(cells) and self.fail_fast):
+            return SweepResult(cells=[CellResult(cell=cell) for cell in cells], total=Outcome())
         outcomes: dict[str, Outcome] = {}
-        in_order = [cell for key in sorted(groups, key=lambda key: key[0]) for cell in groups[key]]
         with (
-            listen_for_stop(good[0].settings) as stop,
-            RunSession(self.study, stop, record=self.record, cells=len(good)) as session,
+            listen_for_stop(valid_cells[0].settings) as stop,
+            RunSession(self.study, stop, record=self.record, cells=len(valid_cells)) as session,
         ):
-            for cell in in_order:
-                outcome = outcomes[cell.name] = self._complete(session, cell)
-                if outcome.failure is not None and self.fail_fast:
+            for cell in _group_by_directory_and_model(valid_cells):
+                outcomes[cell.name] = _run_cell(session, cell)
+                if self.fail_fast and outcomes[cell.name].failure is not None:
                     break
             total = session.compute_total_outcome()
-        ended = [CellResult(cell=cell, outcome=outcomes.get(cell.name)) for cell in found]
-        _remember(ended)
-        return SweepResult(cells=ended, total=total)
+        results = [CellResult(cell=cell, outcome=outcomes.get(cell.name)) for cell in cells]
+        _save_records(results)
+        return SweepResult(cells=results, total=total)
 
-    def search(self, how: Adaptive) -> SweepResult:
-        """Trial after trial."""
-        ended: list[CellResult] = []
-        first = self._first()
-        run = RunDir(first.settings["out"], self.kind)
-        how.check(run, list(first.settings["methods"]))
-        how = how.resolve_direction(load_study(self.study), first.settings)
+    def run_search(self, strategy: Adaptive) -> SweepResult:
+        """Run the trials of an adaptive search, and print the result of each."""
+        results: list[CellResult] = []
+        settings = self._compose_any_valid_cell().settings
+        run = RunDir(settings["out"], self.kind)
+        strategy.check(run, list(settings["methods"]))
+        strategy = strategy.resolve_direction(load_study(self.study), settings)
         with (
-            listen_for_stop(first.settings) as stop,
+            listen_for_stop(settings) as stop,
             RunSession(self.study, stop, record=self.record) as session,
         ):
-            session.lock_run_directory(first.settings, record_settings=False)
+            session.lock_run_directory(settings, record_settings=False)
 
-            def worth(options: Mapping[str, str]) -> float | None:
-                print(f"trial: {format_options(options)}", flush=True)
-                cell = self._composed(options)
-                if cell.error is None and cell.settings["out"] != run.out:
-                    error = UsageError("out differs between trials; give one out for all")
-                    cell = replace(cell, error=error)
-                outcome = None
-                if cell.error is None:
-                    outcome = self._complete(session, cell)
-                ended.append(CellResult(cell=cell, outcome=outcome))
-                trouble = ended[-1].failure
-                if session.stop.reason or (trouble is not None and self.fail_fast):
-                    raise trouble or RunError(
-                        f"stopped by {session.stop.reason}; run the same command to go on"
-                    )
-                if trouble is not None:
-                    print(f"error: {format_one_line(trouble)}", flush=True)
-                if trouble is not None or outcome is None:
+            def evaluate_cell(options: Mapping[str, str]) -> float | None:
+                """Run one trial, and return its value or None if it has failed."""
+                result = self._run_trial(session, run.out, options)
+                results.append(result)
+                if result.failure is not None or result.outcome is None:
                     return None
-                _remember(ended[-1:])
-                return how.compute_trial_value(run, outcome.fingerprints)
+                _save_records([result])
+                return strategy.compute_trial_value(run, result.outcome.fingerprints)
 
-            for said in how.search(run.out, self.sweep.axes, first.settings, worth):
-                print(said, flush=True)
-            return SweepResult(cells=ended, total=session.compute_total_outcome())
+            for line in strategy.search(run.out, self.sweep.axes, settings, evaluate_cell):
+                print(line, flush=True)
+            return SweepResult(cells=results, total=session.compute_total_outcome())
 
-    def _complete(self, session: RunSession, cell: Combination) -> Outcome:
-        """What became of a cell. Raises LostError where nothing more can be done."""
-        try:
-            return session.complete(cell.settings, cell.name)
-        except ClusterLostError:
-            raise
-        except (UsageError, RunError) as error:
-            return Outcome(error=error)
+    def _run_trial(self, session: RunSession, out: str, options: Mapping[str, str]) -> CellResult:
+        """Run the cell of one trial. Raise its error if the search must end, and else print it."""
+        print(f"trial: {format_options(options)}", flush=True)
+        cell = self._compose(options)
+        if cell.error is None and cell.settings["out"] != out:
+            error = UsageError(
+                "out: The run directory differs between trials. Set one out= for the whole search."
+            )
+            cell = replace(cell, error=error)
+        outcome = _run_cell(session, cell) if cell.error is None else None
+        result = CellResult(cell=cell, outcome=outcome)
+        failure = result.failure
+        if session.stop.reason or (failure is not None and self.fail_fast):
+            raise failure or RunError(
+                f"The search was stopped by {session.stop.reason}. Run the same command again to "
+                "continue it."
+            )
+        if failure is not None:
+            print(f"error: {format_one_line(failure)}", flush=True)
+        return result
 
-    def _first(self) -> Combination:
-        """A cell that can be composed, at one of the ends of the axes. Raises its UsageError."""
-        for place in (0, -1):
-            ends = {}
-            for axis in self.sweep.axes:
-                span = axis.values or [axis.low, axis.high]
-                ends[axis.option] = str(int(span[place]) if axis.whole else span[place])
-            cell = self._composed(ends)
-            if cell.error is None:
-                return cell
-        raise cell.error or UsageError("no cell can be composed")
+    def _compose_any_valid_cell(self) -> Combination:
+        """Return the cell at the start of all axes, or else the cell at their end.
 
-    def _composed(self, options: Mapping[str, str]) -> Combination:
+        Raises:
+            UsageError: If both cells are invalid.
+        """
+        cell = self._compose(self._get_corner_options(0))
+        if cell.error is not None:
+            cell = self._compose(self._get_corner_options(-1))
+        if cell.error is not None:
+            raise cell.error
+        return cell
+
+    def _get_corner_options(self, end: int) -> dict[str, str]:
+        """Return the first value of every axis if `end` is 0, or the last value if it is -1."""
+        options = {}
+        for axis in self.sweep.axes:
+            value = (axis.values or [axis.low, axis.high])[end]
+            options[axis.option] = str(int(value) if axis.whole else value)
+        return options
+
+    def _compose(self, options: Mapping[str, str]) -> Combination:
+        """Build a cell with prepared settings. A usage error is stored in the cell, not raised."""
         cell = self.sweep.compose(options)
         if cell.error is not None:
             return cell
@@ -183,12 +158,31 @@ class _Runner:
             return replace(cell, error=error)
 
 
-def _remember(ended: Sequence[CellResult]) -> None:
-    """Which cells their run directories hold."""
-    places: dict[str, list[CellRecord]] = {}
-    for one in ended:
-        if one.outcome is not None and one.outcome.fingerprints:
-            swept = CellRecord(dict(one.cell.options), dict(one.outcome.fingerprints))
-            places.setdefault(one.cell.settings["out"], []).append(swept)
-    for out, found in places.items():
-        save_cell_records(Storage(out), found)
+def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combination]:
+    """Order cells so that each run directory is locked once, and loads each of its models once."""
+    groups: dict[tuple[str, str], list[Combination]] = {}
+    for cell in cells:
+        groups.setdefault((cell.settings["out"], build_model_key(cell.settings)), []).append(cell)
+    keys_by_directory = sorted(groups, key=lambda key: key[0])
+    return [cell for key in keys_by_directory for cell in groups[key]]
+
+
+def _run_cell(session: RunSession, cell: Combination) -> Outcome:
+    """Run one cell and put its error into the outcome. Only the loss of Ray is raised."""
+    try:
+        return session.complete(cell.settings, cell.name)
+    except ClusterLostError:
+        raise
+    except (UsageError, RunError) as error:
+        return Outcome(error=error)
+
+
+def _save_records(results: Sequence[CellResult]) -> None:
+    """Record each cell that has rows in the sweep.json of its run directory."""
+    records_by_out: dict[str, list[CellRecord]] = {}
+    for result in results:
+        if result.outcome is not None and result.outcome.fingerprints:
+            record = CellRecord(dict(result.cell.options), dict(result.outcome.fingerprints))
+            records_by_out.setdefault(result.cell.settings["out"], []).append(record)
+    for out, records in records_by_out.items():
+        save_cell_records(Storage(out), records)

@@ -1,4 +1,4 @@
-"""Sweeps end to end: real Ray, a small network with random weights, drivers that are killed."""
+"""Whole sweeps with real Ray and a small random model, including killed drivers."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Cells of a sweep: what a command line asks for, what cells share, how they are told; no Ray."""
+"""Sweeps without Ray: parsing the axes, sharing rows between cells, and comparing the cells."""
 
 import errno
 import json
@@ -19,14 +19,14 @@ from pipeline.engine import Engine
 from pipeline.errors import RunError, UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.run.image_pipeline import ImagePipeline
-from pipeline.run.outcome import Outcome, RowCounts, count_rows
+from pipeline.run.outcome import Outcome
+from pipeline.run.row_counts import RowCounts, count_rows
 from pipeline.run.worklist import ShardStamps, Worklist, prepare_worklist
 from pipeline.storage import CommittedIndex, RunDir, Storage, Writer, parts
 from pipeline.storage.writer import recover_staging, register_writer
 from pipeline.studies import CellScore, build_work, load_study
 from pipeline.studies.work import build_provenance, load_configured_model
 from pipeline.sweep import (
-    CELL_RECORDS_FILE,
     Axis,
     CellRecord,
     comparison,
@@ -36,7 +36,9 @@ from pipeline.sweep import (
     save_cell_records,
 )
 from pipeline.sweep.adaptive import Adaptive
+from pipeline.sweep.cell_records import CELL_RECORDS_FILE
 from pipeline.sweep.grid import iterate_combinations
+from pipeline.sweep.results import CellResult, SweepResult
 from pipeline.system.failures import format_failure_summary
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
@@ -52,7 +54,7 @@ def cache(tmp_path, monkeypatch):
 def sweep(*given: str):
     mine = {one.partition("=")[0] for one in given}
     rest = [one for one in DATA if one.partition("=")[0] not in mine]
-    return parse_sweep([*rest, *given], evaluate.main._composed)
+    return parse_sweep([*rest, *given], evaluate.main._compose_settings)
 
 
 def grid(*given: str) -> list:
@@ -84,7 +86,7 @@ def test_globs_and_choices_are_hydras():
     twice = list(iterate_combinations([Axis(option="x", values=["1", "1"])]))
     assert twice == [{"x": "1"}]
     (axis,) = sweep("methods.rise.keep=tag(log,interval(0.1,0.9))", "methods=[rise]").axes
-    assert axis == Axis(option="methods.rise.keep", low=0.1, high=0.9, log=True)
+    assert axis == Axis(option="methods.rise.keep", low_watermark=0.1, high=0.9, log=True)
 
 
 @pytest.mark.thorough
@@ -99,9 +101,12 @@ def test_a_wrong_cell_is_wrong_alone():
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        (["players.grid=interval(2,4)"], "players.grid: an interval has no grid; give values"),
-        (["players.grid=tag(cube,interval(2,4))"], "tag 'cube' says nothing"),
-        (["players.grid=interval(4,2)"], "interval(4.0,2.0): give low, high"),
+        (["players.grid=interval(2,4)"], "players.grid: A grid cannot sweep over an interval"),
+        (["players.grid=tag(cube,interval(2,4))"], "tag 'cube' is unknown"),
+        (
+            ["players.grid=interval(4,2)"],
+            "interval(4.0,2.0) is invalid. Give the lower bound first",
+        ),
     ],
 )
 def test_what_cannot_be_swept_is_told(given, said):
@@ -111,8 +116,8 @@ def test_what_cannot_be_swept_is_told(given, said):
 
 
 def test_a_sweep_of_nothing_is_told():
-    with pytest.raises(UsageError, match="-m: nothing is swept; give an option several values"):
-        evaluate.main._swept(sweep("masking=zero"))
+    with pytest.raises(UsageError, match=r"-m: Nothing is swept. Give several values"):
+        evaluate.main._run_sweep(sweep("masking=zero"))
 
 
 def test_how_a_sweep_is_made_is_its_own_setting():
@@ -125,7 +130,9 @@ def test_a_search_needs_no_links(tmp_path, monkeypatch):
     """Which exFAT and Windows shares do not have."""
     monkeypatch.setattr(os, "symlink", Mock(side_effect=PermissionError(errno.EPERM, "no links")))
     search = Adaptive(trials=2, direction="maximize").search
-    said = list(search(str(tmp_path), [Axis(option="x", low=0, high=1)], {}, lambda trial: 0.5))
+    said = list(
+        search(str(tmp_path), [Axis(option="x", low_watermark=0, high=1)], {}, lambda trial: 0.5)
+    )
     assert len(said) == 3 and said[-1].startswith("best of 2 trials")
 
 
@@ -136,15 +143,15 @@ def toy(shards: str, *methods: str, judged: str = "", **more):
     """A work of so many methods; orders are addressed by the method, rows by the judge too."""
     data = Shards(name="toy", shards=shards, **more)
     return SimpleNamespace(
-        holder=None,
+        source_kind=None,
         data=data,
-        sample=data.read,
+        read_sample=data.read,
         kind=CURVES,
-        wanted=[(name, "insertion") for name in methods],
+        expected_rows=[(name, "insertion") for name in methods],
         fingerprints={name: f"{name}{judged}" for name in methods},
         order_fingerprints={name: f"o-{name}" for name in methods},
-        lender="",
-        forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
+        source_run="",
+        estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
 
 
@@ -193,7 +200,7 @@ def test_rows_that_failed_before_are_told_like_those_that_fail_now(tmp_path, sha
     assert both.failures == one.failures == {"cut off": 2} and both.present == 4
     again = Outcome(row_counts=one, max_failed=0.7)
     assert again.failure is None and again.failure_summary == "2 of 3 rows failed: cut off (2)"
-    assert "max_failed=0.5: " in str(Outcome(row_counts=one, max_failed=0.5).failure)
+    assert "max_failed=0.5 allows" in str(Outcome(row_counts=one, max_failed=0.5).failure)
     assert Outcome(row_counts=both, max_failed=0.5).failure is None  # of two methods
 
 
@@ -237,7 +244,7 @@ def test_an_order_is_searched_once_and_judged_for_every_cell(tmp_path):
         line.add_leases(worklist.build_leases(worklist.take_spans()))
         done: list = []
         while len(done) < 2:
-            done += line.wait_for_report(low=10**6, patience_s=0.2).done
+            done += line.wait_for_report(low_watermark=10**6, timeout_s=0.2).done
         forwards.append(line.wait_for_report().counters.forwards)
         line.close()
     rows = run.read().to_pylist()
@@ -285,10 +292,8 @@ def test_a_closing_table_names_each_cell_and_what_ended_it():
     rows = RowCounts(expected=4, present=4, failures=Counter({"no image": 2}))
     failed = Outcome(images=4, row_counts=rows, max_failed=0.05)
     done = Outcome(images=4, computed_rows=4, row_counts=RowCounts(expected=4, present=4))
-    ended = [running.CellResult(cell=good, outcome=done), running.CellResult(cell=bad)]
-    swept = running.SweepResult(
-        cells=[*ended, running.CellResult(cell=late, outcome=failed)], total=done
-    )
+    ended = [CellResult(cell=good, outcome=done), CellResult(cell=bad)]
+    swept = SweepResult(cells=[*ended, CellResult(cell=late, outcome=failed)], total=done)
     lines = swept.format_table().splitlines()
     assert lines[2].split()[0] == "masking=zero" and lines[2].endswith("ok")
     assert "4/4" in lines[2] and "error: masking/nothing does not exist" in lines[3]
@@ -296,11 +301,9 @@ def test_a_closing_table_names_each_cell_and_what_ended_it():
         failed.failure, RunError
     )
     assert swept.exit_status == 1 and len(axes) == 1
-    assert running.SweepResult(cells=ended[:1], total=done).exit_status == 0
-    assert running.SweepResult(cells=ended[1:], total=done).exit_status == 2
-    assert (
-        running.SweepResult(cells=[], total=Outcome()).exit_status == 0
-    )  # a search that was done before
+    assert SweepResult(cells=ended[:1], total=done).exit_status == 0
+    assert SweepResult(cells=ended[1:], total=done).exit_status == 2
+    assert SweepResult(cells=[], total=Outcome()).exit_status == 0  # a search that was done before
 
 
 @pytest.mark.parametrize(("more", "status"), [(["sweep.fail_fast=true"], 1), ([], 2)])
@@ -312,7 +315,7 @@ def test_what_cannot_begin_is_known_before_anything_does(tmp_path, more, status)
     assert swept.exit_status == status and not (tmp_path / "run").exists()
     said = swept.format_table().splitlines()[2:]
     assert "masking/nothing does not exist" in said[0]
-    assert said[1].endswith("not begun") == bool(more)
+    assert said[1].endswith("was not started, because another cell failed.") == bool(more)
 
 
 def swept_run(tmp_path):
@@ -343,8 +346,9 @@ def test_an_aggregated_sweep_has_a_row_a_cell_and_maps(tmp_path, capsys):
     head, *rest = (tmp_path / "summary.csv").read_text().splitlines()
     assert '"sweep.masking","sweep.players.grid"' in head and len(rest) == 4
     page = (tmp_path / "report" / "index.html").read_text()
-    assert "<h2>Sweep</h2>" in page and page.count("<svg") >= 1
-    assert "cells of the sweep" in (tmp_path / "tables" / "sweep.txt").read_text()
+    # The browser draws the curves from data, so the sweep's chart is the page's only static SVG.
+    assert page.count("<svg") == page.partition("<h2>Sweep</h2>")[2].count("<svg") == 1
+    assert "Cells of the sweep" in (tmp_path / "tables" / "sweep.txt").read_text()
 
 
 def test_the_best_cell_of_a_map_is_framed():
@@ -354,10 +358,11 @@ def test_the_best_cell_of_a_map_is_framed():
     }
     held = [CellRecord({"x": x, "y": y}, {"m": p}) for x, y, p in ("12a", "34b", "14c")]
     found = comparison.match_scores_to_cells(held, list(scores.values()))
-    assert comparison._best([line.scores["deletion AUC"] for line in found]) == 1
+    assert comparison._find_best_cell(found, "deletion AUC") == 1
     table = comparison.build_sweep_table(found)
     assert table.rows[1] == ["3", "4", "0.1000 *", "1"] and table.rows[2][2] == "-"
-    assert comparison._maps(found).count("3px") >= 0 and comparison._maps(found[:1]) is None
+    assert comparison._draw_charts(found).count("#d23105") == 1  # The colour of the frame.
+    assert comparison._draw_charts(found[:1]) is None
 
 
 def test_what_is_left_of_a_cell_whose_rows_were_replaced_is_no_cell():
@@ -374,7 +379,7 @@ def test_what_is_left_of_a_cell_whose_rows_were_replaced_is_no_cell():
 
 def test_a_damaged_record_is_told(tmp_path):
     (tmp_path / CELL_RECORDS_FILE).write_text("[")
-    with pytest.raises(UsageError, match=r"sweep.json is damaged; remove it"):
+    with pytest.raises(UsageError, match=r"sweep.json is damaged\. Remove it"):
         load_cell_records(Storage(str(tmp_path)))
 
 
@@ -387,8 +392,8 @@ class Killed(BaseException):
 
 AXES = [
     Axis(option="masking", values=["zero", "blur"]),
-    Axis(option="p", low=0.0, high=1.0),
-    Axis(option="k", low=1, high=64, log=True, whole=True),
+    Axis(option="p", low_watermark=0.0, high=1.0),
+    Axis(option="k", low_watermark=1, high=64, log=True, whole=True),
 ]
 
 
@@ -455,7 +460,7 @@ def test_a_search_goes_where_the_judge_says_it_is_better(given, asked, direction
 
 def test_a_search_over_both_objectives_needs_a_direction():
     settings = evaluate.main.settings(DATA)
-    with pytest.raises(UsageError, match="more auc_probability is better of insertion"):
+    with pytest.raises(UsageError, match="A higher auc_probability is better for insertion"):
         Adaptive(facet=None).resolve_direction(load_study("curves"), settings)
     masks = load_study("masks")
     assert Adaptive(measure="phi", facet=0).resolve_direction(masks, {}).direction == "maximize"
@@ -469,8 +474,8 @@ def test_what_a_cell_is_worth_is_the_mean_of_its_rows(tmp_path):
     assert how.compute_trial_value(run, {"moxi": "f"}) == pytest.approx(0.3)
     assert how.compute_trial_value(run, {"moxi": "none"}) is None
     assert Adaptive(facet="deletion").compute_trial_value(run, {"moxi": "f"}) is None
-    with pytest.raises(UsageError, match=r"sweep.measure=order: use one of auc_probability"):
+    with pytest.raises(UsageError, match=r"sweep.measure=order: .* Use one of auc_probability"):
         Adaptive(measure="order").check(run, ["moxi"])
-    with pytest.raises(UsageError, match=r"sweep.method=x: it is not among methods"):
+    with pytest.raises(UsageError, match=r"sweep.method=x: This method is not in methods="):
         Adaptive(method="x").check(run, ["moxi"])
     assert CommittedIndex.read(run, [("f", "insertion")]).shards == {"s.tar"}
