@@ -3,10 +3,10 @@ defaults:
   - schema: evaluate
   - dataset: webdataset
   - model: resnet18
-  - answer: null  # of other models than classifiers: box | mask | words | similarity | score
+  - answer: null  # For a model that is not a classifier: box | mask | words | similarity | score
   - players: patch7
   - masking: zero
-  - masking@curve_masking: ${masking}  # judge under another: masking@curve_masking=blur
+  - masking@curve_masking: ${masking}  # To score the curves with another masking: masking@curve_masking=blur
   - judge: regions
   - methods: [moxi_fast, gradcam, random_0]
   - until: never
@@ -16,17 +16,17 @@ defaults:
   - _self_
   - experiment: null
 
-out: runs/${dataset.name}  # run directory: a path, or any fsspec URL (s3://bucket/run)
-target: prediction  # the class explained: prediction | label | a class index or name
-orders: null  # a run directory: judge its orders, another model's, on this one; nothing is searched
+out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
+target: prediction  # The class to explain: prediction | label | a class index or name
+orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
-  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy: bf16 ranks, fp32 decides); `pixel-quorum compare` tells what changes
-  tokens_per_batch: null  # batch budget, a token is 256 pixels; null chooses from the device
-  images_in_flight: null  # null keeps two batches pooled
-retry: none  # failed: rows that failed before are computed again
-max_failed: 0.05  # share of failed rows beyond which the command ends with exit status 1
+  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy searches rank in bf16 and decide in fp32). `pixel-quorum compare` shows the effect.
+  tokens_per_batch: null  # The batch size in tokens of 256 pixels. null chooses it for the device.
+  images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill two batches.
+retry: none  # none | failed. With failed, rows that failed earlier are computed again.
+max_failed: 0.05  # If a larger fraction of the rows has failed, the exit status is 1.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
-published: {}  # <method>: {insertion, deletion, highest: [4 numbers], source}, shown beside ours
-table: null  # a paper's: {title, rows: [{method, name}], columns: [{head, objective, read}], source}
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+  wait_s: 600  # The seconds to wait for another command that writes to out. 0 fails at once.
+published: {}  # Published results to show beside ours, as <method>: {insertion, deletion, highest: [4 numbers], source}
+table: null  # The layout of a paper's table, as {title, rows: [{method, name}], columns: [{head, objective, read}], source}
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

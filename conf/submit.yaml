@@ -4,10 +4,10 @@ defaults:
   - submit: local
   - _self_
 
-command: []  # what follows -- on the command line
-action: submit  # submit | dry_run: print what would be sent | status | stop
-id: null  # of a submission; null: found from the command, its settings and the code
-again: false  # true: submit anew what has finished
-wait: true  # until it ends, with its exit status
-follow: false  # print what it prints
-poll_s: 2  # seconds between two looks
+command: []  # The command to run. It is usually written after -- on the command line.
+action: submit  # submit | dry_run (print what would be sent) | status | stop
+id: null  # The ID of the submission. null derives it from the command, its settings and the code.
+again: false  # If true, a job that has already succeeded is submitted again.
+wait: true  # If true, wait until the job ends and exit with its exit status.
+follow: false  # If true, print the job's output while it runs.
+poll_s: 2  # The seconds between two queries of the job's state.

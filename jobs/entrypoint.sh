@@ -1,6 +1,7 @@
 #!/bin/sh
-# `<job> key=value ...` runs a job; anything else (ray start ..., bash) runs as it is, a head
-# never without a token.
+# The entrypoint of the container image. `<job> key=value ...` runs one of our jobs. Any other
+# command, such as `ray start ...` or `bash`, runs unchanged. If a Ray head node is started without a
+# token, one is generated first.
 set -eu
 export RAY_AUTH_MODE="${RAY_AUTH_MODE:-token}"
 case "$*" in

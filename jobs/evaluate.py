@@ -1,6 +1,7 @@
-"""Evaluate attribution methods over a data set: rows into <out>/results, only those missing.
+"""Evaluate attribution methods on a dataset, and write the rows to <out>/results.
 
-One row is one (image, method, objective); the same command again computes what is not there yet.
+There is one row per (image, method, objective). If you run the same command again, it computes only
+the rows that are missing.
 
     pixel-quorum evaluate dataset.name=pets dataset.shards=/data/pets-000000.tar
     pixel-quorum evaluate experiment=quickstart
@@ -29,6 +30,7 @@ from pipeline.config.schema import (
     UntilConfig,
 )
 from pipeline.sweep import Sweep
+from pipeline.system.error_messages import end_sentence
 
 if TYPE_CHECKING:
     from pipeline.run.outcome import Outcome
@@ -37,12 +39,12 @@ if TYPE_CHECKING:
     from pipeline.storage import RowKind
     from pipeline.sweep.running import PrepareSettings
 
-RETRY_HINT = "retry=failed computes them again"
+RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
 
 @dataclass
 class EvaluateConfig:
-    """Settings: see conf/evaluate.yaml."""
+    """The settings of `evaluate` and `run`, which conf/evaluate.yaml explains."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     dataset: Any = MISSING
@@ -69,14 +71,22 @@ class EvaluateConfig:
 
 
 def complete_study(study: str, settings: dict[str, Any]) -> "Outcome":
-    """Compute a study's rows that are missing, say what was done, and return it.
+    """Compute the missing rows of a study, and print the row counts and the next command to run.
 
-    Raises RunError where too many of them failed.
+    Args:
+        study: The name of the study, such as `curves`.
+        settings: The complete settings of the run.
+
+    Returns:
+        The outcome of the successful run.
+
+    Raises:
+        UsageError: If the settings cannot work.
+        RunError: If the run ends early, or too many rows have failed.
     """
     outcome = compute_missing_rows(study, settings)
     report_row_counts(outcome)
-    place = quote(f"out={settings['out']}")
-    print(f"next: pixel-quorum aggregate {place}")
+    _print_next_command(settings["out"])
     return outcome
 
 
@@ -86,15 +96,29 @@ def compute_missing_rows(
     on_worklist: "Callable[[Worklist], None] | None" = None,
     preview: "Preview | None" = None,
 ) -> "Outcome":
-    """Compute what is missing, and tell trackers. `look`, `first`: see `run.session.run`."""
+    """Compute the missing rows of a study, print a summary, and log the run to the tracker.
+
+    Args:
+        study: The name of the study, such as `curves`.
+        settings: The complete settings of the run.
+        on_worklist: Announces the work before it starts, in place of the default message.
+        preview: Some of the images to compute before all others.
+
+    Returns:
+        The outcome. The caller must check its `failure`, because too many failed rows do not raise.
+
+    Raises:
+        UsageError: If the settings cannot work.
+        RunError: If the run ends before all rows are stored.
+    """
     from pipeline import tracking
     from pipeline.run.session import run_study
 
-    if settings.get("orders"):
+    if settings.get("orders"):  # Without orders, this import of PyTorch may be avoidable.
         from pipeline.evaluation.stored_orders import resolve_stored_orders
 
         settings = resolve_stored_orders(settings)
-    with tracking.track_evaluation(settings) as tell:
+    with tracking.track_evaluation(settings) as log_outcome:
         outcome = run_study(
             study, settings, record=record_command, on_worklist=on_worklist, preview=preview
         )
@@ -102,58 +126,98 @@ def compute_missing_rows(
             print(outcome.format_summary())
         elif outcome.remarks:
             print(*outcome.remarks, sep="\n")
-        tell(outcome)
+        log_outcome(outcome)
     return outcome
 
 
 def report_row_counts(outcome: "Outcome") -> None:
-    """Say how many rows are there and how many of them failed, whichever run made them.
+    """Print how many rows are stored and how many have failed, and raise if the run has failed.
 
-    Raises RunError where rows are missing or too many failed.
+    Args:
+        outcome: The outcome of a run. Its counts include the rows of earlier runs.
+
+    Raises:
+        RunError: If rows are missing, or too many rows have failed.
     """
     print(outcome.row_counts)
     if outcome.failure is not None:
         raise outcome.failure
-    if outcome.row_counts.failures:
-        print(f"{outcome.failure_summary}; {RETRY_HINT}")
+    print_failed_rows(outcome)
+
+
+def print_failed_rows(outcome: "Outcome") -> None:
+    """Print the errors of the failed rows and how to retry them, if any rows have failed.
+
+    Args:
+        outcome: The outcome of a run.
+    """
+    if outcome.failure_summary:
+        print(f"{end_sentence(outcome.failure_summary)} {RETRY_HINT}")
 
 
 def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareSettings") -> int:
-    """Complete the cells of a sweep and say what has become of each; an exit status."""
-    from pipeline import tracking
-    from pipeline.sweep import running
+    """Run the cells of a sweep, and print a table with the result of each cell.
 
-    def checked(settings: Mapping[str, Any]) -> dict[str, Any]:
+    Args:
+        study: The name of the study, such as `curves`.
+        kind: The kind of rows that the study writes.
+        sweep: The axes and the strategy.
+        prepare: Applied to the settings of each cell before it runs.
+
+    Returns:
+        The exit status of the command.
+    """
+    from pipeline import tracking
+    from pipeline.sweep.running import run_sweep
+
+    def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Verify that the cell's tracker can be used, and then prepare its settings."""
         tracking.check_tracker_available(settings)
         return prepare(settings)
 
-    swept = running.run_sweep(study, kind, sweep, checked, record_command)
-    total, done = swept.total, [one for one in swept.cells if one.failure is None]
+    results = run_sweep(study, kind, sweep, check_and_prepare, record_command)
+    total = results.total
     if total.computed_images:
         print(total.format_summary())
-        first = next(one.cell.settings for one in swept.cells if one.outcome)
-        with tracking.track_evaluation(first) as tell:
-            tell(total)
-    if swept.cells:
-        print(f"\n{swept.format_table()}\n\n{total.row_counts}")
-    if total.failure_summary:
-        print(f"{total.failure_summary}; {RETRY_HINT}")
-    for out in dict.fromkeys(one.cell.settings["out"] for one in done):
-        print(f"next: pixel-quorum aggregate {quote(f'out={out}')}")
-    return swept.exit_status
+        first_settings = next(result.cell.settings for result in results.cells if result.outcome)
+        with tracking.track_evaluation(first_settings) as log_outcome:
+            log_outcome(total)
+    if results.cells:
+        print(f"\n{results.format_table()}\n\n{total.row_counts}")
+    print_failed_rows(total)
+    successful_cells = [result.cell for result in results.cells if result.failure is None]
+    for out in dict.fromkeys(cell.settings["out"] for cell in successful_cells):
+        _print_next_command(out)
+    return results.exit_status
 
 
-def run_curves_sweep(found: Sweep) -> int:
-    """Rows of curves, of many cells."""
+def run_curves_sweep(sweep: Sweep) -> int:
+    """Run `evaluate -m`: compute the curves of every cell of a sweep.
+
+    Args:
+        sweep: The sweep that the command line describes.
+
+    Returns:
+        The exit status of the command.
+    """
     from pipeline.evaluation.rows import CURVES
     from pipeline.evaluation.stored_orders import resolve_stored_orders
 
-    return complete_sweep("curves", CURVES, found, resolve_stored_orders)
+    return complete_sweep("curves", CURVES, sweep, resolve_stored_orders)
+
+
+def _print_next_command(out: str) -> None:
+    """Print the command that summarises a run directory."""
+    print(f"next: pixel-quorum aggregate {quote(f'out={out}')}")
 
 
 @entry_point("evaluate", EvaluateConfig, sweep=run_curves_sweep, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Rows of curves."""
+    """Compute the missing insertion and deletion curves.
+
+    Args:
+        settings: The validated settings; see `EvaluateConfig`.
+    """
     complete_study("curves", settings)
 
 

@@ -1,9 +1,11 @@
-"""From photographs to an answer: which patches carry the model's decision, and who finds them.
+"""Find the patches that a model's predictions depend on, and the method that finds them best.
 
-Looks at a few photographs, then compares a search, Grad-CAM and a random order on all of them and
-writes a report. Where that takes long, a first report comes sooner, and Ctrl-C leaves one of what
-is done; the same command again goes on. Photographs are a folder, a pattern, a list of files or
-tars; a model is one of timm, torchvision or the Hugging Face hub, or a checkpoint.
+The command checks a few images for common mistakes, compares a search, Grad-CAM and a random order
+on all images, and writes an HTML report. For long runs it first writes a preview from a few images.
+After Ctrl-C, the report covers the finished images, and the same command continues the run.
+
+The images can be a folder, a pattern, a list of files or tar shards. The model can be a name from
+timm, torchvision or the Hugging Face hub, or a checkpoint.
 
     pixel-quorum run photos/ model=resnet50
     pixel-quorum run photos/ model=google/vit-base-patch16-224 dataset.limit=100
@@ -19,151 +21,225 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from jobs import aggregate, evaluate
-from pipeline import config
-from pipeline.config import entry_point
+from pipeline.components.options import read_options
+from pipeline.config import entry_point, history
 from pipeline.errors import RunError, UsageError
 
 if TYPE_CHECKING:
     from pipeline.data.shards import Shards
-    from pipeline.run.worklist import Worklist
+    from pipeline.models import Model
+    from pipeline.run.worklist import ScanCounts, Worklist
 
-FIRST = 8
-"""Photographs that mistakes are looked for in, and those of a first report."""
+PREVIEW_IMAGES = 8
+"""The number of images that are checked for mistakes, and roughly the size of a preview."""
 PREVIEW_THRESHOLD_S = 120.0
-"""Who waits no longer than that gets one report."""
-LARGE = 200_000_000
-"""Weights from which on that would take too long here, where no GPU helps."""
+"""A preview report is written only if the whole run is expected to take longer than this."""
+MAX_CHECKED_PARAMETERS = 200_000_000
+"""A larger model is neither checked nor timed, because that is too slow on the driver's CPU."""
+PARTIAL_REPORT_PREFIX = "so far: "
 
 
 @entry_point("run", evaluate.EvaluateConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Compute what is missing, write the report, say what was found."""
+    """Compute the missing rows, write the report, and print its main result.
+
+    Args:
+        settings: The validated settings; see `EvaluateConfig`.
+
+    Raises:
+        UsageError: If the settings cannot work.
+        RunError: If the run ends early, or too many rows have failed.
+    """
     from pipeline.data import build_dataset
     from pipeline.evaluation.rows import CURVES
     from pipeline.run.session import Preview
     from pipeline.storage import RunDir
 
+    config = read_options(evaluate.EvaluateConfig, settings)
     check_run_directory(settings)
     data = build_dataset(settings)
-    # a mistake is told before a model is loaded
-    images = sum(len(places) for _, places in itertools.islice(data.select_samples(), 1))
-    print("looking at a few photographs ...", flush=True)
-    run = RunDir(settings["out"], CURVES)
-    some = None if run.list_parts() else build_preview_settings(settings, images)
-    here = settings["cluster"]["address"] is None
-    look = RunAnnouncer(data, here=here, images=images if some else None)
+    # Indexing the first shard reports a mistake in the dataset before the model is loaded. A folder
+    # of images is a single shard.
+    n_images = sum(len(positions) for _, positions in itertools.islice(data.select_samples(), 1))
+    print("Checking a few images ...", flush=True)
+    run = RunDir(config.out, CURVES)
+    preview_settings = None if run.list_parts() else build_preview_settings(settings, n_images)
+    announcer = RunAnnouncer(
+        data,
+        is_local=config.cluster.address is None,
+        total_images=n_images if preview_settings else None,
+    )
 
-    def so_far() -> None:
-        if look.seconds > PREVIEW_THRESHOLD_S:
-            quiet = {**settings["tracking"], "mode": "disabled"}
-            write_report(settings | {"tracking": quiet}, "so far: ")
+    def write_preview_report() -> None:
+        """Write a report of the preview images, without tracking, if the whole run is long."""
+        if announcer.estimated_s > PREVIEW_THRESHOLD_S:
+            no_tracking = {**settings["tracking"], "mode": "disabled"}
+            write_report(settings | {"tracking": no_tracking}, PARTIAL_REPORT_PREFIX)
 
+    preview = (
+        Preview(preview_settings, n_images, write_preview_report) if preview_settings else None
+    )
     try:
-        outcome = evaluate.compute_missing_rows(
-            "curves", settings, look, Preview(some, images, so_far) if some else None
-        )
+        outcome = evaluate.compute_missing_rows("curves", settings, announcer, preview)
     except RunError:
         if run.list_parts():
-            write_report(settings, "so far: ")
+            write_report(settings, PARTIAL_REPORT_PREFIX)
         raise
     if outcome.failure is not None:
         raise outcome.failure
-    if outcome.failure_summary:
-        print(f"{outcome.failure_summary}; {evaluate.RETRY_HINT}")
+    evaluate.print_failed_rows(outcome)
     write_report(settings)
 
 
-def write_report(settings: Mapping[str, Any], begin: str = "") -> None:
-    """Write the report of what is there, and say what it says."""
-    chosen = aggregate.main.settings([f"out={settings['out']}"])
-    shared = {name: settings[name] for name in ("out", "tracking", "plugins")}
-    told, place, found = aggregate.aggregate_and_report(chosen | shared)
-    print(f"{begin}{found[0].texts.get('answer') or told}\nreport: {place}", flush=True)
+def write_report(settings: Mapping[str, Any], prefix: str = "") -> None:
+    """Aggregate the stored rows into the HTML report, and print its main result and its path.
+
+    Args:
+        settings: The settings of the run. `out`, `tracking` and `plugins` go on to `aggregate`.
+        prefix: Text to print before the result.
+    """
+    shared_settings = {name: settings[name] for name in ("out", "tracking", "plugins")}
+    defaults = aggregate.main.settings([f"out={shared_settings['out']}"])
+    tables, report_path, summaries = aggregate.aggregate_and_report(defaults | shared_settings)
+    result = summaries[0].texts.get("answer") or tables
+    print(f"{prefix}{result}\nreport: {report_path}", flush=True)
 
 
 def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
-    """Settings for some FIRST of so many images, from all over their folder; None where all are
-    few, or the choice is somebody's own."""
-    data = settings["dataset"]
-    own = data.get("slice") or data.get("seed") is not None or settings["until"]["method"]
-    if own or "path" not in data or images < 3 * FIRST:
+    """Derive the settings of a preview: about `PREVIEW_IMAGES` images, spread over the dataset.
+
+    Args:
+        settings: The complete settings of the run.
+        images: The number of images in the run.
+
+    Returns:
+        The preview's settings. The result is None if the run is small, reads tar shards, or already
+        selects or orders its images with `dataset.slice`, `dataset.seed` or `until`.
+    """
+    config = read_options(evaluate.EvaluateConfig, settings)
+    dataset = config.dataset
+    has_selection = dataset.get("slice") or dataset.get("seed") is not None or config.until.method
+    if has_selection or "path" not in dataset or images < 3 * PREVIEW_IMAGES:
         return None
-    return {**settings, "dataset": {**data, "slice": f"0/{images // FIRST}"}}
+    return {**settings, "dataset": {**dataset, "slice": f"0/{images // PREVIEW_IMAGES}"}}
 
 
 def check_run_directory(settings: dict[str, Any]) -> None:
-    """Raise UsageError where another folder of the same name has made the run directory, whose
-    photographs would be in the report as well."""
-    if any(word.startswith("out=") for word in config.CURRENT_COMMAND):
+    """Refuse a default run directory that holds results for another folder with the same name.
+
+    The images of that folder would otherwise appear in the report. An explicit `out=` is trusted.
+
+    Args:
+        settings: The complete settings of the run.
+
+    Raises:
+        UsageError: If the stored results are for images in an unrelated folder.
+    """
+    if any(word.startswith("out=") for word in history.CURRENT_COMMAND):
         return
     from pipeline.evaluation.rows import CURVES
     from pipeline.storage import RunDir
     from pipeline.verification import read_last_accepted_settings
 
-    out, now = settings["out"], _folders(settings)
-    before = [
-        place for one in read_last_accepted_settings(RunDir(out, CURVES)) for place in _folders(one)
+    config = read_options(evaluate.EvaluateConfig, settings)
+    new_roots = _list_image_roots(config.dataset)
+    old_roots = [
+        root
+        for stored in read_last_accepted_settings(RunDir(config.out, CURVES))
+        for root in _list_image_roots(stored["dataset"])
     ]
-    if before and now and not any(a.startswith(b) or b.startswith(a) for a in before for b in now):
+    is_related = any(
+        old.startswith(new) or new.startswith(old) for old in old_roots for new in new_roots
+    )
+    if old_roots and new_roots and not is_related:
         raise UsageError(
-            f"{out} has results of {before[0]}: give out=runs/<another name> for those of "
-            f"{now[0]}, or out={out} if they are the same photographs"
+            f"{config.out} already has results for {old_roots[0]}. Add out=runs/<another name> for "
+            f"the images in {new_roots[0]}, or out={config.out} if they are the same images."
         )
 
 
-def _folders(settings: Mapping[str, Any]) -> list[str]:
-    """Where images lie that are in no tars, up to the first wildcard."""
-    paths = settings["dataset"].get("path") or []
-    every = [paths] if isinstance(paths, str) else paths
-    return [os.path.abspath(re.split(r"[*?\[{]", path)[0]) for path in every]
+def _list_image_roots(dataset_settings: Mapping[str, Any]) -> list[str]:
+    """Return each `dataset.path` as an absolute path, cut off at its first wildcard."""
+    paths = dataset_settings.get("path") or []
+    if isinstance(paths, str):
+        paths = [paths]
+    return [os.path.abspath(re.split(r"[*?\[{]", path)[0]) for path in paths]
 
 
 @dataclass
 class RunAnnouncer:
-    """Says once what is about to be done, how long that takes if it is done `here`, and what looks
-    like a mistake in the first photographs of `data`. `images`: all of them, where the first list
-    has but some."""
+    """Prints the plan of a run, warnings about the first images, and the expected duration.
+
+    It is the `on_worklist` callback of the run, and does nothing after its first call.
+
+    Attributes:
+        data: The whole dataset.
+        is_local: Whether the workers run on this machine. Only then can the duration be estimated.
+        total_images: The number of all images, if the first worklist is only a preview.
+        estimated_s: The estimated duration of the whole run, or 0 if there is no estimate.
+        has_announced: Whether it has been called.
+    """
 
     data: "Shards"
-    here: bool = True
-    images: int | None = None
-    seconds: float = 0.0
-    said: bool = False
+    is_local: bool = True
+    total_images: int | None = None
+    estimated_s: float = 0.0
+    has_announced: bool = False
 
     def __call__(self, worklist: "Worklist") -> None:
-        """Of what will be computed."""
+        """Announce the run.
+
+        Args:
+            worklist: The rows that are about to be computed.
+        """
         import torch
 
-        from pipeline.preflight import check_model_and_data, measure_seconds_per_forward
+        if self.has_announced:
+            return
+        self.has_announced = True
+        work: Any = worklist.work
+        self._print_plan(worklist)
+        n_parameters = sum(parameter.numel() for parameter in work.model.module.parameters())
+        is_classifier = work.answer is None
+        if not is_classifier or n_parameters > MAX_CHECKED_PARAMETERS:
+            return
+        self._print_warnings(work.model)
+        if self.is_local and not torch.cuda.is_available():
+            self._print_duration(work.model, worklist.counts)
+
+    def _print_plan(self, worklist: "Worklist") -> None:
+        """Print the dataset, the model, the methods, and how many images are already done."""
+        work: Any = worklist.work
+        counts = worklist.counts
+        n_images = self.total_images or counts.images
+        or_more = "" if worklist.is_scanned else " or more"
+        print(f"{self.data.name}: {n_images}{or_more} images, {work.model.name}")
+        plan = f"Ranking {work.n_players} patches per image with {', '.join(work.methods)}."
+        if n_done := counts.images - counts.missing_images:
+            plan += f" {n_done} images are already done."
+        print(plan, flush=True)
+
+    def _print_warnings(self, model: "Model") -> None:
+        """Run the model on the first images, and print a warning for each likely mistake."""
+        from pipeline.preflight import check_model_and_data
+
+        report = check_model_and_data(
+            model, self.data, self.data.index(), maskings=(), images=PREVIEW_IMAGES, quick=True
+        )
+        for warning in report.warnings:
+            print(f"warning: {warning}", flush=True)
+
+    def _print_duration(self, model: "Model", counts: "ScanCounts") -> None:
+        """Time the model on this CPU, and set and print the estimated duration of the whole run."""
+        from pipeline.preflight import measure_seconds_per_forward
         from pipeline.run.progress import format_duration_range
 
-        if self.said:
-            return
-        self.said = True
-        work: Any = worklist.work
-        found, data = worklist.counts, self.data
-        done = found.images - found.missing_images
-        some = "" if worklist.is_scanned else " or more"
-        print(
-            f"{data.name}: {self.images or found.images}{some} images, {work.model.name}\n"
-            f"which of {work.n_players} patches carry its decision? "
-            f"asked: {', '.join(work.methods)}" + (f"; {done} images are done" if done else ""),
-            flush=True,
-        )
-        weights = sum(weight.numel() for weight in work.model.module.parameters())
-        if work.answer is not None or weights > LARGE:
-            return
-        seen = check_model_and_data(
-            work.model, data, data.index(), maskings=(), images=FIRST, quick=True
-        )
-        for warning in seen.warnings:
-            print(f"warning: {warning}", flush=True)
-        if self.here and not torch.cuda.is_available():
-            # workers may be faster than this process, and other programs want the machine too
-            share = found.images / (self.images or found.images)
-            self.seconds = found.forwards / share * measure_seconds_per_forward(work.model)
-            span = format_duration_range(0.6 * self.seconds, 1.6 * self.seconds)
-            print(f"this takes some {span} here; Ctrl-C ends it with a report of what is done")
+        worklist_fraction = counts.images / (self.total_images or counts.images)
+        total_forwards = counts.forwards / worklist_fraction
+        self.estimated_s = total_forwards * measure_seconds_per_forward(model)
+        # The workers may be faster than this process, or slower if other programs use the machine.
+        duration = format_duration_range(0.6 * self.estimated_s, 1.6 * self.estimated_s)
+        print(f"This will take about {duration}. Ctrl-C stops it and reports the finished images.")
 
 
 if __name__ == "__main__":

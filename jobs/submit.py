@@ -1,8 +1,8 @@
-"""Run a job elsewhere: on a Ray cluster, Kubernetes, Slurm, or here in the background.
+"""Run a job on a Ray cluster, on Kubernetes, on Slurm, or in the background on this machine.
 
-What follows -- is the command as you would run it here; its settings are composed and checked
-before anything is sent. The same settings and code are the same submission: it is found, not sent
-twice. The exit status is the job's own.
+After --, write the command as you would run it here. Its settings are checked before anything is
+sent. A job with the same settings and code is not submitted twice: the command finds the existing
+submission instead. The exit status is that of the job.
 
     pixel-quorum submit submit=ray --follow -- pixel-quorum evaluate dataset=imagenet out=s3://...
     pixel-quorum submit submit=slurm --no-wait -- pixel-quorum evaluate ...
@@ -24,15 +24,16 @@ from omegaconf import MISSING
 
 from pipeline.components import build_component, compute_fingerprint, suggest_names
 from pipeline.components.limits import above, one_of, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.sweeps import get_first_cell_overrides
-from pipeline.errors import RunError, UsageError
+from pipeline.errors import UsageError
 from pipeline.system.credentials import redact_secrets
 
 if TYPE_CHECKING:
     from pipeline.submission import Backend, Job
 
-FLAGS = {
+FLAG_OVERRIDES = {
     "--wait": "wait=true",
     "--no-wait": "wait=false",
     "--follow": "follow=true",
@@ -40,18 +41,30 @@ FLAGS = {
     "--stop": "action=stop",
     "--dry-run": "action=dry_run",
 }
+LAUNCHER_PREFIXES = ("python", "pixel-quorum", "pixel_quorum", "-m")
+"""The beginnings of the words that may precede the job's name in a command."""
 
 
-def translate_arguments(given: list[str]) -> list[str]:
-    """Flags as settings, and what follows -- as the setting `command`."""
-    own, _, command = _split(given)
-    quoted = ",".join(_quoted(word) for word in command)
-    return [*(FLAGS.get(word, word) for word in own), *([f"command=[{quoted}]"] if command else [])]
+def translate_arguments(arguments: list[str]) -> list[str]:
+    """Rewrite the command line of `submit` as plain overrides.
+
+    Args:
+        arguments: The arguments as the user typed them.
+
+    Returns:
+        The arguments with each flag replaced by its override, and with the words after `--` as the
+        setting `command`.
+    """
+    separator = arguments.index("--") if "--" in arguments else len(arguments)
+    overrides = [FLAG_OVERRIDES.get(word, word) for word in arguments[:separator]]
+    if command := arguments[separator + 1 :]:
+        overrides.append(f"command=[{','.join(map(_quote_for_hydra, command))}]")
+    return overrides
 
 
 @dataclass
 class SubmitConfig:
-    """Settings: see conf/submit.yaml."""
+    """The settings of `submit`, which conf/submit.yaml explains."""
 
     submit: Any = MISSING
     command: list[str] = field(default_factory=list)
@@ -65,115 +78,160 @@ class SubmitConfig:
 
 @entry_point("submit", SubmitConfig, translate_arguments)
 def main(settings: dict[str, Any]) -> None:
-    """Whatever is asked for; exits with the job's own status where it was waited for."""
-    backend: Backend = build_component(settings["submit"], "submit")
-    if settings["action"] in ("status", "stop"):
-        _ask(backend, settings)
-    elif settings["command"]:
-        _send(backend, compose_job(settings["command"], backend), settings)
+    """Submit, preview, query or stop a job. After waiting for a job, exit with its exit status.
+
+    Args:
+        settings: The validated settings; see `SubmitConfig`.
+
+    Raises:
+        UsageError: If the command to submit is missing or invalid.
+    """
+    config = read_options(SubmitConfig, settings)
+    backend: Backend = build_component(config.submit, "submit")
+    if config.action == "status":
+        _print_status(backend, config)
+    elif config.action == "stop":
+        _stop(backend, config)
+    elif config.command:
+        _submit(backend, config)
     else:
         raise UsageError(
-            "say what to run: pixel-quorum submit ... -- pixel-quorum <job> key=value ..."
+            "There is no command to submit. Write it after --, as in `pixel-quorum submit ... -- "
+            "pixel-quorum <job> key=value ...`."
         )
 
 
-def _send(backend: "Backend", job: "Job", settings: dict[str, Any]) -> None:
+def _submit(backend: "Backend", config: SubmitConfig) -> None:
+    """Submit the command and wait for it if requested, or only print it for a dry run."""
     from pipeline.submission import lifecycle
 
-    id = settings["id"] or _id(job, backend)
-    if settings["action"] == "dry_run":
+    job = compose_job(config.command, backend)
+    id = config.id or _get_default_id(job, backend)
+    if config.action == "dry_run":
         print(backend.preview(job, id))
         return
-    id = lifecycle.submit_job(backend, job, id, again=settings["again"], log=_say)
-    if settings["wait"] or settings["follow"]:
-        watch = {"follow": settings["follow"], "poll_s": settings["poll_s"]}
-        sys.exit(lifecycle.wait_for_job(backend, id, log=_say, **watch).exit_status)
+    id = lifecycle.submit_job(backend, job, id, again=config.again, log=_log)
+    if config.wait or config.follow:
+        state = lifecycle.wait_for_job(
+            backend, id, follow=config.follow, poll_s=config.poll_s, log=_log
+        )
+        sys.exit(state.exit_status)
 
 
-def _ask(backend: "Backend", settings: dict[str, Any]) -> None:
+def _print_status(backend: "Backend", config: SubmitConfig) -> None:
+    """Print the state of the latest submission, and exit with its exit status."""
     from pipeline.submission import lifecycle
 
-    if not (settings["id"] or settings["command"]):
-        raise UsageError("say which submission: id=<id>, or -- and the command that was submitted")
-    id = settings["id"] or _id(compose_job(settings["command"], backend), backend)
-    if settings["action"] == "stop":
-        lifecycle.stop_job(backend, id, poll_s=settings["poll_s"], log=_say)
-        return
-    last, state, _ = lifecycle.find_latest_submission(backend, id)
-    if state is None:
-        raise RunError(f"{id}: nobody has submitted it")
-    print(lifecycle.format_state(last, state))
+    id, state = lifecycle.find_existing_submission(backend, _resolve_id(backend, config))
+    print(lifecycle.format_state(id, state))
     sys.exit(state.exit_status)
 
 
-def _id(job: "Job", backend: "Backend") -> str:
+def _stop(backend: "Backend", config: SubmitConfig) -> None:
+    """Stop the latest submission, and wait until it has ended."""
+    from pipeline.submission import lifecycle
+
+    lifecycle.stop_job(backend, _resolve_id(backend, config), poll_s=config.poll_s, log=_log)
+
+
+def _resolve_id(backend: "Backend", config: SubmitConfig) -> str:
+    """Return the ID of an existing submission, from `id=` or else from its command."""
+    if config.id:
+        return config.id
+    if not config.command:
+        raise UsageError(
+            "No submission is specified. Pass id=<id>, or write the submitted command after --."
+        )
+    return _get_default_id(compose_job(config.command, backend), backend)
+
+
+def _get_default_id(job: "Job", backend: "Backend") -> str:
+    """Return the job's name for a schedule, and otherwise an ID from its settings and code."""
     return job.name if backend.recurring else job.id
 
 
 def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
-    """The job that a command line names, its settings checked for where it is to run."""
+    """Turn a command line into a job, and validate its settings for a backend.
+
+    Args:
+        command: The words of the command. Of a sweep, the first cell is validated.
+        backend: The backend, which may add overrides.
+
+    Returns:
+        The job, with the git revision and a fingerprint of its settings as metadata.
+
+    Raises:
+        UsageError: If the job is unknown, or its settings are invalid or cannot work there.
+    """
     from pipeline.submission import Job
-    from pipeline.submission.package import describe_revision
+    from pipeline.submission.git_state import describe_revision
 
-    name, overrides = _job(command)
-    there = importlib.import_module(f"{__package__}.{name}").main
-    cell = _get_first_cell_overrides(overrides)
-    settings = there.settings(cell, here=not backend.remote)
-    if added := backend.get_extra_overrides(settings):
-        settings = there.settings([*cell, *added], here=not backend.remote)
-    _check(overrides, settings, backend)
+    name, overrides = _parse_command(command)
+    job_command = importlib.import_module(f"{__package__}.{name}").main
+    first_cell = _get_first_cell_overrides(overrides)
+    settings = job_command.settings(first_cell, here=not backend.remote)
+    extra_overrides = backend.get_extra_overrides(settings)
+    if extra_overrides:
+        settings = job_command.settings([*first_cell, *extra_overrides], here=not backend.remote)
+    _reject_credentials(overrides)
+    if backend.remote:
+        _reject_relative_out(settings.get("out"))
     metadata = describe_revision(Path.cwd()) | {"settings": compute_fingerprint(settings)}
-    return Job(name=name, overrides=[*overrides, *added], settings=settings, metadata=metadata)
+    return Job(
+        name=name, overrides=[*overrides, *extra_overrides], settings=settings, metadata=metadata
+    )
 
 
-def _job(command: Sequence[str]) -> tuple[str, list[str]]:
-    """A job's name and overrides, of `python -m jobs.<name>`, `pixel-quorum <name>` or `<name>`."""
+def _parse_command(command: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the job's name and overrides from `python -m jobs.x`, `pixel-quorum x` or `x`."""
     words = list(command)
-    ours = ("python", "pixel-quorum", "pixel_quorum", "-m")
-    while len(words) > 1 and Path(words[0]).name.startswith(ours):
+    while len(words) > 1 and Path(words[0]).name.startswith(LAUNCHER_PREFIXES):
         del words[0]
     name = words.pop(0).removeprefix("jobs.")
-    known = [p.stem for p in Path(__file__).parent.glob("[!_]*.py") if p.stem != "submit"]
-    if name not in known:
-        raise UsageError(f"{name!r} is no job that can be submitted; {suggest_names(name, known)}")
+    jobs = [path.stem for path in Path(__file__).parent.glob("[!_]*.py") if path.stem != "submit"]
+    if name not in jobs:
+        raise UsageError(
+            f"{name!r} is not a job that can be submitted. {suggest_names(name, jobs)}"
+        )
     return name, words
 
 
 def _get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
-    """Overrides with the first of what each sweeps over."""
-    given = [o for o in overrides if o not in ("-m", "--multirun")]
-    return given if len(given) == len(overrides) else get_first_cell_overrides(given)
+    """Return the overrides of a sweep's first cell, or all overrides if there is no `-m`."""
+    without_flag = [word for word in overrides if word not in ("-m", "--multirun")]
+    is_sweep = len(without_flag) < len(overrides)
+    return get_first_cell_overrides(without_flag) if is_sweep else without_flag
 
 
-def _check(overrides: Sequence[str], settings: dict[str, Any], backend: "Backend") -> None:
-    """Refuse what only goes wrong elsewhere."""
+def _reject_credentials(overrides: Sequence[str]) -> None:
+    """Raise `UsageError` if an override contains a secret, which the submission would expose."""
     for override in overrides:
-        if redact_secrets(override) != override:
+        redacted = redact_secrets(override)
+        if redacted != override:
             raise UsageError(
-                f"{redact_secrets(override)}: holds a credential, which whoever may look at submissions "
-                "would see; give it to the cluster in its environment"
+                f"{redacted}: This argument contains a credential, which every user who can list "
+                "submissions would see. Put it into an environment variable on the cluster instead."
             )
-    out = settings.get("out")
-    if backend.remote and out and "://" not in out and not Path(out).is_absolute():
+
+
+def _reject_relative_out(out: str | None) -> None:
+    """Raise `UsageError` if the results of a remote job would be written to a relative path."""
+    if out and "://" not in out and not Path(out).is_absolute():
         raise UsageError(
-            f"out={out}: a relative folder would be lost with the machine that it lies on; give a "
-            "URL, or an absolute path that all nodes see"
+            f"out={out}: A relative directory would be lost together with the remote machine. Use "
+            "a URL, or an absolute path that all nodes share."
         )
 
 
-def _split(given: list[str]) -> tuple[list[str], list[str], list[str]]:
-    at = given.index("--") if "--" in given else len(given)
-    return given[:at], given[at : at + 1], given[at + 1 :]
+def _quote_for_hydra(word: str) -> str:
+    """Quote a word so that Hydra parses it back unchanged and does not interpolate `${...}`."""
+    escaped = re.sub(r"(\\*)\$\{", lambda match: match[1] * 2 + r"\${", word)
+    return QuotedString(text=escaped, quote=Quote.single).with_quotes()
 
 
-def _quoted(word: str) -> str:
-    """A word as Hydra's grammar reads it back, without interpolation."""
-    plain = re.sub(r"(\\*)\$\{", lambda found: found[1] * 2 + r"\${", word)
-    return QuotedString(text=plain, quote=Quote.single).with_quotes()
-
-
-def _say(text: str) -> None:
-    print(text, flush=True)
+def _log(message: str) -> None:
+    """Print a message at once, even if the output is redirected to a file."""
+    print(message, flush=True)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
-# Kubernetes: the job again and again, one at a time; needs kubectl
+# Run the job on a schedule on Kubernetes, never twice at once. This needs kubectl.
 _target_: pipeline.submission.cronjob.CronJob
-schedule: 0 3 * * *  # minute hour day month weekday
+schedule: 0 3 * * *  # The cron schedule: minute hour day month weekday
 zone: Etc/UTC
-image: pixel-quorum:latest  # of the Dockerfile
+image: pixel-quorum:latest  # The container image, built from the Dockerfile.
 namespace: default
 gpus: 1
 cpus: 4
 memory: 16Gi
-claim: null  # a PersistentVolumeClaim, at /data
-secret: null  # a Secret whose keys are environment variables: keys of a store, WANDB_API_KEY
+claim: null  # A PersistentVolumeClaim to mount at /data.
+secret: null  # A Secret whose keys become environment variables, such as storage credentials and WANDB_API_KEY.
 node_selector: {}
-deadline_s: 21600  # seconds after which a run is ended
+deadline_s: 21600  # The seconds after which a run is ended.

@@ -1,15 +1,15 @@
-# KubeRay: a RayJob with a cluster of its own, shut to others by a token; needs kubectl
+# Run the job as a KubeRay RayJob on its own cluster, which a token protects. This needs kubectl.
 _target_: pipeline.submission.kuberay.KubeRay
-image: pixel-quorum:latest  # of the Dockerfile
+image: pixel-quorum:latest  # The container image, built from the Dockerfile.
 namespace: default
 min_workers: 1
-max_workers: 4  # pods that the autoscaler may start; with a queue, that there are
-gpus: 1  # of a worker
-cpus: 4  # of a worker, and of the head
-memory: 16Gi  # of a worker, and of the head
-queue: null  # Kueue's LocalQueue
-claim: null  # a PersistentVolumeClaim, at /data in every pod
-secret: null  # a Secret whose keys are environment variables: keys of a store, WANDB_API_KEY
+max_workers: 4  # The most worker pods that the autoscaler may start. With a queue, exactly this many start.
+gpus: 1  # The GPUs of each worker pod.
+cpus: 4  # The CPUs of each worker pod and of the head pod.
+memory: 16Gi  # The memory of each worker pod and of the head pod.
+queue: null  # The name of a Kueue LocalQueue.
+claim: null  # A PersistentVolumeClaim to mount at /data in every pod.
+secret: null  # A Secret whose keys become environment variables, such as storage credentials and WANDB_API_KEY.
 node_selector: {}
-keep_s: 600  # seconds that the cluster stays after the job
-deadline_s: null  # seconds after which the job is ended
+keep_s: 600  # The seconds for which the cluster is kept after the job has ended.
+deadline_s: null  # The seconds after which the job is ended.

@@ -1,3 +1,3 @@
-# A process of its own on this machine, which goes on when the terminal is closed
+# Run the job in a background process on this machine, which survives closing the terminal.
 _target_: pipeline.submission.local.Local
-folder: runs/submitted  # a folder a job: script, log and exit status
+folder: runs/submitted  # Each job gets a subdirectory here with its script, log and exit status.

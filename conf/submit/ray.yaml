@@ -1,9 +1,9 @@
-# The job server of a running Ray cluster (ray start --head); needs its token
+# Submit to the job server of a running Ray cluster (ray start --head). This needs the cluster's token.
 _target_: pipeline.submission.ray.RayJobs
-address: http://127.0.0.1:8265  # the cluster's dashboard
-working_dir: .  # sent as a package: what git tracks, without data; null: the cluster has the code
-include: []  # files and folders that are sent all the same: include=[data/demo]
-most_mb: 50  # a larger package is refused
-gpus: 0  # how many the cluster must have
-growing: false  # true: it starts nodes on demand, so what it lacks is only said
-pip: []  # packages that the cluster installs for the job
+address: http://127.0.0.1:8265  # The URL of the cluster's dashboard.
+working_dir: .  # The directory to upload: the files that git tracks, without data. null if the cluster has the code.
+include: []  # More files and directories to upload, as in include=[data/demo].
+most_mb: 50  # The size limit of the upload in MB.
+gpus: 0  # The number of GPUs that the cluster must have.
+growing: false  # Set this if the cluster starts nodes on demand. Missing resources are then only a warning.
+pip: []  # The packages that the cluster installs for the job.

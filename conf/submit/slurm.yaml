@@ -1,10 +1,10 @@
-# Slurm: one node to itself, requeued until the job is done
+# Run the job on one exclusive Slurm node, and requeue it until it is done.
 _target_: pipeline.submission.slurm.Slurm
-folder: runs/submitted  # seen by the nodes; a folder a job: script, log and exit status
+folder: runs/submitted  # Each job gets a subdirectory here with its script, log and exit status. The nodes must share it.
 partition: null
 account: null
-gpus: 1  # of the node; 0 asks for none
-time: "24:00:00"  # after which the job drains and is queued anew
-notice_s: 120  # seconds before that, or before preemption, at which it is told to drain
-setup: []  # lines of shell before the job, such as: module load cuda
-options: []  # more options of sbatch, such as: --qos=long
+gpus: 1  # The GPUs to request on the node. 0 requests none.
+time: "24:00:00"  # The time limit, at which the job stops in order and is requeued.
+notice_s: 120  # The job is asked to stop this many seconds before the time limit or a preemption.
+setup: []  # Shell lines to run before the job, such as: module load cuda
+options: []  # More options for sbatch, such as: --qos=long

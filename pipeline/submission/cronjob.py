@@ -1,18 +1,26 @@
-"""A Kubernetes CronJob that runs a job on a schedule, never two at once."""
+"""The backend for a Kubernetes CronJob, which runs a job on a schedule and never twice at once."""
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar
 
 from pipeline.errors import RunError
-from pipeline.submission import Job, Log, State, render_template
-from pipeline.submission.kubectl import fetch_object, run_kubectl, validate_manifest
-from pipeline.submission.kuberay import compute_pod_grace_s
+from pipeline.submission.backend import Job, Log, State
+from pipeline.submission.kubectl import (
+    compute_pod_grace_s,
+    fetch_object,
+    run_kubectl,
+    validate_manifest,
+)
+from pipeline.submission.templates import render_template
 
 
 @dataclass(frozen=True, kw_only=True)
 class CronJob:
-    """Applies a manifest with kubectl; the image holds the code, Ray is embedded."""
+    """Schedules a job with kubectl. The container image holds the code, and Ray is embedded.
+
+    `conf/submit/cronjob.yaml` explains the fields.
+    """
 
     schedule: str
     zone: str
@@ -30,11 +38,11 @@ class CronJob:
     recurring: ClassVar[bool] = True
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """None."""
+        """Return no overrides, because the job runs in a single pod with an embedded Ray."""
         return []
 
     def preview(self, job: Job, id: str) -> str:
-        """The manifest."""
+        """Return the CronJob manifest."""
         return render_template(
             "cronjob.yaml.j2",
             **asdict(self),
@@ -44,31 +52,34 @@ class CronJob:
             grace_s=compute_pod_grace_s(job),
         )
 
-    def check(self, job: Job, say: Log) -> None:
-        """What the API server says of the manifest."""
+    def check(self, job: Job, log: Log) -> None:
+        """Let the API server validate the manifest."""
         validate_manifest(self.namespace, self.preview(job, job.name))
 
     def start(self, job: Job, id: str) -> None:
-        """By kubectl apply: what is scheduled under the same name is replaced."""
+        """Apply the manifest, which replaces any CronJob with the same name."""
         run_kubectl(self.namespace, "apply", "--filename=-", stdin=self.preview(job, id))
 
     def get_state(self, id: str) -> State | None:
-        """Whether it is scheduled, and when it last ran."""
-        order = fetch_object(self.namespace, "cronjob", id)
-        if order is None:
+        """Return the phase `scheduled` with the time of the last success, if the CronJob exists."""
+        cronjob = fetch_object(self.namespace, "cronjob", id)
+        if cronjob is None:
             return None
-        last = order.get("status", {}).get("lastSuccessfulTime")
-        return State(phase="scheduled", message=f"last success {last}" if last else "")
+        last_success = cronjob.get("status", {}).get("lastSuccessfulTime")
+        message = f"The last successful run was at {last_success}." if last_success else ""
+        return State(phase="scheduled", message=message)
 
     def read_log(self, id: str) -> str:
-        """Of the pods that are kept."""
-        label = f"--selector=app.kubernetes.io/instance={id}"
-        return run_kubectl(
-            self.namespace, "logs", label, "--tail=-1", "--prefix", "--ignore-errors"
-        )
+        """Return the logs of all pods of the CronJob that Kubernetes still keeps."""
+        selector = f"--selector=app.kubernetes.io/instance={id}"
+        options = ["--tail=-1", "--prefix", "--ignore-errors"]
+        return run_kubectl(self.namespace, "logs", selector, *options)
 
     def stop(self, id: str) -> None:
-        """Remove it; a run that is under way ends."""
+        """Delete the CronJob, which also ends a current run. Raise `RunError` if there is none."""
         if fetch_object(self.namespace, "cronjob", id) is None:
-            raise RunError(f"{id}: there is no such CronJob in {self.namespace}")
+            raise RunError(
+                f"{id}: There is no such CronJob in the namespace {self.namespace}. Check id= and "
+                "submit.namespace."
+            )
         run_kubectl(self.namespace, "delete", "cronjob", id)

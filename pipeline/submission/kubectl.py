@@ -1,67 +1,92 @@
-"""kubectl calls that both Kubernetes back ends need."""
+"""The kubectl calls and the pod settings that both Kubernetes backends share."""
 
 import json
 import re
 from typing import Any
 
 from pipeline.errors import RunError, UsageError
-from pipeline.submission import run_command
+from pipeline.submission.backend import Job
+from pipeline.submission.programs import run_command
+from pipeline.system.error_messages import end_sentence
 
-ANSWER_S = 60
-AWAY = re.compile(
+REQUEST_TIMEOUT_S = 60
+POD_SHUTDOWN_MARGIN_S = 30
+TRANSIENT_ERROR_PATTERN = re.compile(
     r"timed? ?out|timeout|TooManyRequests|Too Many Requests|ServiceUnavailable|"
     r"currently unable to handle|connection reset|unexpected EOF|etcdserver",
     re.IGNORECASE,
 )
-"""Of an API server that is busy, or is being replaced."""
-LOGIN = re.compile(
+"""Matches the errors of an API server that is busy or is being replaced."""
+NOT_LOGGED_IN_PATTERN = re.compile(
     r"Unauthorized|must be logged in|provide credentials|getting credentials|localhost:8080|"
     r"no configuration has been provided|context .*does not exist|context must exist",
     re.IGNORECASE,
 )
-NO_RIGHT = re.compile(r"is forbidden: User .* cannot ")
-NO_KIND = re.compile(r"no matches for kind|doesn't have a resource type")
-NO_PLACE = re.compile(r'namespaces "[^"]*" not found')
+FORBIDDEN_PATTERN = re.compile(r"is forbidden: User .* cannot ")
+UNKNOWN_KIND_PATTERN = re.compile(r"no matches for kind|doesn't have a resource type")
+UNKNOWN_NAMESPACE_PATTERN = re.compile(r'namespaces "[^"]*" not found')
 
 
 def run_kubectl(namespace: str, *arguments: str, stdin: str | None = None) -> str:
-    """What kubectl prints. Raises UsageError for what is to be mended here, RunError with the API
-    server's words for whatever else it refuses."""
-    verb, limit = arguments[0], f"--request-timeout={ANSWER_S}s"
+    """Run kubectl. The queries `get` and `logs` are retried if the API server is busy.
+
+    Args:
+        namespace: The Kubernetes namespace.
+        *arguments: The verb, such as `get`, followed by its arguments.
+        stdin: The input, such as a manifest.
+
+    Returns:
+        The standard output.
+
+    Raises:
+        UsageError: If kubectl is missing, or the failure has a known fix.
+        RunError: For any other failure, with the message of the API server.
+    """
+    verb = arguments[0]
     command = ["kubectl", f"--namespace={namespace}", *arguments]
-    command += [] if verb == "logs" else [limit]  # a long log takes its time
+    if verb != "logs":  # Fetching a long log may take longer than the timeout.
+        command.append(f"--request-timeout={REQUEST_TIMEOUT_S}s")
+    retry_pattern = TRANSIENT_ERROR_PATTERN if verb in ("get", "logs") else None
     try:
-        away = AWAY if verb in ("get", "logs") else None
-        return run_command(command, stdin=stdin, retry_pattern=away).stdout
+        return run_command(command, stdin=stdin, retry_pattern=retry_pattern).stdout
     except FileNotFoundError:
         raise UsageError(
-            "there is no kubectl here: install it, or print the manifest with --dry-run"
+            "kubectl is not installed on this machine. Install it, or print the manifest with "
+            "--dry-run."
         ) from None
     except RunError as error:
-        said = f"kubectl {verb}: {error}"
-        if hint := _way_on(said, namespace):
-            raise UsageError(f"{said}; {hint}") from None
-        raise RunError(said) from None
+        message = f"kubectl {verb} failed: {end_sentence(str(error))}"
+        if fix := _suggest_fix(message, namespace):
+            raise UsageError(f"{message} {fix}") from None
+        raise RunError(message) from None
 
 
-def _way_on(said: str, namespace: str) -> str | None:
-    """What somebody here can do about a refusal."""
-    if LOGIN.search(said):
-        return "log in to the cluster (`kubectl get pods` has to work), and run the same again"
-    if NO_RIGHT.search(said):
+def _suggest_fix(message: str, namespace: str) -> str | None:
+    """Return advice for a known kind of kubectl error, or None for any other error."""
+    if NOT_LOGGED_IN_PATTERN.search(message):
+        return "Log in to the cluster so that `kubectl get pods` works, and run the command again."
+    if FORBIDDEN_PATTERN.search(message):
         return (
-            f"submit.namespace={namespace}: give one where you may do that, or have it allowed to "
-            "you there"
+            f"You lack this permission in submit.namespace={namespace}. Choose another namespace, "
+            "or ask an administrator for the permission."
         )
-    if NO_KIND.search(said):
-        return "is KubeRay installed? submit=kuberay needs its operator"
-    if NO_PLACE.search(said):
-        return f"submit.namespace={namespace}: give one that is there"
+    if UNKNOWN_KIND_PATTERN.search(message):
+        return "Check that the KubeRay operator is installed, because submit=kuberay needs it."
+    if UNKNOWN_NAMESPACE_PATTERN.search(message):
+        return f"Replace submit.namespace={namespace} with a namespace that exists."
     return None
 
 
 def validate_manifest(namespace: str, manifest: str) -> None:
-    """Have the API server look at a manifest, and keep nothing. Raises UsageError if it refuses."""
+    """Let the API server validate a manifest without creating anything.
+
+    Args:
+        namespace: The Kubernetes namespace.
+        manifest: The manifest as YAML.
+
+    Raises:
+        UsageError: If the server rejects the manifest.
+    """
     try:
         run_kubectl(namespace, "apply", "--dry-run=server", "--filename=-", stdin=manifest)
     except RunError as error:
@@ -69,6 +94,27 @@ def validate_manifest(namespace: str, manifest: str) -> None:
 
 
 def fetch_object(namespace: str, kind: str, name: str) -> dict[str, Any] | None:
-    """An object of the API server; None where there is none of that name."""
-    said = run_kubectl(namespace, "get", kind, name, "--output=json", "--ignore-not-found")
-    return json.loads(said) if said.strip() else None
+    """Read an object from the API server.
+
+    Args:
+        namespace: The Kubernetes namespace.
+        kind: The kind of object, such as `rayjob`.
+        name: Its name.
+
+    Returns:
+        The object as parsed JSON, or None if it does not exist.
+    """
+    output = run_kubectl(namespace, "get", kind, name, "--output=json", "--ignore-not-found")
+    return json.loads(output) if output.strip() else None
+
+
+def compute_pod_grace_s(job: Job) -> int:
+    """Compute how long Kubernetes should wait between SIGTERM and SIGKILL for a job's pods.
+
+    Args:
+        job: The job.
+
+    Returns:
+        The seconds that the job needs to finish its images in flight, plus a margin.
+    """
+    return int(job.grace_s) + POD_SHUTDOWN_MARGIN_S

@@ -1,4 +1,4 @@
-"""A KubeRay RayJob: starts its own cluster, runs one job, removes the cluster."""
+"""The backend for a KubeRay RayJob, which starts a Ray cluster, runs one job and removes it."""
 
 import re
 import shlex
@@ -8,12 +8,18 @@ from importlib.metadata import version
 from typing import Any, ClassVar
 
 from pipeline.errors import UsageError
-from pipeline.submission import Job, Log, State, get_cluster_settings, render_template
-from pipeline.submission.kubectl import fetch_object, run_kubectl, validate_manifest
+from pipeline.submission.backend import Job, Log, State, get_cluster_settings
+from pipeline.submission.kubectl import (
+    compute_pod_grace_s,
+    fetch_object,
+    run_kubectl,
+    validate_manifest,
+)
+from pipeline.submission.templates import render_template
 from pipeline.system.error_messages import format_one_line
 
-QUEUE = "kueue.x-k8s.io/queue-name"
-PHASES = {
+QUEUE_LABEL = "kueue.x-k8s.io/queue-name"
+JOB_STATUS_PHASES = {
     "": "pending",
     "PENDING": "pending",
     "RUNNING": "running",
@@ -21,8 +27,8 @@ PHASES = {
     "SUCCEEDED": "succeeded",
     "FAILED": "failed",
 }
-"""What a RayJob's `jobStatus` means: Ray's own word."""
-STAGES = {
+"""The phase for each value of a RayJob's `jobStatus`, which Ray reports."""
+DEPLOYMENT_STATUS_PHASES = {
     "": "pending",
     "Initializing": "pending",
     "Waiting": "pending",
@@ -34,13 +40,16 @@ STAGES = {
     "Running": None,
     "Complete": None,
 }
-"""What its `jobDeploymentStatus` means; None: Ray has the word."""
-SUSPENDED = "suspended; it goes on when `suspend` is false again, and --stop removes it"
+"""The phase for each of KubeRay's `jobDeploymentStatus` values. With None, `jobStatus` decides."""
+SUSPENDED_MESSAGE = "The job is suspended. Set `suspend` to false to resume it, or use --stop."
 
 
 @dataclass(frozen=True, kw_only=True)
 class KubeRay:
-    """Applies a manifest with kubectl; the image holds the code."""
+    """Creates a RayJob with kubectl. The container image holds the code.
+
+    `conf/submit/kuberay.yaml` explains the fields.
+    """
 
     image: str
     namespace: str
@@ -60,20 +69,23 @@ class KubeRay:
     recurring: ClassVar[bool] = False
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """The driver joins its cluster, and asks for all the workers that this may grow to."""
-        cluster, added = get_cluster_settings(settings), list[str]()
+        """Return overrides that join the job's cluster and request actors for its largest size."""
+        cluster = get_cluster_settings(settings)
         if cluster is None:
             return []
+        overrides = []
         if cluster["address"] is None:
-            added.append("cluster.address=auto")
+            overrides.append("cluster.address=auto")
         if cluster["actors"] is None:
-            each = self.gpus / cluster["gpus_per_actor"] if self.gpus else None
-            each = self.cpus // cluster["threads"] if each is None else each
-            added.append(f"cluster.actors={max(1, int(each * self.max_workers))}")
-        return added
+            if self.gpus:
+                actors_per_pod = self.gpus / cluster["gpus_per_actor"]
+            else:
+                actors_per_pod = self.cpus // cluster["threads"]
+            overrides.append(f"cluster.actors={max(1, int(actors_per_pod * self.max_workers))}")
+        return overrides
 
     def preview(self, job: Job, id: str) -> str:
-        """The manifest."""
+        """Return the RayJob manifest."""
         return render_template(
             "rayjob.yaml.j2",
             **asdict(self),
@@ -81,85 +93,128 @@ class KubeRay:
             command=build_entrypoint(job.command()),
             metadata=job.metadata,
             grace_s=compute_pod_grace_s(job),
-            ray=version("ray"),
+            ray_version=version("ray"),
         )
 
-    def check(self, job: Job, say: Log) -> None:
-        """What the API server says of the manifest."""
+    def check(self, job: Job, log: Log) -> None:
+        """Let the API server validate the manifest."""
         validate_manifest(self.namespace, self.preview(job, job.id))
 
     def start(self, job: Job, id: str) -> None:
-        """By kubectl create."""
+        """Create the RayJob, which fails if one with this name exists."""
         run_kubectl(self.namespace, "create", "--filename=-", stdin=self.preview(job, id))
 
     def get_state(self, id: str) -> State | None:
-        """By the status that the operator keeps."""
-        job = fetch_object(self.namespace, "rayjob", id)
-        return None if job is None else parse_rayjob_state(job)
+        """Return the state from the status that the KubeRay operator maintains."""
+        rayjob = fetch_object(self.namespace, "rayjob", id)
+        return None if rayjob is None else parse_rayjob_state(rayjob)
 
     def read_log(self, id: str) -> str:
-        """Of the pod that submits, which follows the driver's; the last, where one was lost."""
-        asked = [f"--selector=job-name={id}", "--field-selector=status.phase!=Pending"]
-        order = ["--sort-by=.metadata.creationTimestamp", "--output=name"]
-        pods = run_kubectl(self.namespace, "get", "pods", *asked, *order).split()
+        """Return the log of the newest submitter pod, which follows the output of the driver."""
+        selectors = [f"--selector=job-name={id}", "--field-selector=status.phase!=Pending"]
+        options = ["--sort-by=.metadata.creationTimestamp", "--output=name"]
+        pods = run_kubectl(self.namespace, "get", "pods", *selectors, *options).split()
         return run_kubectl(self.namespace, "logs", pods[-1], "--tail=-1") if pods else ""
 
     def stop(self, id: str) -> None:
-        """Delete it, its cluster first: Kueue decides who is suspended, and would have a job that
-        is no more than that begin again."""
-        how = ["--cascade=foreground", "--wait=false", "--ignore-not-found"]
-        run_kubectl(self.namespace, "delete", "rayjob", id, *how)
+        """Delete the RayJob, starting with its cluster.
+
+        Suspending it would not be enough, because Kueue controls suspension and would resume it.
+        """
+        options = ["--cascade=foreground", "--wait=false", "--ignore-not-found"]
+        run_kubectl(self.namespace, "delete", "rayjob", id, *options)
 
 
-def parse_rayjob_state(job: Mapping[str, Any]) -> State:
-    """What a RayJob's status says. The driver's exit status is in its message alone."""
-    told, about = job.get("status") or {}, job.get("metadata") or {}
-    stage, word = told.get("jobDeploymentStatus") or "", told.get("jobStatus") or ""
-    phase = STAGES.get(stage) or PHASES.get(word, "running")
-    if stage == "Failed" and word in ("STOPPED", "SUCCEEDED"):
-        phase = PHASES[word]  # what failed is no more than to follow its log
-    said = format_one_line((told.get("message") or "").split(", last available logs")[0])
+def parse_rayjob_state(rayjob: Mapping[str, Any]) -> State:
+    """Derive the state of a submission from a RayJob object.
+
+    Args:
+        rayjob: The object as the API server returns it.
+
+    Returns:
+        The state. A status that this code does not know is quoted in the message.
+    """
+    status = rayjob.get("status") or {}
+    metadata = rayjob.get("metadata") or {}
+    deployment_status = status.get("jobDeploymentStatus") or ""
+    job_status = status.get("jobStatus") or ""
+    phase = _derive_phase(deployment_status, job_status)
     if phase == "failed":
-        code = re.search(r"exit code (-?\d+)", said)
-        reason = "" if stage == "Running" else told.get("reason")
-        message = ": ".join(filter(None, [reason, said]))
-        return State(phase=phase, code=int(code[1]) if code else None, message=message)
+        return _parse_failure(status)
     if phase in ("succeeded", "stopped"):
         return State(phase=phase, code=0 if phase == "succeeded" else None)
-    if about.get("deletionTimestamp"):
-        return State(phase="running", message="it is being deleted")
-    if stage not in STAGES or word not in PHASES:
-        return State(phase=phase, message=f"KubeRay says {stage or '-'}, Ray {word or '-'}")
-    if stage in ("Suspending", "Suspended") or (job.get("spec") or {}).get("suspend"):
-        queue = (about.get("labels") or {}).get(QUEUE)
-        waits = f"waits for Kueue to admit it (queue {queue})" if queue else SUSPENDED
-        return State(phase="pending", message=waits)
+    if metadata.get("deletionTimestamp"):
+        return State(phase="running", message="The job is being deleted.")
+    if deployment_status not in DEPLOYMENT_STATUS_PHASES or job_status not in JOB_STATUS_PHASES:
+        message = (
+            f"KubeRay reports {deployment_status or '-'}, and Ray reports {job_status or '-'}."
+        )
+        return State(phase=phase, message=message)
+    should_be_suspended = (rayjob.get("spec") or {}).get("suspend")
+    if deployment_status in ("Suspending", "Suspended") or should_be_suspended:
+        queue = (metadata.get("labels") or {}).get(QUEUE_LABEL)
+        waiting_message = f"The job waits for Kueue to admit it (queue {queue})."
+        return State(phase="pending", message=waiting_message if queue else SUSPENDED_MESSAGE)
     return State(phase=phase)
 
 
-def build_entrypoint(command: Sequence[str]) -> str:
-    """A command line that arrives as it is, though three read it in turn: the shell of the pod that
-    submits; `ray job submit`, which joins words as Windows does, blanks within double quotes and a
-    double quote behind a backslash; and the shell of the driver.
+def _derive_phase(deployment_status: str, job_status: str) -> str:
+    """Combine the statuses of KubeRay and Ray. An unknown status counts as running."""
+    if deployment_status == "Failed" and job_status in ("STOPPED", "SUCCEEDED"):
+        return JOB_STATUS_PHASES[job_status]  # Only the pod that follows the log has failed.
+    phase = DEPLOYMENT_STATUS_PHASES.get(deployment_status)
+    return phase or JOB_STATUS_PHASES.get(job_status, "running")
 
-    Raises UsageError for a tab, which does not come through.
+
+def _parse_failure(status: Mapping[str, Any]) -> State:
+    """Return the state of a failed RayJob. The driver's exit code appears only in its message."""
+    details = format_one_line((status.get("message") or "").split(", last available logs")[0])
+    exit_code = re.search(r"exit code (-?\d+)", details)
+    reason = "" if status.get("jobDeploymentStatus") == "Running" else status.get("reason")
+    return State(
+        phase="failed",
+        code=int(exit_code[1]) if exit_code else None,
+        message=": ".join(filter(None, [reason, details])),
+    )
+
+
+def build_entrypoint(command: Sequence[str]) -> str:
+    """Quote a command so that its words reach the driver unchanged.
+
+    Three programs process the entrypoint in turn:
+
+    1. The shell of the submitter pod splits it into words.
+    2. `ray job submit` joins these words as Windows does. It puts double quotes around a word with
+       a space, and a backslash before a double quote.
+    3. The shell of the driver splits the result again.
+
+    Args:
+        command: The words of the command.
+
+    Returns:
+        The value for the RayJob's `entrypoint`.
+
+    Raises:
+        UsageError: If a word contains a tab, which no quoting can preserve.
     """
     if any("\t" in word for word in command):
-        raise UsageError("submit=kuberay: a command with a tab cannot be sent; give a blank")
-    return shlex.join(" ".join(map(_quoted, command)).split(" "))
+        raise UsageError(
+            "submit=kuberay: A command that contains a tab cannot be sent. Use a space instead."
+        )
+    driver_command = " ".join(map(_quote_for_driver_shell, command))
+    return shlex.join(driver_command.split(" "))
 
 
-def _quoted(word: str) -> str:
-    """A word for the last of the shells, such that the one in the middle finds neither a blank nor
-    nothing between two blanks, and a double quote only where a backslash does it good."""
+def _quote_for_driver_shell(word: str) -> str:
+    """Quote a word for the driver's shell in a form that survives `ray job submit`.
+
+    The caller splits the result at every space, so two spaces must never be adjacent, which would
+    give an empty word. A double quote stays outside the single quotes, where the backslash that Ray
+    adds escapes it.
+    """
     if shlex.quote(word) == word:
         return word
-    bare = {'"': '"', "'": r"\'"}
+    quote_characters = {'"': '"', "'": r"\'"}
     parts = [part for part in re.split("([\"'])", word) if part]
-    quoted = [bare.get(part) or f"'{part}'" for part in parts]
-    return re.sub(" (?= )", " ''", "".join(quoted)) or "''"
-
-
-def compute_pod_grace_s(job: Job) -> int:
-    """Seconds that a pod of the job is given to finish what is under way."""
-    return int((get_cluster_settings(job.settings) or {}).get("grace_s", 0)) + 30
+    quoted = "".join(quote_characters.get(part) or f"'{part}'" for part in parts)
+    return re.sub(" (?= )", " ''", quoted) or "''"

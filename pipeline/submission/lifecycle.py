@@ -1,4 +1,8 @@
-"""Follow a submission from start to end, on any back end."""
+"""Submit a job, wait for it and stop it, on any backend.
+
+An ID can be used only once. Further submissions of the same job get the IDs `<id>-2`, `<id>-3` and
+so on.
+"""
 
 import time
 from collections.abc import Callable
@@ -6,61 +10,91 @@ from contextlib import suppress
 from typing import TypeVar
 
 from pipeline.errors import RunError, UsageError
-from pipeline.submission import Backend, Job, Log, State
+from pipeline.submission.backend import Backend, Job, Log, State
 from pipeline.system.retry import call_with_retries
 
-Answer = TypeVar("Answer")
-SHOWN = 20
-"""Last lines of a failed job's log that are shown to who has not followed it."""
-FAMILIAR = 3
-"""Lines by which the place is found up to which a log was shown."""
-GAP = 2
+Result = TypeVar("Result")
+FAILED_LOG_LINES = 20
+"""The number of lines from the end of a failed job's log that are shown if it was not followed."""
+LOG_ANCHOR_LINES = 3
+"""The number of shown lines that are searched for in a log whose beginning has changed."""
+MAX_ID_GAP = 2
+"""The most consecutive IDs that may be missing, because their submissions were deleted."""
 MAX_OUTAGE_S = 600.0
-"""A cluster that does not answer for so long is not waited for any more."""
+"""The longest wait for a cluster that does not respond."""
 
 
 def submit_job(backend: Backend, job: Job, id: str, *, again: bool, log: Log) -> str:
-    """Start a job and return the id that it has got, `id` or a later number of it.
+    """Submit a job, unless the same job is already pending, running or has succeeded.
 
-    One that waits, runs or has succeeded is found instead, unless it is to run `again`: an id that
-    was used once is used up.
+    Args:
+        backend: The backend to submit to.
+        job: The job.
+        id: The ID of the job's first submission.
+        again: Whether to submit a job that has already succeeded once more.
+        log: Receives the messages for the user.
+
+    Returns:
+        The ID of the new submission, or of the existing submission.
     """
-    last, state, free = find_latest_submission(backend, id)
-    done = state is not None and (state.phase in ("failed", "stopped") or (again and state.is_over))
-    if state is None or done or backend.recurring:
-        target = id if backend.recurring else free
-        backend.check(job, log)
-        try:
-            backend.start(job, target)
-        except RunError:  # sent by another at this moment, or an answer was lost
-            if backend.recurring or backend.get_state(target) is None:
-                raise
-            log(f"{target}: it is there already")
-        else:
-            log(f"{target}: submitted")
-        return target
-    hint = "; again=true runs it once more" if state.is_over else ""
-    why = f" ({state.message})" if state.message else ""
-    log(f"{last}: the same settings and code are {state.phase} already{why}{hint}")
-    return last
+    latest_id, state, free_id = find_latest_submission(backend, id)
+    if state is None or backend.recurring or _should_resubmit(state, again=again):
+        _start_job(backend, job, free_id, log)
+        return free_id
+    status = "has already succeeded" if state.is_over else f"is already {state.phase}"
+    sentences = [f"{latest_id}: A job with the same settings and code {status}.", state.message]
+    if state.is_over:
+        sentences.append("Add again=true to run it once more.")
+    log(" ".join(filter(None, sentences)))
+    return latest_id
 
 
 def find_latest_submission(backend: Backend, id: str) -> tuple[str, State | None, str]:
-    """The last submission of an id with its state, None if there is none; and the next free id.
-    Up to GAP numbers in a row may be missing: somebody has deleted them."""
-    last, state, free = id, None, id
+    """Find the most recent submission among `<id>`, `<id>-2`, `<id>-3` and so on.
+
+    Args:
+        backend: The backend to query.
+        id: The ID of the job's first submission.
+
+    Returns:
+        The ID of the latest submission, its state, and the ID for the next submission. If there is
+        no submission, the state is None and both IDs are `id`. A recurring job always keeps `id`.
+    """
     if backend.recurring:
         return id, backend.get_state(id), id
-    number = missing = 0
-    while missing <= GAP:
+    latest_number = 0
+    latest_state = None
+    number = 1
+    while number <= latest_number + MAX_ID_GAP + 1:
+        state = backend.get_state(_format_numbered_id(id, number))
+        if state is not None:
+            latest_number = number
+            latest_state = state
         number += 1
-        name = _numbered(id, number)
-        found = backend.get_state(name)
-        if found is None:
-            missing += 1
-        else:
-            last, state, free, missing = name, found, _numbered(id, number + 1), 0
-    return last, state, free
+    latest_id = _format_numbered_id(id, max(1, latest_number))
+    return latest_id, latest_state, _format_numbered_id(id, latest_number + 1)
+
+
+def find_existing_submission(backend: Backend, id: str) -> tuple[str, State]:
+    """Find the most recent submission of a job that must have been submitted.
+
+    Args:
+        backend: The backend to query.
+        id: The ID of the job's first submission.
+
+    Returns:
+        The ID and the state of the latest submission.
+
+    Raises:
+        RunError: If there is no submission.
+    """
+    latest_id, state, _ = find_latest_submission(backend, id)
+    if state is None:
+        raise RunError(
+            f"{id}: There is no such submission. Use the same submit= settings as when you "
+            "submitted the job, and pass id= if the code or the command has changed since."
+        )
+    return latest_id, state
 
 
 def wait_for_job(
@@ -70,90 +104,156 @@ def wait_for_job(
     follow: bool,
     poll_s: float,
     log: Log,
-    deleted: State | None = None,
+    state_if_deleted: State | None = None,
 ) -> State:
-    """Wait for a submission's end; `follow` says what it prints. Raises RunError if it is lost,
-    unless to be `deleted` is how it is to end."""
-    phase, heard, shown = "", set[str](), ""
+    """Wait until a submission has ended, and report each change of its state.
+
+    Args:
+        backend: The backend that runs the job.
+        id: The ID of the submission.
+        follow: Whether to show the job's output as it appears.
+        poll_s: The time between two queries.
+        log: Receives the messages and the output.
+        state_if_deleted: The state to assume if the submission disappears, where that is expected.
+
+    Returns:
+        The final state.
+
+    Raises:
+        RunError: If the submission disappears unexpectedly, or the backend stays unreachable.
+    """
+    previous_phase = ""
+    seen_lines: set[str] = set()
+    shown_output = ""
     while True:
-        state = _asked(lambda: backend.get_state(id), id, log) or deleted
+        state = _query_patiently(lambda: backend.get_state(id), id, log) or state_if_deleted
         if state is None:
-            raise RunError(f"{id}: it is gone; somebody has deleted it")
+            raise RunError(
+                f"{id}: The submission has been deleted. Run the same command to submit it again."
+            )
         line = format_state(id, state)
-        if not state.is_over and (state.phase != phase or line not in heard):
+        if not state.is_over and (state.phase != previous_phase or line not in seen_lines):
             log(line)
-        phase = state.phase
-        heard.add(line)
+        previous_phase = state.phase
+        seen_lines.add(line)
         if follow:
-            text = _asked(lambda: backend.read_log(id), id, log)
-            text = text if state.is_over else text[: text.rfind("\n") + 1]
-            if more := _more(shown, text):
-                log(more.rstrip("\n"))
-                shown = text
+            output = _query_patiently(lambda: backend.read_log(id), id, log)
+            if not state.is_over:
+                output = output[: output.rfind("\n") + 1]  # The last line may be incomplete.
+            if new_output := _find_new_output(shown_output, output):
+                log(new_output.rstrip("\n"))
+                shown_output = output
         if state.is_over:
-            _tell_end(backend, id, state, say=log, log=not follow)
+            if state.phase == "failed" and not follow:
+                _show_end_of_output(backend, id, log)
+            log(line)
             return state
         time.sleep(poll_s)
 
 
 def stop_job(backend: Backend, id: str, *, poll_s: float, log: Log) -> State:
-    """End a submission and wait until it has. Raises RunError where there is none."""
-    last, state, _ = find_latest_submission(backend, id)
-    if state is None:
-        raise RunError(f"{id}: nobody has submitted it")
+    """Stop the latest submission of a job and wait until it has ended. A schedule is removed.
+
+    Args:
+        backend: The backend that runs the job.
+        id: The ID of the job's first submission.
+        poll_s: The time between two queries.
+        log: Receives the messages for the user.
+
+    Returns:
+        The final state.
+
+    Raises:
+        RunError: If there is no submission.
+    """
+    latest_id, state = find_existing_submission(backend, id)
     if state.is_over and not backend.recurring:
-        log(format_state(last, state))
+        log(format_state(latest_id, state))
         return state
-    backend.stop(last)
-    ended = State(phase="stopped", code=0 if backend.recurring else None)
+    backend.stop(latest_id)
     if backend.recurring:
-        log(f"{last}: removed")
-        return ended
-    return wait_for_job(backend, last, follow=False, poll_s=poll_s, log=log, deleted=ended)
+        log(f"{latest_id}: removed")
+        return State(phase="stopped", code=0)
+    stopped = State(phase="stopped")
+    return wait_for_job(
+        backend, latest_id, follow=False, poll_s=poll_s, log=log, state_if_deleted=stopped
+    )
 
 
 def format_state(id: str, state: State) -> str:
-    """A line of it."""
+    """Describe a submission in one line.
+
+    Args:
+        id: The ID of the submission.
+        state: Its state.
+
+    Returns:
+        Text such as `<id>: failed, exit status 1: <message>`.
+    """
     code = "" if state.code is None else f", exit status {state.code}"
     message = f": {state.message}" if state.message else ""
     return f"{id}: {state.phase}{code}{message}"
 
 
-def _tell_end(backend: Backend, id: str, state: State, *, say: Log, log: bool) -> None:
-    if log and state.phase == "failed":
-        with suppress(RunError):  # how it ended is known, with its last words or without
-            for line in backend.read_log(id).rstrip("\n").splitlines()[-SHOWN:]:
-                say(f"  {line}")
-    say(format_state(id, state))
+def _should_resubmit(state: State, *, again: bool) -> bool:
+    """Return whether a job whose latest submission is in this state gets a new submission."""
+    return state.phase in ("failed", "stopped") or (again and state.is_over)
 
 
-def _numbered(id: str, number: int) -> str:
+def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:
+    """Check and start a job. A failure is ignored if the submission exists afterwards."""
+    backend.check(job, log)
+    try:
+        backend.start(job, id)
+    except RunError:
+        # Another process may have submitted it at the same time, or only the response was lost.
+        if backend.recurring or backend.get_state(id) is None:
+            raise
+        log(f"{id}: already submitted")
+    else:
+        log(f"{id}: submitted")
+
+
+def _show_end_of_output(backend: Backend, id: str, log: Log) -> None:
+    """Show the last lines of a job's output, if they can be fetched."""
+    with suppress(RunError):
+        for line in backend.read_log(id).rstrip("\n").splitlines()[-FAILED_LOG_LINES:]:
+            log(f"  {line}")
+
+
+def _format_numbered_id(id: str, number: int) -> str:
+    """Return the ID of a job's submission with this number, counting from 1."""
     return id if number == 1 else f"{id}-{number}"
 
 
-def _asked(question: Callable[[], Answer], id: str, say: Log) -> Answer:
-    """An answer of a back end, which may be away for a while: the job goes on without it."""
-    began, silent = time.monotonic(), False
+def _query_patiently(query: Callable[[], Result], id: str, log: Log) -> Result:
+    """Repeat a query for up to `MAX_OUTAGE_S`, because a job survives an outage of its backend."""
+    started_at = time.monotonic()
+    has_logged_outage = False
     while True:
         try:
-            return call_with_retries(question)
+            return call_with_retries(query)
         except UsageError:
             raise
         except RunError as error:
-            if time.monotonic() - began > MAX_OUTAGE_S:
+            if time.monotonic() - started_at > MAX_OUTAGE_S:
                 raise RunError(
-                    f"{id}: no answer for {MAX_OUTAGE_S / 60:g} minutes ({error}); the job may go on all "
-                    "the same: run the same command again to wait for it"
+                    f"{id}: The cluster has not responded for {MAX_OUTAGE_S / 60:g} minutes "
+                    f"({error}). The job may still be running. Run the same command again to wait "
+                    "for it."
                 ) from None
-            if not silent:
-                say(f"{id}: no answer at the moment ({error}); the job may go on, asking again")
-                silent = True
+            if not has_logged_outage:
+                log(
+                    f"{id}: The cluster does not respond ({error}). The job may still be running. "
+                    "Trying again."
+                )
+                has_logged_outage = True
 
 
-def _more(shown: str, text: str) -> str:
-    """What a log says beyond what was shown, also where it is told anew with another beginning."""
-    if text.startswith(shown):
-        return text[len(shown) :]
-    end = "".join(shown.splitlines(keepends=True)[-FAMILIAR:])
-    at = text.rfind(end)
-    return text if at < 0 else text[at + len(end) :]
+def _find_new_output(shown_output: str, output: str) -> str:
+    """Return the part of a log that has not been shown, even if its beginning has changed."""
+    if output.startswith(shown_output):
+        return output[len(shown_output) :]
+    anchor = "".join(shown_output.splitlines(keepends=True)[-LOG_ANCHOR_LINES:])
+    position = output.rfind(anchor)
+    return output if position < 0 else output[position + len(anchor) :]

@@ -1,14 +1,14 @@
-"""Zip the working directory for a job; the same files give the same zip.
+"""Zip the working directory for a job on a Ray cluster. The same files always give the same zip.
 
-What git tracks, or would, without data: no tars, no runs. Outside of git it is every file that
-neither begins with a dot nor lies in a folder of results. `revision` says which code that is.
+The package holds the files that git tracks or would track. Outside a repository it holds every file
+whose name does not begin with a dot. Tar files and the directories of data and results are left
+out.
 """
 
 import glob
 import hashlib
 import io
 import os
-import subprocess
 import zipfile
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,18 +18,26 @@ from typing import Any
 
 from pipeline.data.shard_listing import expand_braces
 from pipeline.errors import UsageError
+from pipeline.submission.git_state import run_git
 
-LEFT_OUT = ("runs", "data", "outputs", "multirun", "wandb")
-"""Top folders that are sent only where they are asked for."""
-BIGGEST = 5
-LOOKED_FOR = 100
-"""Shards of a brace pattern whose presence tells of the others'."""
-_EPOCH = (1980, 1, 1, 0, 0, 0)
+EXCLUDED_DIRECTORIES = ("runs", "data", "outputs", "multirun", "wandb")
+"""The top-level directories that are sent only if `submit.include` names them."""
+MAX_LISTED_ENTRIES = 5
+MAX_CHECKED_SHARDS = 100
+"""The number of shards of a brace pattern that are looked for. They stand for the others."""
+ZIP_TIMESTAMP = (1980, 1, 1, 0, 0, 0)
+"""The modification time of every file in the zip, so that the zip depends only on the content."""
 
 
 @dataclass(frozen=True)
 class Package:
-    """Files by their path in the folder, and the zip of them."""
+    """A zipped working directory.
+
+    Attributes:
+        folder: The absolute path of the directory.
+        files: The size in bytes of each file, by its path in the directory.
+        content: The bytes of the zip file.
+    """
 
     folder: Path
     files: Mapping[str, int]
@@ -37,126 +45,136 @@ class Package:
 
     @property
     def name(self) -> str:
-        """A name that says what it holds."""
+        """The file name for Ray's package store, which contains a hash of the content."""
         return f"_ray_pkg_{hashlib.sha256(self.content).hexdigest()[:16]}.zip"
 
     def format_summary(self) -> str:
-        """A line of it."""
-        size = sum(self.files.values())
+        """Return a line with the number of files and their size before and after compression."""
+        n_bytes = sum(self.files.values())
         return (
-            f"package: {len(self.files)} files of {self.folder}, {size / 1e6:.1f} MB, "
-            f"{len(self.content) / 1e6:.1f} MB packed"
+            f"package: {len(self.files)} files of {self.folder}, {n_bytes / 1e6:.1f} MB, "
+            f"{len(self.content) / 1e6:.1f} MB compressed"
         )
 
 
 def build_package(folder: str, include: Sequence[str], max_mb: float) -> Package:
-    """The package of a folder, with what `include` names besides.
+    """Select the files of a directory and zip them.
 
-    Raises UsageError for one of more than `most_mb`, naming the biggest entries, and for what is to
-    be included and is not there.
+    Args:
+        folder: The working directory.
+        include: Files and directories in it to add, although they would be left out.
+        max_mb: The limit for the size before compression.
+
+    Returns:
+        The package.
+
+    Raises:
+        UsageError: If the directory or an included path does not exist, or the files are too large.
     """
     root = Path(folder).resolve()
     if not root.is_dir():
-        raise UsageError(f"submit.working_dir={folder}: no such folder; give one, or null")
-    files = {name: (root / name).stat().st_size for name in sorted(_chosen(root, include))}
-    size = sum(files.values())
-    if size > max_mb * 1e6:
         raise UsageError(
-            f"submit.working_dir={folder}: {size / 1e6:.1f} MB are more than submit.most_mb="
-            f"{max_mb:g}; the biggest: {_biggest(files)}; move them, have git ignore them, or "
-            "raise the limit"
+            f"submit.working_dir={folder}: There is no such directory. Use an existing directory, "
+            "or null if the cluster already has the code."
         )
-    return Package(root, files, _zip(root, files))
+    files = {name: (root / name).stat().st_size for name in sorted(_select_files(root, include))}
+    n_bytes = sum(files.values())
+    if n_bytes > max_mb * 1e6:
+        raise UsageError(
+            f"submit.working_dir={folder}: The files take {n_bytes / 1e6:.1f} MB, which is more "
+            f"than submit.most_mb={max_mb:g}. The largest entries are {_format_largest(files)}. "
+            "Move them, add them to .gitignore, or raise the limit."
+        )
+    return Package(root, files, _zip_files(root, files))
 
 
-def find_unpackaged_files(settings: Any, package: Package, name: str = "") -> Iterator[str]:
-    """Settings that name files of this folder which the package does not hold."""
+def find_unpackaged_files(settings: Any, package: Package, key: str = "") -> Iterator[str]:
+    """Find settings that refer to files in the working directory which the package leaves out.
+
+    Args:
+        settings: A job's settings, or a value nested in them.
+        package: The package.
+        key: The dotted key of `settings`, for the recursion.
+
+    Yields:
+        A phrase for each such setting, with its key, its value and the missing file.
+    """
     if isinstance(settings, Mapping):
-        for key, value in settings.items():
-            yield from find_unpackaged_files(value, package, f"{name}.{key}" if name else str(key))
+        for name, value in settings.items():
+            yield from find_unpackaged_files(value, package, f"{key}.{name}" if key else str(name))
     elif isinstance(settings, list | tuple):
         for value in settings:
-            yield from find_unpackaged_files(value, package, name)
-    elif isinstance(settings, str) and (file := _unsent(settings, package)):
-        yield f"{name}={settings} ({file} is not in the package)"
+            yield from find_unpackaged_files(value, package, key)
+    elif isinstance(settings, str) and (path := _find_unpackaged_path(settings, package)):
+        yield f"{key}={settings} ({path} is not in the package)"
 
 
-def _unsent(value: str, package: Package) -> str | None:
-    """A file of the folder that a setting names, and the package does not hold."""
+def _find_unpackaged_path(value: str, package: Package) -> str | None:
+    """Return an existing path that a relative path or pattern matches and the package lacks."""
     if "/" not in value or "://" in value or os.path.isabs(value):
         return None
-    for pattern in expand_braces(value)[:LOOKED_FOR]:
-        for found in sorted(glob.glob(pattern, root_dir=package.folder)):
-            path = os.path.normpath(found)
+    for pattern in expand_braces(value)[:MAX_CHECKED_SHARDS]:
+        for match in sorted(glob.glob(pattern, root_dir=package.folder)):
+            path = os.path.normpath(match)
             if not any(file == path or file.startswith(f"{path}/") for file in package.files):
                 return path
     return None
 
 
-def _chosen(root: Path, include: Sequence[str]) -> Iterator[str]:
-    listed = run_git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
-    names = _walked(root, root) if listed is None else os.fsdecode(listed).split("\0")
+def _select_files(root: Path, include: Sequence[str]) -> Iterator[str]:
+    """Yield the relative path of each file to package: the default files, then the included."""
+    listing = run_git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+    names = _walk_files(root, root) if listing is None else os.fsdecode(listing).split("\0")
     for name in names:
-        if name and (root / name).is_file() and not _left_out(name):
+        if name and (root / name).is_file() and not _is_excluded(name):
             yield name
     for name in include:
         path = root / name
         if not path.exists() or root not in path.resolve().parents:
-            raise UsageError(f"submit.include: {name} is no file or folder below {root}")
-        yield from [os.path.normpath(name)] if path.is_file() else _walked(root, path)
+            raise UsageError(
+                f"submit.include: {name} is not a file or directory inside {root}. Use a path "
+                "relative to that directory."
+            )
+        if path.is_file():
+            yield os.path.normpath(name)
+        else:
+            yield from _walk_files(root, path)
 
 
-def _walked(root: Path, top: Path) -> Iterator[str]:
-    for folder, folders, names in os.walk(top):
-        folders[:] = [f for f in folders if not f.startswith(".") and f != "__pycache__"]
+def _walk_files(root: Path, top: Path) -> Iterator[str]:
+    """Yield the files below `top` relative to `root`, without hidden files and bytecode caches."""
+    for directory, subdirectories, names in os.walk(top):
+        subdirectories[:] = [
+            name for name in subdirectories if not name.startswith(".") and name != "__pycache__"
+        ]
         for name in names:
             if not name.startswith("."):
-                yield os.path.relpath(os.path.join(folder, name), root)
+                yield os.path.relpath(os.path.join(directory, name), root)
 
 
-def _left_out(name: str) -> bool:
-    top, below, _ = name.partition("/")
-    return (bool(below) and top in LEFT_OUT) or name.endswith((".tar", ".tar.gz"))
+def _is_excluded(path: str) -> bool:
+    """Return whether a relative path is a tar file or lies in one of `EXCLUDED_DIRECTORIES`."""
+    top, separator, _ = path.partition("/")
+    return (bool(separator) and top in EXCLUDED_DIRECTORIES) or path.endswith((".tar", ".tar.gz"))
 
 
-def _zip(root: Path, files: Mapping[str, int]) -> bytes:
+def _zip_files(root: Path, files: Mapping[str, int]) -> bytes:
+    """Return a zip of the files that keeps only their paths, contents and executable bits."""
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
         for name in files:
-            info = zipfile.ZipInfo(name, _EPOCH)
-            executable = os.access(root / name, os.X_OK)
-            info.external_attr = (0o100755 if executable else 0o100644) << 16
+            info = zipfile.ZipInfo(name, ZIP_TIMESTAMP)
+            is_executable = os.access(root / name, os.X_OK)
+            info.external_attr = (0o100755 if is_executable else 0o100644) << 16
             info.compress_type = zipfile.ZIP_DEFLATED
             archive.writestr(info, (root / name).read_bytes())
     return buffer.getvalue()
 
 
-def _biggest(files: Mapping[str, int]) -> str:
-    """Entries of the folder itself, and large files by themselves."""
+def _format_largest(files: Mapping[str, int]) -> str:
+    """List the largest top-level files and directories with their sizes."""
     sizes: Counter[str] = Counter()
     for name, size in files.items():
         sizes[name.split("/")[0]] += size
-    return ", ".join(f"{name} {size / 1e6:.1f} MB" for name, size in sizes.most_common(BIGGEST))
-
-
-def describe_revision(folder: Path) -> dict[str, str]:
-    """The commit that is checked out in a folder, whether files differ from it, and a hash of how;
-    nothing where there is no git to ask."""
-    commit = run_git(folder, "rev-parse", "HEAD")
-    if commit is None:
-        return {}
-    state = run_git(folder, "status", "--porcelain") or b""
-    found = {"revision": commit.decode().strip(), "dirty": "true" if state else "false"}
-    if state:
-        changes = state + (run_git(folder, "diff", "HEAD") or b"")
-        found["changes"] = hashlib.sha256(changes).hexdigest()[:12]
-    return found
-
-
-def run_git(folder: Path, *arguments: str) -> bytes | None:
-    """What git prints; None where it is missing or refuses, as outside of a repository."""
-    try:
-        done = subprocess.run(["git", "-C", str(folder), *arguments], capture_output=True)
-    except OSError:
-        return None
-    return done.stdout if done.returncode == 0 else None
+    largest = sizes.most_common(MAX_LISTED_ENTRIES)
+    return ", ".join(f"{name} {size / 1e6:.1f} MB" for name, size in largest)

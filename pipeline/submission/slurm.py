@@ -1,8 +1,9 @@
-"""A Slurm job on one node that requeues itself until the work is done.
+"""The backend for a single-node Slurm job that requeues itself until its work is done.
 
-sbatch sends SIGTERM `notice_s` before the end; the job finishes what is under way (cluster.grace_s)
-and the script puts it back into the queue, where the same command does the rest. Slurm itself may
-queue a job anew too: while its queue has one that is not over, no exit status of before counts.
+Slurm sends SIGTERM `notice_s` before the time limit. The job then finishes its images in flight
+within `cluster.grace_s`, and the script requeues it, so that the same command computes the rest.
+Slurm may also requeue a job by itself. A stored failure therefore does not count while the job is
+still pending or running in the queue.
 """
 
 import os
@@ -17,14 +18,16 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from pipeline.errors import RunError, UsageError
-from pipeline.submission import Job, Log, State, get_cluster_settings, render_template, run_command
-from pipeline.submission.local import SubmissionFolder
-from pipeline.system.error_messages import format_one_line
+from pipeline.submission.backend import Job, Log, State
+from pipeline.submission.job_folder import SubmissionFolder
+from pipeline.submission.programs import run_command
+from pipeline.submission.templates import render_template
+from pipeline.system.error_messages import end_sentence, format_one_line
 
-PENDING_STATES = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD RESV_DEL_HOLD
-SPECIAL_EXIT EXPEDITING SUSPENDED""".split()
+PENDING_STATES = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD
+RESV_DEL_HOLD SPECIAL_EXIT EXPEDITING SUSPENDED""".split()
 RUNNING_STATES = "RUNNING COMPLETING RESIZING SIGNALING STAGE_OUT STOPPED REVOKED".split()
-"""REVOKED: another cluster of a federation runs it."""
+"""REVOKED means that another cluster of a federation runs the job."""
 FINAL_STATE_PHASES = {
     "COMPLETED": "succeeded",
     "CANCELLED": "stopped",
@@ -38,17 +41,26 @@ FINAL_STATE_PHASES = {
     "RECONFIG_FAIL": "failed",
     "TIMEOUT": "failed",
 }
-AWAY = re.compile(r"Unable to contact slurm|timed out|Zero Bytes|temporarily|try again", re.I)
-"""Of a controller that is busy, or is being replaced."""
-NUMBER = re.compile(r"^(?:Submitted batch job )?(\d+)(?:;| on cluster )?(\S+)?\s*$", re.M)
-"""What sbatch says, with and without --parsable: a job's number and, of several, the cluster."""
+PHASE_PRIORITY = ("running", "pending", "failed", "stopped", "succeeded")
+"""A job array is in the first of these phases that any of its jobs is in."""
+TRANSIENT_ERROR_PATTERN = re.compile(
+    r"Unable to contact slurm|timed out|Zero Bytes|temporarily|try again", re.IGNORECASE
+)
+"""Matches the errors of a controller that is busy or is being replaced."""
+SBATCH_OUTPUT_PATTERN = re.compile(
+    r"^(?:Submitted batch job )?(\d+)(?:;| on cluster )?(\S+)?\s*$", re.MULTILINE
+)
+"""Captures the job number and the optional cluster name, with or without `--parsable`."""
 REGISTRATION_DELAY_S = 60.0
-"""A job that was sent no longer ago may be one that not all of Slurm knows."""
+"""For this long after its submission, a job may still be unknown to some parts of Slurm."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Slurm:
-    """Submits with sbatch from a machine that shares `folder` and this one with the nodes."""
+    """Submits a job with sbatch. The nodes must share `folder` and the working directory.
+
+    `conf/submit/slurm.yaml` explains the fields.
+    """
 
     folder: str
     partition: str | None
@@ -63,17 +75,17 @@ class Slurm:
     recurring: ClassVar[bool] = False
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """None: a node is a machine with an embedded Ray."""
+        """Return no overrides, because the job runs on one node with an embedded Ray."""
         return []
 
     def preview(self, job: Job, id: str) -> str:
-        """The script for sbatch."""
+        """Return the script for sbatch."""
         folder = SubmissionFolder(self.folder, id).path
-        given = {
+        values = {
             "job-name": id,
             "nodes": 1,
             "ntasks": 1,
-            "mem": 0,  # all that the node has
+            "mem": 0,  # This requests all memory of the node.
             "gres": f"gpu:{self.gpus}" if self.gpus else None,
             "time": self.time,
             "signal": f"B:TERM@{self.notice_s}",
@@ -82,11 +94,11 @@ class Slurm:
             "partition": self.partition,
             "account": self.account,
         }
-        named = [f"--{name}={value}" for name, value in given.items() if value is not None]
+        directives = [f"--{name}={value}" for name, value in values.items() if value is not None]
         return render_template(
             "job.sh.j2",
             id=id,
-            directives=["--exclusive", "--requeue", *named, *self.options],
+            directives=["--exclusive", "--requeue", *directives, *self.options],
             setup=self.setup,
             requeue=True,
             cwd=Path.cwd(),
@@ -94,141 +106,183 @@ class Slurm:
             folder=folder,
         )
 
-    def check(self, job: Job, say: Log) -> None:
-        """Whether the job drains in time, and what Slurm itself says of the script."""
-        grace = (get_cluster_settings(job.settings) or {}).get("grace_s", 0)
-        if grace >= self.notice_s:
+    def check(self, job: Job, log: Log) -> None:
+        """Verify that the job can stop within the notice period, and let Slurm test the script.
+
+        Raises:
+            UsageError: If `cluster.grace_s` is not shorter than `notice_s`.
+        """
+        if job.grace_s >= self.notice_s:
             raise UsageError(
-                f"cluster.grace_s={grace:g}: the job must finish what is under way within "
-                f"submit.notice_s={self.notice_s}; give less, or a longer notice"
+                f"cluster.grace_s={job.grace_s:g}: The job must finish its images in flight within "
+                f"submit.notice_s={self.notice_s}. Lower cluster.grace_s or raise submit.notice_s."
             )
-        said = _slurm("sbatch", "--test-only", stdin=self.preview(job, job.id))
-        if said:
-            say(said)
+        if output := _slurm("sbatch", "--test-only", stdin=self.preview(job, job.id)):
+            log(output)
 
     def start(self, job: Job, id: str) -> None:
-        """By sbatch."""
+        """Submit the script with sbatch, and record the job number.
+
+        Raises:
+            RunError: If sbatch fails or prints no job number.
+        """
         folder = SubmissionFolder(self.folder, id)
         folder.create({"job.sh": self.preview(job, id)})
         try:
-            said = _slurm("sbatch", "--parsable", str(folder.path / "job.sh"))
+            output = _slurm("sbatch", "--parsable", str(folder.path / "job.sh"))
         except RunError:
-            if self._number(folder) is None:  # else it was queued, and the answer was lost
-                shutil.rmtree(folder.path)
-                raise
-            return
-        if (found := NUMBER.search(said)) is None:
-            raise RunError(f"sbatch names no job: {format_one_line(said)}")
-        folder.write("number", ";".join(filter(None, found.groups())))
+            if _find_job_number(folder) is not None:  # The job is queued. Only the reply was lost.
+                return
+            shutil.rmtree(folder.path)
+            raise
+        match = SBATCH_OUTPUT_PATTERN.search(output)
+        if match is None:
+            raise RunError(
+                f"The output of sbatch has no job number ({format_one_line(output)}). Use squeue "
+                "to check whether the job was submitted."
+            )
+        folder.write("number", ";".join(filter(None, match.groups())))
 
     def get_state(self, id: str) -> State | None:
-        """By its place in the queue, then by its exit status, then by Slurm's accounting."""
+        """Return the state from the queue, the job's exit status or Slurm's accounting records."""
         folder = SubmissionFolder(self.folder, id)
         if folder.read("job.sh") is None:
             return None
-        age = time.time() - (folder.path / "job.sh").stat().st_mtime
-        if (number := self._number(folder)) is None:
-            if age < REGISTRATION_DELAY_S:
-                return State(phase="pending", message="it is being submitted")
-            return State(phase="failed", message="it never got to Slurm")
-        queued = _queued(number)  # asked for first: it may end meanwhile
-        ended = folder.read_final_state()
-        if ended and (ended.phase == "succeeded" or queued is None or queued.is_over):
-            return ended
-        if queued is None and age < REGISTRATION_DELAY_S:
-            return State(phase="pending", message=f"Slurm does not know job {number} yet")
-        return queued or _accounted(number)
+        is_recent = time.time() - (folder.path / "job.sh").stat().st_mtime < REGISTRATION_DELAY_S
+        number = _find_job_number(folder)
+        if number is None:
+            if is_recent:
+                return State(phase="pending", message="The job is being submitted.")
+            return State(phase="failed", message="The job never reached Slurm. Submit it again.")
+        # The queue is read first. In the other order, the job could end between the two checks.
+        queue_state = _read_queue_state(number)
+        final_state = folder.read_final_state()
+        is_active = queue_state is not None and not queue_state.is_over
+        if final_state and (final_state.phase == "succeeded" or not is_active):
+            return final_state
+        if queue_state is None and is_recent:
+            return State(phase="pending", message=f"Slurm does not list job {number} yet.")
+        return queue_state or _read_accounting_state(number)
 
     def read_log(self, id: str) -> str:
-        """What it printed, all of its times."""
+        """Return the job's log file, which covers all of its requeued attempts."""
         return SubmissionFolder(self.folder, id).read("log") or ""
 
     def stop(self, id: str) -> None:
-        """SIGTERM to the script alone, which has the job finish what is under way; one that does
-        not run is cancelled."""
+        """Cancel a waiting job, or send SIGTERM to a running job's script so that it ends in order.
+
+        Raises:
+            RunError: If Slurm has no such job.
+        """
         folder = SubmissionFolder(self.folder, id)
-        if (number := self._number(folder)) is None:
-            raise RunError(f"{id}: Slurm has no such job")
-        folder.write("stop", "")  # so that it is not queued anew
-        queued = _queued(number)
-        runs = queued is not None and queued.phase == "running"
-        job, where = _of(number)
-        _slurm("scancel", *where, *(["--batch", "--signal=TERM"] if runs else []), job)
-
-    def _number(self, folder: SubmissionFolder) -> str | None:
-        """A job's number; by its name where whoever sent it has not heard the answer."""
-        if (known := folder.read("number")) is not None:
-            return known.strip()
-        mine = f"--user={os.getuid()}"
-        found = _slurm("squeue", "--noheader", f"--name={folder.id}", mine, "--format=%A")
-        if numbers := re.findall(r"^\s*(\d+)", found, re.M):
-            folder.write("number", numbers[-1])
-        return numbers[-1] if numbers else None
+        number = _find_job_number(folder)
+        if number is None:
+            raise RunError(f"{id}: Slurm has no such job. Use squeue to list your jobs.")
+        folder.write("stop", "")  # This file keeps the script from requeueing the job.
+        queue_state = _read_queue_state(number)
+        is_running = queue_state is not None and queue_state.phase == "running"
+        signal_options = ["--batch", "--signal=TERM"] if is_running else []
+        job_id, cluster_options = _split_job_number(number)
+        _slurm("scancel", *cluster_options, *signal_options, job_id)
 
 
-def parse_slurm_state(said: str) -> State | None:
-    """What a state of squeue or sacct means, with what follows it: a reason, or who cancelled it;
-    of an array's jobs, that which is least over. None where there is none."""
-    found = []
-    for line in said.splitlines():
-        word, _, more = line.strip().partition(" ")
-        word, more = word.rstrip("+").upper(), more.strip()
-        if not word or word == "CLUSTER:":
-            continue
-        phase = "pending" if word in PENDING_STATES else FINAL_STATE_PHASES.get(word, "running")
-        message = "" if more in ("", "None") else more
-        if phase == "failed" or word not in ("PENDING", "RUNNING", "COMPLETED"):
-            message = f"Slurm says {word} {message}".strip()
-        if phase in ("failed", "stopped"):
-            message += "; what was under way is lost, the same command does the rest"
-        code = 0 if phase == "succeeded" else None
-        found.append(State(phase=phase, code=code, message=message))
-    order = ("running", "pending", "failed", "stopped", "succeeded")
-    return min(found, key=lambda one: order.index(one.phase), default=None)
+def parse_slurm_state(output: str) -> State | None:
+    """Derive the state of a submission from the output of squeue or sacct.
+
+    Args:
+        output: One line per job, with Slurm's state and an optional reason. A job array has
+            several.
+
+    Returns:
+        The state of the least finished job, or None if the output lists no job.
+    """
+    states = []
+    for line in output.splitlines():
+        name, _, reason = line.strip().partition(" ")
+        name = name.rstrip("+").upper()
+        if name and name != "CLUSTER:":
+            states.append(_translate_state(name, reason.strip()))
+    return min(states, key=lambda state: PHASE_PRIORITY.index(state.phase), default=None)
 
 
-def _queued(number: str) -> State | None:
-    """A job as the queue has it; None where it is not there any more."""
-    job, where = _of(number)
+def _translate_state(name: str, reason: str) -> State:
+    """Return the state for one of Slurm's state names. An unknown name counts as running."""
+    phase = "pending" if name in PENDING_STATES else FINAL_STATE_PHASES.get(name, "running")
+    message = "" if reason == "None" else reason
+    if name not in ("PENDING", "RUNNING", "COMPLETED"):
+        message = end_sentence(f"Slurm reports {name} {message}".strip())
+    if phase in ("failed", "stopped"):
+        message += " The images in flight are lost. Run the same command again to compute the rest."
+    return State(phase=phase, code=0 if phase == "succeeded" else None, message=message)
+
+
+def _find_job_number(folder: SubmissionFolder) -> str | None:
+    """Return a submission's recorded job number. If sbatch's reply was lost, search by name."""
+    recorded = folder.read("number")
+    if recorded is not None:
+        return recorded.strip()
+    filters = [f"--name={folder.id}", f"--user={os.getuid()}"]
+    output = _slurm("squeue", "--noheader", *filters, "--format=%A")
+    numbers = re.findall(r"^\s*(\d+)", output, re.MULTILINE)
+    if not numbers:
+        return None
+    folder.write("number", numbers[-1])
+    return numbers[-1]
+
+
+def _read_queue_state(number: str) -> State | None:
+    """Return a job's state according to squeue, or None if the job has left the queue."""
+    job_id, cluster_options = _split_job_number(number)
+    options = ["--noheader", f"--jobs={job_id}", "--states=all", "--format=%T %r"]
     try:
-        asked = ["--noheader", f"--jobs={job}", "--states=all", "--format=%T %r"]
-        return parse_slurm_state(_slurm("squeue", *where, *asked))
+        return parse_slurm_state(_slurm("squeue", *cluster_options, *options))
     except RunError as error:
         if "Invalid job id" in str(error):
             return None
         raise
 
 
-def _accounted(number: str) -> State:
-    """How a job ended that the queue has forgotten, where Slurm keeps accounts."""
-    job, where = _of(number)
-    lost = State(
-        phase="failed",
-        message=f"Slurm's job {number} is gone without an exit status: cancelled, or its node died",
-    )
+def _read_accounting_state(number: str) -> State:
+    """Return how a job that has left the queue ended. Without a record, it counts as failed."""
+    job_id, cluster_options = _split_job_number(number)
+    options = ["--noheader", "--parsable2", "--allocations", f"--jobs={job_id}", "--format=State"]
     try:
-        asked = ["--noheader", "--parsable2", "--allocations", f"--jobs={job}", "--format=State"]
-        found = parse_slurm_state(_slurm("sacct", *where, *asked))
-    except (RunError, UsageError):
-        return lost
-    return found if found is not None and found.is_over else lost
+        state = parse_slurm_state(_slurm("sacct", *cluster_options, *options))
+    except (RunError, UsageError):  # Not every cluster has accounting.
+        state = None
+    if state is not None and state.is_over:
+        return state
+    return State(
+        phase="failed",
+        message=f"Slurm job {number} is gone without an exit status. It was cancelled, or its node "
+        "died. Run the same command again to compute the rest.",
+    )
 
 
-def _of(number: str) -> tuple[str, list[str]]:
-    """A job's number, and the option that names its cluster where there are several."""
-    job, _, cluster = number.partition(";")
-    return job, [f"--clusters={cluster}"] if cluster else []
+def _split_job_number(number: str) -> tuple[str, list[str]]:
+    """Split `<job ID>[;<cluster>]` into the job ID and the options that select the cluster."""
+    job_id, _, cluster = number.partition(";")
+    return job_id, [f"--clusters={cluster}"] if cluster else []
 
 
 def _slurm(*command: str, stdin: str | None = None) -> str:
-    """What one of Slurm's commands says; of questions alone, asked again where nobody answers."""
-    question = command[0] in ("squeue", "sacct")
+    """Run a Slurm command and return its output. Only queries are retried.
+
+    Raises:
+        UsageError: If the command is not installed.
+        RunError: If the command fails.
+    """
+    program = command[0]
+    is_query = program in ("squeue", "sacct")
+    retry_pattern = TRANSIENT_ERROR_PATTERN if is_query else None
     try:
-        done = run_command(command, stdin=stdin, retry_pattern=AWAY if question else None)
+        process = run_command(command, stdin=stdin, retry_pattern=retry_pattern)
     except FileNotFoundError:
         raise UsageError(
-            f"submit=slurm: there is no {command[0]} here; submit from a login node of the cluster"
+            f"submit=slurm: {program} is not installed on this machine. Submit the job from a "
+            "login node of the cluster."
         ) from None
     except RunError as error:
-        raise RunError(f"{command[0]} refuses: {error}") from None
-    return (done.stdout + ("" if question else done.stderr)).strip()
+        raise RunError(f"{program} failed: {end_sentence(str(error))}") from None
+    output = process.stdout if is_query else process.stdout + process.stderr
+    return output.strip()

@@ -1,4 +1,4 @@
-"""KubeRay and Kueue as their sources have them: who suspends whom, and in which states a job is."""
+"""The KubeRay backend against a fake cluster that follows the source of KubeRay and Kueue."""
 
 import json
 import shlex
@@ -12,12 +12,11 @@ import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from pipeline import submission
 from pipeline.errors import RunError, UsageError
-from pipeline.submission import State, lifecycle
-from pipeline.submission.kuberay import QUEUE, build_entrypoint, parse_rayjob_state
+from pipeline.submission import State, lifecycle, programs
+from pipeline.submission.kuberay import QUEUE_LABEL, build_entrypoint, parse_rayjob_state
 from pipeline.system import retry
-from tests.submission.test_submit import JOB, backend
+from tests.support.submissions import JOB, backend
 
 REAL = subprocess.run
 
@@ -30,7 +29,7 @@ class Cluster:
         self.created: list[str] = []
         self.room, self.refusals = 0, []
         monkeypatch.setattr(subprocess, "run", self.run)
-        monkeypatch.setattr(submission, "RETRY_DELAYS_S", (0.0, 0.0))
+        monkeypatch.setattr(programs, "RETRY_DELAYS_S", (0.0, 0.0))
         monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
 
     def run(self, command, **more):
@@ -48,7 +47,7 @@ class Cluster:
 
     def create(self, command, given, manifest):
         job = yaml.safe_load(manifest)
-        if QUEUE in job["metadata"]["labels"]:
+        if QUEUE_LABEL in job["metadata"]["labels"]:
             job["spec"]["suspend"] = True
         self.jobs[job["metadata"]["name"]] = job
         self.created.append(job["metadata"]["name"])
@@ -72,7 +71,7 @@ class Cluster:
             stage = status.get("jobDeploymentStatus", "")
             if "deletionTimestamp" in job["metadata"]:
                 del self.jobs[name]
-            elif QUEUE in job["metadata"]["labels"]:
+            elif QUEUE_LABEL in job["metadata"]["labels"]:
                 spec["suspend"] = self.room < 1
             suspend = spec.get("suspend")
             status["jobDeploymentStatus"] = {
@@ -93,8 +92,8 @@ def cluster(monkeypatch):
 
 def until(place, id: str, phase: str) -> State:
     """What is said of a job once it is in a phase; meanwhile it is never over."""
-    while (found := place.look(id)).phase != phase:
-        assert not found.over
+    while (found := place.get_state(id)).phase != phase:
+        assert not found.is_over
     return found
 
 
@@ -102,7 +101,7 @@ def test_a_job_that_waits_for_quota_is_pending_and_sent_once(cluster):
     place, said = backend("kuberay", "submit.queue=research"), []
     id = lifecycle.submit_job(place, JOB, JOB.id, again=False, log=said.append)
     for _ in range(6):
-        assert place.look(id).phase == "pending"
+        assert place.get_state(id).phase == "pending"
     assert lifecycle.submit_job(place, JOB, JOB.id, again=False, log=said.append) == id
     assert "waits for Kueue to admit it (queue research)" in said[-1]
     cluster.room = 1
@@ -122,7 +121,7 @@ def test_stopped_is_gone_however_much_room_there_is(cluster):
         until(place, id, "running" if room else "pending")
         assert lifecycle.stop_job(place, id, poll_s=0, log=said.append).phase == "stopped"
         cluster.room = 1
-        assert place.look(id) is None and not cluster.jobs
+        assert place.get_state(id) is None and not cluster.jobs
     assert said[-1] == f"{JOB.id}: stopped"
     assert cluster.created == [JOB.id] * 2
 
@@ -160,26 +159,32 @@ def test_what_is_said_of_an_end_and_of_a_word_nobody_knows():
     lost = of("Failed", "SUCCEEDED", reason="SubmissionFailed", message="BackoffLimitExceeded")
     assert lost == State(phase="succeeded", code=0)  # its log was lost, not its work
     assert of("Hibernating", "RUNNING") == State(
-        phase="running", message="KubeRay says Hibernating, Ray RUNNING"
+        phase="running", message="KubeRay reports Hibernating, and Ray reports RUNNING."
     )
     assert of("Running", "PAUSED") == State(
-        phase="running", message="KubeRay says Running, Ray PAUSED"
+        phase="running", message="KubeRay reports Running, and Ray reports PAUSED."
     )
 
 
 @pytest.mark.parametrize(
     ("said", "hint"),
     [
-        ("error: You must be logged in to the server (Unauthorized)", "log in to the cluster"),
-        ("The connection to the server localhost:8080 was refused - did you", "log in to the"),
-        ("error: getting credentials: exec: gke-gcloud-auth-plugin not found", "log in to the"),
+        ("error: You must be logged in to the server (Unauthorized)", "Log in to the cluster"),
+        ("The connection to the server localhost:8080 was refused - did you", "Log in to the"),
+        ("error: getting credentials: exec: gke-gcloud-auth-plugin not found", "Log in to the"),
         (
             'Error from server (Forbidden): rayjobs.ray.io "x" is forbidden: User "ann" cannot get '
             'resource "rayjobs" in API group "ray.io" in the namespace "default"',
-            "submit.namespace=default: give one where you may do that",
+            "permission in submit.namespace=default. Choose another namespace",
         ),
-        ('error: the server doesn\'t have a resource type "rayjob"', "is KubeRay installed"),
-        ('Error from server (NotFound): namespaces "default" not found', "give one that is there"),
+        (
+            'error: the server doesn\'t have a resource type "rayjob"',
+            "KubeRay operator is installed",
+        ),
+        (
+            'Error from server (NotFound): namespaces "default" not found',
+            "submit.namespace=default with a namespace that exists",
+        ),
     ],
 )
 def test_what_kubectl_refuses_comes_with_the_way_on(cluster, said, hint):
@@ -193,7 +198,7 @@ def test_a_server_that_is_away_for_a_moment_has_ended_no_job(cluster, monkeypatc
     place, said = backend("kuberay"), []
     id = lifecycle.submit_job(place, JOB, "x", again=False, log=said.append)
     cluster.refusals = ["Unable to connect to the server: net/http: TLS handshake timeout"]
-    assert place.look(id).phase == "pending"
+    assert place.get_state(id).phase == "pending"
     answers = [RunError("not now")] * 12 + [State(phase="succeeded", code=0)]
 
     def look(id):
@@ -201,15 +206,15 @@ def test_a_server_that_is_away_for_a_moment_has_ended_no_job(cluster, monkeypatc
             raise answer
         return answer
 
-    away = SimpleNamespace(look=look)
+    away = SimpleNamespace(get_state=look)
     assert lifecycle.wait_for_job(away, "x", follow=False, poll_s=0, log=said.append).code == 0
     assert said[-2:] == [
-        "x: no answer at the moment (not now); the job may go on, asking again",
+        "x: The cluster does not respond (not now). The job may still be running. Trying again.",
         "x: succeeded, exit status 0",
     ]
     monkeypatch.setattr(lifecycle, "MAX_OUTAGE_S", -1.0)
     answers = [RunError("not now")] * 12
-    with pytest.raises(RunError, match="run the same command again to wait for it"):
+    with pytest.raises(RunError, match="Run the same command again to wait for it"):
         lifecycle.wait_for_job(away, "x", follow=False, poll_s=0, log=said.append)
 
 
@@ -224,7 +229,7 @@ def test_an_order_whose_answer_is_lost_is_not_given_twice(cluster):
 
     cluster.create = lost
     assert lifecycle.submit_job(place, JOB, "x", again=False, log=said.append) == "x"
-    assert said == ["x: it is there already"] and cluster.created == ["x"]
+    assert said == ["x: already submitted"] and cluster.created == ["x"]
 
 
 def test_pods_are_told_to_end_only_when_the_job_has(tmp_path):
@@ -274,5 +279,5 @@ def test_a_command_passes_three_shells_unchanged(words):
 def test_a_plain_command_stays_readable():
     plain = [sys.executable, "-m", "jobs.evaluate", "out=s3://bucket/run"]
     assert build_entrypoint(plain) == shlex.join(plain)
-    with pytest.raises(UsageError, match="a tab cannot be sent"):
+    with pytest.raises(UsageError, match="contains a tab cannot be sent"):
         build_entrypoint(["a\tb"])

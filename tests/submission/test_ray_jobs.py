@@ -1,4 +1,4 @@
-"""docs/clusters.md as it is printed there: a head with a token here, and jobs sent to it."""
+"""Run the commands of docs/clusters.md: start a head with a token, and submit jobs to it."""
 
 import os
 import re
@@ -21,8 +21,8 @@ from pipeline.config import CONF_DIR
 from pipeline.errors import UsageError
 from pipeline.submission import Job, State, lifecycle
 from pipeline.system.credentials import read_ray_token
-from tests.submission.test_submit import Slow
 from tests.support.processes import ROOT
+from tests.support.submissions import Slow
 
 pytestmark = pytest.mark.slow
 
@@ -150,10 +150,10 @@ def there(head, monkeypatch):
 
 BY_CLIENT = """
 import sys, time
-from pipeline.run import cluster
-cluster.LOOK_S, cluster.SILENT_S = 0.2, 15.0
-with cluster.session({"address": sys.argv[1]}):
-    health = cluster.Health()
+from pipeline.run import cluster, health as monitoring
+monitoring.HEALTH_CHECK_INTERVAL_S, monitoring.CLUSTER_TIMEOUT_S = 0.2, 15.0
+with cluster.connect_to_ray({"address": sys.argv[1]}):
+    health = monitoring.HealthMonitor()
     until = time.monotonic() + 30
     while time.monotonic() < until:
         assert health.check() == frozenset()
@@ -173,7 +173,7 @@ class Ends(Job):
 
 def test_the_page_leads_to_results(head):
     assert re.search(r"package: \d+ files of .*, \d+\.\d MB", head.said)
-    assert "has no GPU: workers will compute on CPUs" in head.said
+    assert "has no GPU, so the workers will use CPUs" in head.said
     assert re.search(r"evaluate-\w{12}: succeeded, exit status 0", head.said)
     assert "next: pixel-quorum aggregate" in head.said  # the job's own words, followed
     rows = pq.read_table(head.data / "runs" / "demo" / "results").to_pylist()
@@ -185,7 +185,7 @@ def test_the_same_again_is_found(head):
     (command,) = (c for c in printed("docs/clusters.md", "## A Ray cluster") if "jobs.submit" in c)
     done = head.run(command)
     assert done and done.returncode == 0
-    assert "the same settings and code are succeeded already" in done.stdout
+    assert "the same settings and code has already succeeded" in done.stdout
 
 
 def test_the_drivers_own_exit_status_arrives(head, there):
@@ -206,11 +206,11 @@ def test_stop_stops(there):
     ray, said = there(), []
     slow = Slow(name="evaluate", overrides=[], settings={}, metadata={})
     id = lifecycle.submit_job(ray, slow, "slow", again=False, log=said.append)
-    while "ready" not in ray.log(id):
+    while "ready" not in ray.read_log(id):
         time.sleep(0.3)
-    assert ray.look(id) == State(phase="running")
+    assert ray.get_state(id) == State(phase="running")
     assert lifecycle.stop_job(ray, id, poll_s=0.3, log=said.append).phase == "stopped"
-    assert "drained" in ray.log(id)
+    assert "drained" in ray.read_log(id)
 
 
 def test_without_the_token_nothing_is_told(head, there, monkeypatch, tmp_path):
@@ -218,16 +218,16 @@ def test_without_the_token_nothing_is_told(head, there, monkeypatch, tmp_path):
     monkeypatch.delenv("RAY_AUTH_TOKEN", raising=False)
     assert read_ray_token() is None
     with pytest.raises(UsageError, match="Unauthorized: Missing authentication token"):
-        there().look("ends")
+        there().get_state("ends")
     monkeypatch.setenv("RAY_AUTH_TOKEN", "0" * 64)
     with pytest.raises(UsageError, match="Forbidden: Invalid authentication token"):
-        there().look("ends")
+        there().get_state("ends")
 
 
 def test_what_the_cluster_lacks_is_said(there):
     said: list[str] = []
     job = Job(name="evaluate", overrides=[], settings={}, metadata={})
-    with pytest.raises(UsageError, match="has 0 GPUs of the 8"):
+    with pytest.raises(UsageError, match=r"has 0 GPUs, but submit\.gpus=8"):
         there(gpus=8).check(job, said.append)
     there(gpus=8, growing=True).check(job, said.append)
     assert said[-1].startswith("note: ") and "has 0 GPUs" in said[-1]

@@ -1,6 +1,7 @@
-"""Slurm itself, brought up on this machine: munged, slurmctld and slurmd in a folder of the test.
+"""The Slurm backend against a real Slurm that the tests start in a temporary directory.
 
-Needs Debian's slurmctld, slurmd, slurm-client and munge, and root, as whom slurmd starts jobs.
+This needs Debian's slurmctld, slurmd, slurm-client and munge. It also needs root, because slurmd
+starts jobs as root.
 """
 
 import os
@@ -16,8 +17,8 @@ import pytest
 
 from pipeline.errors import RunError, UsageError
 from pipeline.submission import Job, State, lifecycle
-from tests.submission.test_submit import backend
 from tests.support.processes import ROOT
+from tests.support.submissions import backend
 
 PROGRAMS = ("munged", "slurmctld", "slurmd", "sbatch")
 pytestmark = [
@@ -154,36 +155,36 @@ def test_time_is_up_so_the_job_drains_and_is_queued_anew(submitted, tmp_path):
     code = DRAINS.format(mark=str(tmp_path / "mark"))
     place, id = submitted(code, "submit.time=00:01:00", "submit.notice_s=50")
     assert ended(place, id) == State(phase="succeeded", code=0)
-    words = [line for line in place.log(id).splitlines() if not line.startswith("slurmstepd")]
+    words = [line for line in place.read_log(id).splitlines() if not line.startswith("slurmstepd")]
     assert words == ["begun", "drained", "the rest is done"]
 
 
 def test_what_is_cancelled_is_not_queued_anew(submitted, tmp_path):
     place, id = submitted(DRAINS.format(mark=str(tmp_path / "mark")))
-    while "begun" not in place.log(id):
+    while "begun" not in place.read_log(id):
         time.sleep(0.2)
-    assert place.look(id).phase == "running"
+    assert place.get_state(id).phase == "running"
     assert lifecycle.stop_job(place, id, poll_s=0.5, log=print).phase == "stopped"
-    assert "drained" in place.log(id)
+    assert "drained" in place.read_log(id)
     time.sleep(8)  # longer than a job that was queued anew would wait
-    assert place.look(id).phase == "stopped"
+    assert place.get_state(id).phase == "stopped"
 
 
 def test_what_slurm_queues_anew_by_itself_is_followed(submitted, tmp_path):
     """As PreemptMode=REQUEUE does: every process of the job is told to end, and the same begins."""
     place, id = submitted(DRAINS.format(mark=str(tmp_path / "mark")))
-    while "begun" not in place.log(id):
+    while "begun" not in place.read_log(id):
         time.sleep(0.2)
     subprocess.run(["scontrol", "requeue", (tmp_path / id / "number").read_text()], check=True)
     assert ended(place, id) == State(phase="succeeded", code=0)
-    assert "the rest is done" in place.log(id)
+    assert "the rest is done" in place.read_log(id)
 
 
 def test_what_slurm_refuses_is_told_before_anything_is_queued(submitted, tmp_path):
-    with pytest.raises(RunError, match=r"sbatch refuses: .*invalid partition"):
+    with pytest.raises(RunError, match=r"sbatch failed: .*invalid partition"):
         submitted("", "submit.partition=nowhere")
     assert list(tmp_path.iterdir()) == []
     place = backend("slurm", "submit.gpus=0")
     slow = Job(name="x", overrides=[], settings={"cluster": {"grace_s": 300.0}}, metadata={})
-    with pytest.raises(UsageError, match=r"within submit\.notice_s=120; give less"):
+    with pytest.raises(UsageError, match=r"within submit\.notice_s=120\. Lower cluster\.grace_s"):
         place.check(slow, print)

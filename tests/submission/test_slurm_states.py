@@ -1,15 +1,14 @@
-"""What Slurm's commands say, as its source has them say it; Slurm itself: `test_slurm`."""
+"""The Slurm backend against scripted command output. `test_slurm` uses a real Slurm."""
 
 import subprocess
 from subprocess import CompletedProcess
 
 import pytest
 
-from pipeline import submission
 from pipeline.errors import RunError
-from pipeline.submission import State, lifecycle, slurm
-from pipeline.submission.slurm import NUMBER, parse_slurm_state
-from tests.submission.test_submit import JOB, backend
+from pipeline.submission import State, lifecycle, programs, slurm
+from pipeline.submission.slurm import SBATCH_OUTPUT_PATTERN, parse_slurm_state
+from tests.support.submissions import JOB, backend
 
 
 @pytest.mark.parametrize(
@@ -30,9 +29,9 @@ def test_every_state_is_known(phase, words):
 def test_who_cancelled_it_and_why_it_waits_is_told():
     assert parse_slurm_state("PENDING Priority") == State(phase="pending", message="Priority")
     assert parse_slurm_state("CANCELLED by 1000").message.startswith(
-        "Slurm says CANCELLED by 1000; what was"
+        "Slurm reports CANCELLED by 1000. The images"
     )
-    assert parse_slurm_state("SOMETHING_NEW").message == "Slurm says SOMETHING_NEW"
+    assert parse_slurm_state("SOMETHING_NEW").message == "Slurm reports SOMETHING_NEW."
     assert parse_slurm_state("CLUSTER: gpu\nRUNNING None") == State(phase="running")
     assert (
         parse_slurm_state("COMPLETED None\nPENDING Resources").phase == "pending"
@@ -51,7 +50,7 @@ def test_who_cancelled_it_and_why_it_waits_is_told():
     ],
 )
 def test_a_jobs_number_is_found(said, found):
-    match = NUMBER.search(said)
+    match = SBATCH_OUTPUT_PATTERN.search(said)
     assert match and match.groups() == found
 
 
@@ -61,7 +60,7 @@ class Controller:
     def __init__(self, monkeypatch, **answers: list[str | tuple[int, str]]):
         self.answers, self.asked = answers, []
         monkeypatch.setattr(subprocess, "run", self.run)
-        monkeypatch.setattr(submission, "RETRY_DELAYS_S", (0.0, 0.0))
+        monkeypatch.setattr(programs, "RETRY_DELAYS_S", (0.0, 0.0))
 
     def run(self, command, **more):
         self.asked.append(command)
@@ -90,17 +89,17 @@ def test_a_requeued_job_is_not_over_whatever_it_has_left_behind(place, tmp_path,
     Controller(monkeypatch, sbatch=["7;gpu"], squeue=list(queue))
     send(place)
     (tmp_path / "x" / "exit").write_text("stopped 1")
-    phases = [place.look("x").phase for _ in queue]
+    phases = [place.get_state("x").phase for _ in queue]
     assert phases == ["running", "running", "pending", "running", "stopped"]
 
 
 def test_a_controller_that_is_away_has_ended_no_job(place, monkeypatch):
     slurm_ = Controller(monkeypatch, sbatch=["7"], squeue=[BUSY, BUSY, "RUNNING None"])
     send(place)
-    assert place.look("x") == State(phase="running")
+    assert place.get_state("x") == State(phase="running")
     slurm_.answers["squeue"] = [BUSY]
     with pytest.raises(RunError, match="Unable to contact"):
-        place.look("x")
+        place.get_state("x")
     assert sum(command[0] == "sbatch" for command in slurm_.asked) == 2  # --test-only, and once
 
 
@@ -108,9 +107,9 @@ def test_a_job_that_the_queue_has_forgotten_is_asked_of_the_accounts(place, monk
     accounts = ["", (1, "Slurm accounting storage is disabled"), "NODE_FAIL", "COMPLETED"]
     asked = Controller(monkeypatch, sbatch=["7;gpu"], squeue=[GONE], sacct=accounts).asked
     send(place)
-    assert place.look("x").phase == "pending"  # it was sent a moment ago
+    assert place.get_state("x").phase == "pending"  # it was sent a moment ago
     monkeypatch.setattr(slurm, "REGISTRATION_DELAY_S", -1.0)
-    assert [place.look("x").phase for _ in range(4)] == ["failed"] * 3 + ["succeeded"]
+    assert [place.get_state("x").phase for _ in range(4)] == ["failed"] * 3 + ["succeeded"]
     assert all("--clusters=gpu" in command for command in asked if command[0] != "sbatch")
 
 
@@ -118,7 +117,7 @@ def test_a_job_whose_number_was_lost_is_found_by_its_name(place, tmp_path, monke
     Controller(monkeypatch, sbatch=["", LOST], squeue=["  41\n", "PENDING None"])
     assert send(place) == "x"
     assert (tmp_path / "x" / "number").read_text() == "41"
-    assert place.look("x").phase == "pending"
+    assert place.get_state("x").phase == "pending"
 
 
 @pytest.mark.parametrize("runs", [True, False])

@@ -1,7 +1,8 @@
-"""Submissions: command lines, packages, what would be sent, and jobs in the background."""
+"""Submitting jobs: command lines, packages, dry runs, and jobs in the background."""
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -26,17 +27,12 @@ from pipeline.errors import RunError, UsageError
 from pipeline.submission import Job, State, lifecycle
 from pipeline.submission.kuberay import parse_rayjob_state
 from pipeline.submission.package import build_package, find_unpackaged_files
-from pipeline.submission.ray import _too_small
+from pipeline.submission.ray import _describe_unplaceable_workers
 from pipeline.system.credentials import read_ray_token
 from tests.support.processes import ROOT, job
+from tests.support.submissions import JOB, Slow, backend
 
 GOLDEN = ROOT / "tests" / "fixtures" / "submit"
-JOB = Job(
-    name="evaluate",
-    overrides=["dataset=imagenet", 'dataset.shards="/data/x-{00..63}.tar"', "out=s3://bucket/run"],
-    settings={"cluster": {"grace_s": 30.0, "address": "auto"}, "out": "s3://bucket/run"},
-    metadata={"revision": "0123abc", "dirty": "false", "settings": "89ef"},
-)
 OPTIONS = {
     "ray": ["submit.gpus=8", "submit.pip=[open_clip_torch]", "+submit.env.HF_TOKEN=abcdefgh"],
     "kuberay": ["submit.claim=shared", "submit.secret=store"],
@@ -45,11 +41,6 @@ OPTIONS = {
     "slurm": ["submit.partition=gpu", "submit.setup=[module load cuda]"],
     "local": [],
 }
-
-
-def backend(name: str, *overrides: str):
-    given = [f"submit={name.split('_')[0]}", *overrides]
-    return build_component(submit.main.settings(given)["submit"], "submit")
 
 
 def preview(name: str, tmp_path: Path) -> str:
@@ -163,16 +154,20 @@ def test_a_job_may_be_named_as_one_runs_it(command):
 @pytest.mark.parametrize(
     ("name", "command", "said"),
     [
-        ("ray", ["evalate"], "'evalate' is no job that can be submitted; use one of evaluate"),
-        ("ray", ["evaluate", "dataset=demo"], r"out=runs/demo: a relative folder would be lost"),
+        ("ray", ["evalate"], "'evalate' is not a job that can be submitted. Use one of evaluate"),
+        ("ray", ["evaluate", "dataset=demo"], r"out=runs/demo: A relative directory would be lost"),
         ("ray", ["evaluate", *DEMO, "players=no"], "players/no does not exist"),
-        ("ray", ["evaluate", *DEMO, "engine.precision=fp8"], "engine.precision=fp8: give one of"),
-        ("local", ["evaluate", "dataset=demo", f"out={ROOT}/LICENSE/x"], "give a directory"),
-        ("local", ["submit"], "'submit' is no job that can be submitted"),
+        (
+            "ray",
+            ["evaluate", *DEMO, "engine.precision=fp8"],
+            "engine.precision=fp8: The value must be one of",
+        ),
+        ("local", ["evaluate", "dataset=demo", f"out={ROOT}/LICENSE/x"], "must be a directory"),
+        ("local", ["submit"], "'submit' is not a job that can be submitted"),
         (
             "slurm",
             ["evaluate", *DEMO, "dataset.shards=https://me:hidden@host/x.tar"],
-            r"dataset.shards=https://\*\*\*@host/x.tar: holds a credential",
+            r"dataset.shards=https://\*\*\*@host/x.tar: This argument contains a credential",
         ),
     ],
 )
@@ -184,7 +179,7 @@ def test_what_cannot_work_is_refused_before_anything_is_sent(name, command, said
 def test_a_sweep_is_checked_by_its_first_cell():
     command = ["evaluate", "-m", *DEMO, "players=patch2,patch7", "masking=zero,blur"]
     found = compose_job(command, backend("ray"))
-    assert "players=patch2,patch7" in found.overrides and "-m" in found.overrides
+    assert "players=patch2,patch7" in found.overrides and "-m" in found.is_overrides
     with pytest.raises(UsageError, match="players/no does not exist"):
         compose_job([*command[:4], "players=no,patch7"], backend("ray"))
 
@@ -260,24 +255,27 @@ def test_what_is_too_large_or_not_there_is_named(checkout):
     (checkout / "weights").mkdir()
     (checkout / "weights" / "big.bin").write_bytes(b"x" * 2_000_000)
     with pytest.raises(
-        UsageError, match=r"2\.0 MB are more than .* the biggest: weights 2\.0 MB, "
+        UsageError, match=r"2\.0 MB, which is more than .* largest entries are weights 2\.0 MB, "
     ):
         build_package(str(checkout), [], 1)
-    with pytest.raises(UsageError, match=r"submit\.include: data/none is no file or folder below"):
+    with pytest.raises(
+        UsageError, match=r"submit\.include: data/none is not a file or directory inside"
+    ):
         build_package(str(checkout), ["data/none"], 50)
 
 
 def test_another_host_is_asked_nothing_without_a_token(monkeypatch, tmp_path):
-    """Nor is the address looked up wrongly: 192.0.2.1 would time out if it were asked."""
+    """The HTTP client is replaced, so a request that slips through fails the test unsent."""
+    monkeypatch.setattr("requests.Session.request", lambda *_, **__: pytest.fail("It was sent."))
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "none"))
     monkeypatch.delenv("RAY_AUTH_TOKEN", raising=False)
     for address in ("http://192.0.2.1:8265", "https://192.0.2.1"):
         far = backend("ray", f"submit.address={address}")
-        for action in (lambda far=far: far.look("x"), lambda far=far: far.check(JOB, print)):
+        for action in (lambda far=far: far.get_state("x"), lambda far=far: far.check(JOB, print)):
             with pytest.raises(UsageError, match="another host, and there is no token"):
                 action()
     for address in ("192.0.2.1:8265", "http://me:hidden@192.0.2.1", "ray://192.0.2.1:10001"):
-        with pytest.raises(UsageError, match="give http://<host>:8265"):
+        with pytest.raises(UsageError, match="dashboard, such as http://<host>:8265"):
             backend("ray", f"submit.address={address}")
 
 
@@ -288,8 +286,11 @@ def test_the_tokens_file_is_its_owners_alone(monkeypatch, tmp_path):
     monkeypatch.delenv("RAY_AUTH_TOKEN", raising=False)
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(path))
     assert read_ray_token() == "secret"
-    with pytest.raises(RunError, match="nobody answers"):
-        backend("ray", "submit.address=http://127.0.0.1:1").look("x")
+    with socket.socket() as closed:  # It is bound but does not listen, so it refuses connections.
+        closed.bind(("127.0.0.1", 0))
+        address = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        with pytest.raises(RunError, match="The server does not respond"):
+            backend("ray", f"submit.address={address}").get_state("x")
     assert path.stat().st_mode & 0o777 == 0o600
 
 
@@ -299,36 +300,36 @@ def test_a_worker_that_no_node_can_hold_is_noticed():
 
     def told(*nodes: dict[str, float]) -> list[str]:
         total = {name: sum(n.get(name, 0.0) for n in nodes) for name in ("CPU", "GPU")}
-        return _too_small(nodes, total, usual)
+        return _describe_unplaceable_workers(nodes, total, usual)
 
     assert told({"CPU": 8.0, "GPU": 4.0}) == []
     assert told({"CPU": 2.0, "GPU": 1.0}, {"CPU": 2.0, "GPU": 1.0}) == [
-        "has no node with what one worker needs: 2 GPU, 1 CPU (the largest: 1 GPU, 2 CPU)",
-        "has no node with what one worker needs: 4 CPU (the largest: 2 CPU)",
+        "One worker needs 2 GPU, 1 CPU, but the largest node has 1 GPU, 2 CPU.",
+        "One worker needs 4 CPU, but the largest node has 2 CPU.",
     ]
     assert told({"CPU": 2.0}, {"CPU": 2.0}) == [
-        "has no node with what one worker needs: 4 CPU (the largest: 2 CPU)"
+        "One worker needs 4 CPU, but the largest node has 2 CPU."
     ]
-    assert told({}) == ["has no CPU for workers"]
+    assert told({}) == ["The cluster has no CPU for workers."]
 
 
 class Scripted:
     """A back end whose jobs do what they are told to."""
 
-    remote = standing = False
+    remote = recurring = False
 
     def __init__(self, **states: State):
         self.states, self.started, self.logs = states, [], {}
 
-    def look(self, id):
+    def get_state(self, id):
         return self.states.get(id)
 
-    def check(self, job, say): ...
+    def check(self, job, log): ...
 
     def start(self, job, id):
         self.started.append(id)
 
-    def log(self, id):
+    def read_log(self, id):
         return "".join(f"{i}\n" for i in range(30))
 
 
@@ -345,7 +346,7 @@ def test_an_id_is_used_once_and_what_runs_or_has_finished_is_found():
     assert submitted() == ("x", ["x"])
     assert submitted(x=failed) == ("x-2", ["x-2"])
     assert submitted(**{"x": failed, "x-2": State(phase="running")}) == ("x-2", [])
-    assert "x-2: the same settings and code are running already" in said
+    assert "x-2: A job with the same settings and code is already running." in said
     assert submitted(x=done) == ("x", [])
     assert submitted(x=done, again=True) == ("x-2", ["x-2"])
 
@@ -356,7 +357,7 @@ def test_waiting_ends_with_the_last_lines_and_the_status():
     found = lifecycle.wait_for_job(backend, "x", follow=False, poll_s=0.1, log=said.append)
     assert found.exit_status == 137
     assert said[0] == "  10" and said[-1] == "x: failed, exit status -9: killed"
-    with pytest.raises(RunError, match="y: it is gone"):
+    with pytest.raises(RunError, match="y: The submission has been deleted"):
         lifecycle.wait_for_job(backend, "y", follow=True, poll_s=0.1, log=said.append)
 
 
@@ -384,7 +385,7 @@ def test_a_job_in_the_background(tmp_path):
     assert "submitted" in first and "succeeded, exit status 0" in first
     assert len(list((tmp_path / "demo").glob("*.tar"))) == 2
     again = job("submit", *given, "--follow", *command).stdout
-    assert "succeeded already; again=true" in again and "8 photographs in 2" in again
+    assert "has already succeeded. Add again=true" in again and "8 photographs in 2" in again
     assert "succeeded" in job("submit", *given, "--status", *command).stdout
     wrong = ["--", "jobs.pack", "dataset.name=x", f"images={tmp_path}/nowhere"]
     wrong += [f"out={tmp_path}/run"]
@@ -401,24 +402,14 @@ def test_a_background_job_is_stopped_and_its_lost_process_noticed(tmp_path):
     said: list[str] = []
     for end in (lambda: lifecycle.stop_job(local, "x", poll_s=0.1, log=said.append), None):
         id = lifecycle.submit_job(local, slow, "x", again=False, log=said.append)
-        while "ready" not in local.log(id):
+        while "ready" not in local.read_log(id):
             time.sleep(0.05)
-        assert local.look(id) == State(phase="running")
+        assert local.get_state(id) == State(phase="running")
         if end:
             assert end() == State(phase="stopped", code=5)
         else:
             pid = int((tmp_path / id / "process").read_text().split()[0])
             os.killpg(pid, signal.SIGKILL)
             time.sleep(0.5)
-            assert local.look(id).phase == "failed" and id == "x-2"
-    assert "drained" in local.log("x")
-
-
-class Slow(Job):
-    """Waits until it is told to drain, which it does."""
-
-    def command(self, python="python"):
-        code = "import signal, sys, time\n"
-        code += "signal.signal(15, lambda *_: (print('drained', flush=True), sys.exit(5)))\n"
-        code += "print('ready', flush=True); time.sleep(60)"
-        return [python, "-c", code]
+            assert local.get_state(id).phase == "failed" and id == "x-2"
+    assert "drained" in local.read_log("x")

@@ -1,0 +1,181 @@
+"""The interface of a submission backend, and the job and state that it exchanges."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar, Protocol, cast
+
+from pipeline.compat.imports import get_job_module_arguments
+from pipeline.components import compute_fingerprint
+from pipeline.run.settings import ClusterSettings
+
+Log = Callable[[str], None]
+"""A function that shows one message to the user."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Job:
+    """One of our commands, ready to be submitted.
+
+    Attributes:
+        name: The name of the job, such as `evaluate`.
+        overrides: Its command-line arguments.
+        settings: The complete, validated settings that those arguments produce.
+        metadata: Labels that are stored with the submission, such as the git revision.
+    """
+
+    name: str
+    overrides: Sequence[str]
+    settings: Mapping[str, Any]
+    metadata: Mapping[str, str]
+
+    @property
+    def id(self) -> str:
+        """A valid Kubernetes name that is the same whenever the settings and the code are."""
+        identity = [self.name, self.overrides, self.settings, self.metadata]
+        return f"{self.name}-{compute_fingerprint(identity)[:12]}"
+
+    @property
+    def grace_s(self) -> float:
+        """The job's `cluster.grace_s`, or 0 if it has no workers."""
+        return (get_cluster_settings(self.settings) or {}).get("grace_s", 0)
+
+    def command(self, python: str = "python") -> list[str]:
+        """Build the command that runs the job.
+
+        Args:
+            python: The Python interpreter on the machine that runs it.
+
+        Returns:
+            The words of the command.
+        """
+        return [python, "-m", *get_job_module_arguments(self.name), *self.overrides]
+
+
+@dataclass(frozen=True, kw_only=True)
+class State:
+    """The state of a submission.
+
+    Attributes:
+        phase: `pending`, `running`, `succeeded`, `failed`, `stopped`, or `scheduled` for a
+            recurring job.
+        code: The exit code of the job's process, if known. A negative code is a signal.
+        message: Details from the backend.
+    """
+
+    phase: str
+    code: int | None = None
+    message: str = ""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether there is nothing more to wait for. This includes a scheduled job."""
+        return self.phase not in ("pending", "running")
+
+    @property
+    def exit_status(self) -> int:
+        """The status for a shell: 0 unless the job failed or was stopped, 128 + n for signal n."""
+        if self.phase not in ("failed", "stopped"):
+            return 0
+        code = self.code or 1
+        return code if 0 < code < 256 else 128 + abs(code) % 128
+
+
+class Backend(Protocol):
+    """A way to run jobs on other machines or at a later time.
+
+    The methods raise `UsageError` for a problem that the user must fix, and `RunError` if the
+    remote system refuses a request or cannot be reached.
+
+    Attributes:
+        remote: Whether jobs run on machines that cannot see this machine's files.
+        recurring: Whether a submission is a schedule. It is then identified by the job's name and
+            not by its settings, and a new submission replaces it.
+    """
+
+    remote: ClassVar[bool]
+    recurring: ClassVar[bool]
+
+    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
+        """Determine the overrides that a job needs on this backend in addition to the user's.
+
+        Args:
+            settings: The job's settings without the extra overrides.
+
+        Returns:
+            Arguments such as `cluster.address=auto`.
+        """
+        ...
+
+    def preview(self, job: Job, id: str) -> str:
+        """Render a submission without sending it.
+
+        Args:
+            job: The job.
+            id: The ID that the submission would get.
+
+        Returns:
+            The script, manifest or request that `start` would send.
+        """
+        ...
+
+    def check(self, job: Job, log: Log) -> None:
+        """Verify that the job can run on this backend, and raise an error if it cannot.
+
+        Args:
+            job: The job.
+            log: Receives notes that do not prevent the submission.
+        """
+        ...
+
+    def start(self, job: Job, id: str) -> None:
+        """Submit the job without waiting for it.
+
+        Args:
+            job: The job.
+            id: An unused ID for the submission.
+        """
+        ...
+
+    def get_state(self, id: str) -> State | None:
+        """Look up the current state of a submission.
+
+        Args:
+            id: The ID of the submission.
+
+        Returns:
+            Its state, or None if there is no such submission.
+        """
+        ...
+
+    def read_log(self, id: str) -> str:
+        """Fetch the output of a submission.
+
+        Args:
+            id: The ID of the submission.
+
+        Returns:
+            Everything that the job has printed so far.
+        """
+        ...
+
+    def stop(self, id: str) -> None:
+        """Request that a submission stops, without waiting. `get_state` shows when it has ended.
+
+        Args:
+            id: The ID of the submission.
+        """
+        ...
+
+
+def get_cluster_settings(settings: Mapping[str, Any]) -> ClusterSettings | None:
+    """Extract the settings of a job's workers.
+
+    Args:
+        settings: The complete settings of any job.
+
+    Returns:
+        The `cluster` settings, or None if the job has no workers. In `aggregate`, `cluster` is an
+        unrelated text setting that groups images.
+    """
+    cluster = settings.get("cluster")
+    return cast(ClusterSettings, cluster) if isinstance(cluster, Mapping) else None

@@ -1,0 +1,90 @@
+"""The directory in which the local and the Slurm backend keep one submission.
+
+<folder>/<id>/job.sh    The script that runs the job.
+<folder>/<id>/log       The job's output.
+<folder>/<id>/exit      The exit status, preceded by "stopped" if the job received SIGTERM.
+"""
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from pipeline.errors import RunError
+from pipeline.storage.directory import Storage
+from pipeline.submission.backend import State
+
+
+@dataclass(frozen=True)
+class SubmissionFolder:
+    """The directory of one submission.
+
+    Attributes:
+        parent: The directory that holds all submissions.
+        id: The ID of this submission.
+    """
+
+    parent: str
+    id: str
+
+    @property
+    def path(self) -> Path:
+        """The directory's path. It is absolute, because the job may change its directory."""
+        return Path(self.parent).absolute() / self.id
+
+    def create(self, files: Mapping[str, str]) -> None:
+        """Create the directory, which claims the ID, and write its first files.
+
+        Args:
+            files: The content of each file, by name.
+
+        Raises:
+            RunError: If the directory already exists.
+        """
+        try:
+            self.path.mkdir(parents=True)
+        except FileExistsError:
+            raise RunError(
+                f"{self.path} already exists. Another process may be submitting the same job. If "
+                "not, remove that directory and try again."
+            ) from None
+        for name, content in files.items():
+            self.write(name, content)
+
+    def write(self, name: str, content: str) -> None:
+        """Write a file atomically, so that a reader never sees a part of it.
+
+        Args:
+            name: The name of the file in this directory.
+            content: Its text.
+        """
+        Storage(str(self.path)).write(str(self.path / name), content.encode())
+
+    def read(self, name: str) -> str | None:
+        """Read a file.
+
+        Args:
+            name: The name of the file in this directory.
+
+        Returns:
+            Its text, or None if it does not exist.
+        """
+        try:
+            return (self.path / name).read_text("utf-8", "replace")
+        except FileNotFoundError:
+            return None
+
+    def read_final_state(self) -> State | None:
+        """Return the state that the `exit` file records, or None if the job has not written it."""
+        with suppress(FileNotFoundError):
+            os.listdir(self.path)  # This makes NFS notice files that another machine has written.
+        content = self.read("exit")
+        if content is None:
+            return None
+        *stop_marker, code = content.split()
+        if stop_marker:
+            return State(phase="stopped", code=int(code))
+        return State(phase="succeeded" if code == "0" else "failed", code=int(code))
+
+    ended = read_final_state  # The name in earlier releases.

@@ -1,0 +1,32 @@
+"""Render the job scripts and Kubernetes manifests from the Jinja templates in this package."""
+
+import json
+import shlex
+from pathlib import Path
+from typing import Any
+
+
+def render_template(template: str, **values: Any) -> str:
+    """Fill in a template.
+
+    Templates can use two filters: `json`, whose output is also valid YAML, and `sh`, which quotes a
+    value for a shell.
+
+    Args:
+        template: The name of a file in this package.
+        **values: The template's variables. A missing variable is an error.
+
+    Returns:
+        The rendered text.
+    """
+    import jinja2
+
+    environment = jinja2.Environment(
+        loader=jinja2.FileSystemLoader(Path(__file__).parent),
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+    )
+    environment.filters |= {"json": json.dumps, "sh": lambda value: shlex.quote(str(value))}
+    return environment.get_template(template).render(**values)

@@ -1,0 +1,28 @@
+"""Example jobs and backends for the tests of `submit`."""
+
+from jobs import submit
+from pipeline.components import build_component
+from pipeline.submission import Job
+
+JOB = Job(
+    name="evaluate",
+    overrides=["dataset=imagenet", 'dataset.shards="/data/x-{00..63}.tar"', "out=s3://bucket/run"],
+    settings={"cluster": {"grace_s": 30.0, "address": "auto"}, "out": "s3://bucket/run"},
+    metadata={"revision": "0123abc", "dirty": "false", "settings": "89ef"},
+)
+
+
+def backend(name: str, *overrides: str):
+    """Build the backend `submit=<name>`, ignoring any part of the name after an underscore."""
+    arguments = [f"submit={name.split('_')[0]}", *overrides]
+    return build_component(submit.main.settings(arguments)["submit"], "submit")
+
+
+class Slow(Job):
+    """A job that prints "ready" and waits. On SIGTERM it prints "drained" and exits with 5."""
+
+    def command(self, python="python"):
+        code = "import signal, sys, time\n"
+        code += "signal.signal(15, lambda *_: (print('drained', flush=True), sys.exit(5)))\n"
+        code += "print('ready', flush=True); time.sleep(60)"
+        return [python, "-c", code]
