@@ -1,5 +1,8 @@
-"""What has been asked of a game is not asked again: beams meet in one set, and what one side of a
-score leaves visible, the other may have shown."""
+"""Cache the outputs of coalitions, so that a coroutine evaluates each coalition only once.
+
+Coalitions repeat when several beams of a search reach the same set, and when the insertion side and
+the deletion side of a score leave the same players visible.
+"""
 
 from bisect import bisect_right
 from collections.abc import Generator
@@ -10,95 +13,119 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.game import Coalitions, Outputs, Query, build_end_coalitions, drop_unrequested_outputs
+from pipeline.game.definition import build_end_coalitions
+from pipeline.game.outputs import Outputs
+from pipeline.game.queries import Coalitions, Query, drop_unrequested_outputs
 
-T = TypeVar("T")
+Result = TypeVar("Result")
 
 
 def cache_coalitions(
-    coroutine: Generator[Query, Any, T], n_players: int, ends: Outputs | None = None
-) -> Generator[Query, Any, T]:
-    """Coroutine: the same, but only coalitions that are new are asked for.
+    coroutine: Generator[Query, Any, Result], n_players: int, ends: Outputs | None = None
+) -> Generator[Query, Any, Result]:
+    """Run a coroutine, and answer the coalitions that it repeats from a cache.
 
-    `ends`: the empty and the full coalition, where they are known. Answers, features too, are kept
-    until the coroutine returns.
+    The cache holds all outputs, including features, until the coroutine returns.
+
+    Args:
+        coroutine: A coroutine that has not been started.
+        n_players: The number of players of its game.
+        ends: The outputs for the empty and the full coalition, if they are already known.
+
+    Yields:
+        Queries for the coalitions that are not cached. Other kinds of query pass through unchanged.
+
+    Returns:
+        The return value of the coroutine.
     """
-    memory, reply = _Memory(), None
+    cache = _CoalitionCache()
     if ends is not None:
-        memory.keep(_keys(build_end_coalitions(n_players)), ends)
+        cache.store(_build_cache_keys(build_end_coalitions(n_players)), ends)
+    answer = None
     while True:
         try:
-            ask = coroutine.send(reply)
+            query = coroutine.send(answer)
         except StopIteration as stop:
             return stop.value
-        reply = (yield from memory.answer(ask)) if isinstance(ask, Coalitions) else (yield ask)
+        if isinstance(query, Coalitions):
+            answer = yield from cache.answer(query)
+        else:
+            answer = yield query
 
 
-class _Place(NamedTuple):
-    """A row of an earlier answer."""
+class _CacheEntry(NamedTuple):
+    """The location of one coalition's outputs: a row of an earlier answer."""
 
     outputs: Outputs
     row: int
 
-    def tells(self, ask: Coalitions) -> bool:
-        """Whether all that is asked was read of it."""
-        return (self.outputs.has_entropy or not ask.entropy) and (
-            self.outputs.features_CD is not None or not ask.features
-        )
+    def can_answer(self, query: Coalitions) -> bool:
+        """Return whether the entry has all the optional values that the query requests."""
+        if query.entropy and not self.outputs.has_entropy:
+            return False
+        return not query.features or self.outputs.features_CD is not None
 
 
-class _Memory:
-    """Answers by coalition. A search seldom asks for what is known: only then rows are looked at
-    one by one."""
+class _CoalitionCache:
+    """The outputs of all coalitions that were evaluated so far.
+
+    Answers are stored whole, and their rows are numbered consecutively across answers. A search
+    rarely repeats a coalition, so single rows are looked up only when it does.
+    """
 
     def __init__(self):
-        self._numbers: dict[bytes, int] = {}
+        self._row_numbers: dict[bytes, int] = {}
         self._answers: list[Outputs] = []
-        self._firsts = [0]
+        self._first_row_numbers = [0]
 
-    def keep(self, keys: list[bytes], outputs: Outputs) -> None:
-        """Answers to coalitions, one a key."""
-        if outputs.features_CD is not None:  # a view would keep those of the whole batch
+    def store(self, keys: list[bytes], outputs: Outputs) -> None:
+        """Store an answer that has one row for each cache key."""
+        if outputs.features_CD is not None:
+            # A view would keep the features of the whole device batch in memory.
             outputs = replace(outputs, features_CD=outputs.features_CD.clone())
-        first = self._firsts[-1]
-        self._numbers.update(zip(keys, range(first, first + len(keys)), strict=True))
+        start = self._first_row_numbers[-1]
+        stop = start + len(keys)
+        self._row_numbers.update(zip(keys, range(start, stop), strict=True))
         self._answers.append(outputs)
-        self._firsts.append(first + len(keys))
+        self._first_row_numbers.append(stop)
 
-    def answer(self, ask: Coalitions) -> Generator[Query, Any, Outputs]:
-        """Coroutine: ask for what is not known."""
-        keys = _keys(ask.coalitions_CN)
-        if self._numbers.keys().isdisjoint(keys) and len(set(keys)) == len(keys):
-            outputs: Outputs = yield ask
-            self.keep(keys, outputs)
-            return drop_unrequested_outputs(outputs, ask)
-        new: dict[bytes, int] = {}
+    def answer(self, query: Coalitions) -> Generator[Query, Any, Outputs]:
+        """Return the outputs for a query, after yielding a query for its uncached coalitions."""
+        keys = _build_cache_keys(query.coalitions_CN)
+        if self._row_numbers.keys().isdisjoint(keys) and len(set(keys)) == len(keys):
+            outputs: Outputs = yield query
+            self.store(keys, outputs)
+            return drop_unrequested_outputs(outputs, query)
+        missing_rows: dict[bytes, int] = {}
         for row, key in enumerate(keys):
-            if key not in self._numbers or not self._place(key).tells(ask):
-                new.setdefault(key, row)
-        if new:
-            rows = torch.tensor(list(new.values()))
-            asked = Coalitions(ask.coalitions_CN[rows], ask.entropy, ask.features)
-            self.keep(list(new), (yield asked))
-        return _gathered([self._place(key) for key in keys], ask)
+            if key not in self._row_numbers or not self._find_entry(key).can_answer(query):
+                missing_rows.setdefault(key, row)
+        if missing_rows:
+            missing_CN = query.coalitions_CN[torch.tensor(list(missing_rows.values()))]
+            outputs = yield Coalitions(missing_CN, query.entropy, query.features)
+            self.store(list(missing_rows), outputs)
+        return _gather_outputs([self._find_entry(key) for key in keys], query)
 
-    def _place(self, key: bytes) -> _Place:
-        number = self._numbers[key]
-        at = bisect_right(self._firsts, number) - 1
-        return _Place(self._answers[at], number - self._firsts[at])
+    def _find_entry(self, key: bytes) -> _CacheEntry:
+        """Return the stored answer and the row that belong to a cache key."""
+        row_number = self._row_numbers[key]
+        answer_index = bisect_right(self._first_row_numbers, row_number) - 1
+        row = row_number - self._first_row_numbers[answer_index]
+        return _CacheEntry(self._answers[answer_index], row)
 
 
-def _gathered(places: list[_Place], ask: Coalitions) -> Outputs:
-    """Rows of several answers as one."""
-    first = places[0].outputs
+def _gather_outputs(entries: list[_CacheEntry], query: Coalitions) -> Outputs:
+    """Stack rows of several stored answers into the answer to a query."""
+    first = entries[0].outputs
     features_CD = None
-    if ask.features:
-        features_CD = torch.stack([p.outputs.features_CD[p.row] for p in places])  # type: ignore[index]
-    read_CR = np.stack([place.outputs.read_CR[place.row] for place in places])
-    return Outputs(first.classes, read_CR, first.n_classes, features_CD, ask.entropy)
+    if query.features:
+        features = [entry.outputs.features_CD[entry.row] for entry in entries]  # type: ignore[index]
+        features_CD = torch.stack(features)
+    read_CR = np.stack([entry.outputs.read_CR[entry.row] for entry in entries])
+    return Outputs(first.classes, read_CR, first.n_classes, features_CD, query.entropy)
 
 
-def _keys(coalitions_CN: Tensor) -> list[bytes]:
-    """A name for each coalition."""
+def _build_cache_keys(coalitions_CN: Tensor) -> list[bytes]:
+    """Return a hashable key for each coalition, which is its bits packed into bytes."""
     packed_CB = np.packbits(coalitions_CN.numpy(), axis=1)
     return packed_CB.view(f"V{packed_CB.shape[1]}").ravel().tolist()

@@ -1,183 +1,70 @@
-"""Play one image's games: pass the questions of its coroutines to the engine.
+"""Connect the coroutines that explain one image to the engine.
 
-`SetGame` is what the engine runs for them: coalitions of many images to the model's outputs.
+An `ImageSession` translates the queries of a method or metric into engine requests. Its methods are
+coroutines as well, so call them with `yield from` inside an engine task::
+
+    session = ImageSession(model, view, regions_HW, key)
+    yield from session.evaluate_full_image(masking, target)
+    game = yield from session.open_game(masking)
+    explanation, cost = yield from session.play(method.explain(game), masking)
 """
 
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
-from textwrap import shorten
 from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import get_component_name
-from pipeline.engine import ForwardCounter, Reply, Request, map_requests
-from pipeline.engine.device import to_device, to_host
-from pipeline.errors import UsageError
-from pipeline.game import Coalitions, Game, GameContext, Outputs, Query, VariantGameQuery
-from pipeline.masking import ImageCoalitions, Masking
+from pipeline.engine import Reply, Request, map_requests
+from pipeline.game.definition import Game
+from pipeline.game.outputs import Outputs
+from pipeline.game.program import PREDICTED_CLASS as PREDICTED_CLASS
+from pipeline.game.program import BatchReadout as BatchReadout
+from pipeline.game.program import CoalitionProgram as CoalitionProgram
+from pipeline.game.program import CoalitionRows as CoalitionRows
+from pipeline.game.program import ReadoutSpec as ReadoutSpec
+from pipeline.game.program import compute_readout as compute_readout
+from pipeline.game.program import keep_first_classes
+from pipeline.game.queries import Coalitions, GameContext, Query, VariantGameQuery
+from pipeline.masking import Masking
 from pipeline.masking.token_drop import TokenDrop, supports_frozen_tokens
-from pipeline.models import Model, OutputKind
+from pipeline.models import Model
 from pipeline.players import View, compute_area_fractions
 
-PREDICTED_CLASS = -1
-"""In place of a class: each row's own prediction."""
-
-
-class ReadoutSpec(NamedTuple):
-    """What is read of each row: logits and log-odds of `classes`, the target first, and where asked
-    for the entropy of all classes (nats) and the features before the classifier."""
-
-    classes: tuple[int, ...] = ()
-    entropy: bool = False
-    features: bool = False
-
-
-class CoalitionRows(NamedTuple):
-    """Rows of one prepared image: coalitions (C, N) and what to read of them."""
-
-    prepared: Any
-    coalitions_CN: Tensor
-    readout: ReadoutSpec
-
-    def __len__(self) -> int:
-        return self.coalitions_CN.shape[0]
-
-    def take(self, places: np.ndarray) -> "CoalitionRows":
-        """Some of the rows."""
-        some_CN = torch.from_numpy(self.coalitions_CN.numpy()[places])
-        return CoalitionRows(self.prepared, some_CN, self.readout)
-
-
-class BatchReadout(NamedTuple):
-    """Read-outs (B, 2T + 2), see `read_out`; features (B, D), where a row asks for them."""
-
-    read_BR: Tensor
-    features_BD: Tensor | None
-    n_classes: int
-
-
-@dataclass(frozen=True)
-class CoalitionProgram:
-    """Rows of every image that is played with under one masking share batches."""
-
-    masking: Masking
-
-    def lengths(self, model: Model, rows: CoalitionRows) -> int | np.ndarray:
-        """As the masking says."""
-        return self.masking.lengths(model, rows.prepared, rows.coalitions_CN)
-
-    def launch(
-        self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter
-    ) -> BatchReadout:
-        """One forward a row."""
-        shown = [ImageCoalitions(piece.prepared, piece.coalitions_CN) for piece in pieces]
-        rows, widest = sum(map(len, pieces)), max(len(piece.readout.classes) for piece in pieces)
-        index_BT, start = np.empty((rows, widest), dtype=np.int64), 0
-        for piece in pieces:  # who asks for fewer classes repeats the first
-            classes, stop = piece.readout.classes, start + len(piece)
-            index_BT[start:stop] = (classes + (classes or (0,))[:1] * widest)[:widest]
-            start = stop
-        with torch.inference_mode():
-            features_BD = self.masking.encode(model, shown)
-            logits_BK = model.classify(features_BD).float()
-            entropy = any(piece.readout.entropy for piece in pieces)
-            known_BT = torch.from_numpy(np.minimum(index_BT, logits_BK.shape[1] - 1))
-            read_BR = to_host(
-                compute_readout(logits_BK, known_BT, entropy=entropy, output=model.output)
-            )
-            kept = any(piece.readout.features for piece in pieces)
-            features_BD = to_host(features_BD.float()) if kept else None
-        spent(rows)
-        return BatchReadout(read_BR, features_BD, logits_BK.shape[1])
-
-    def answer(
-        self, landed: BatchReadout, pieces: list[CoalitionRows]
-    ) -> list[Outputs | UsageError]:
-        """Outputs of each piece, read out for its own classes, or what is wrong with it."""
-        read_BR, features_BD, n_classes = landed.read_BR.numpy(), *landed[1:]
-        widest = (read_BR.shape[1] - 2) // 2
-        found, stop = list[Outputs | UsageError](), 0
-        any_nan = np.isnan(read_BR[:, :-2]).any()
-        for piece in pieces:
-            (classes, entropy, features), start, stop = piece.readout, stop, stop + len(piece)
-            read_CR, wide = read_BR[start:stop], len(classes)
-            if wide < widest:
-                own = [*range(wide), *range(widest, widest + wide), -2, -1]
-                read_CR = read_CR[:, own]
-            if any_nan and (missing_C := np.isnan(read_CR[:, :-2]).any(1)).any():
-                hidden = self._missing(piece.coalitions_CN.numpy()[missing_C][0])
-                found.append(UsageError(hidden))
-                continue
-            features_CD = features_BD[start:stop] if features and features_BD is not None else None
-            found.append(Outputs(classes, read_CR, n_classes, features_CD, entropy))
-        return found
-
-    def _missing(self, visible_N: np.ndarray) -> str:
-        """Which coalition has no value, and what may help."""
-        name, count = get_component_name(self.masking), len(visible_N)
-        if visible_N.all():
-            return "the model gives NaN for the whole image"
-        some = shorten(" ".join(map(str, visible_N.nonzero()[0])), 40) or "none"
-        other = "mean" if name.startswith("blur") else "blur"
-        return (
-            f"the model gives NaN where of {count} players {some} can be seen and masking={name} "
-            f"hides the others: try masking={other}"
-        )
-
-    def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
-        """Rows of all answers in the order of the request."""
-        return Outputs.cat(answers)[order]
-
-
-def compute_readout(
-    logits_BK: Tensor, index_BT: Tensor, *, entropy: bool = False, output: OutputKind = "softmax"
-) -> Tensor:
-    """(B, 2T + 2): logits and log-odds of each row's classes, its prediction, its entropy.
-
-    `index_BT`, on the host: TOP stands for the prediction. Log-odds are z_t - logsumexp_{j != t}
-    z_j, which does not saturate as log p - log(1 - p) does. Under a sigmoid they are the logits, of
-    a scalar output the output itself; neither has an entropy over classes (NaN).
-    """
-    prediction_B1 = logits_BK.argmax(1, keepdim=True)
-    predicts = (index_BT.numpy() == PREDICTED_CLASS).any()
-    index_BT = to_device(index_BT, logits_BK.device)
-    if predicts:
-        index_BT = torch.where(index_BT == PREDICTED_CLASS, prediction_B1, index_BT)
-    logits_BT = logits_BK.gather(1, index_BT)
-    if output != "softmax":
-        prediction_B1 = prediction_B1.float()
-        last_B1 = torch.full_like(prediction_B1, torch.nan) if entropy else prediction_B1
-        return torch.cat([logits_BT, logits_BT, prediction_B1, last_B1], 1)
-    log_odds = []
-    for t in range(index_BT.shape[1]):
-        rest_BK = logits_BK.scatter(1, index_BT[:, t : t + 1], -torch.inf)
-        log_odds.append(logits_BT[:, t : t + 1] - rest_BK.logsumexp(1, keepdim=True))
-    prediction_B1 = last_B1 = prediction_B1.float()
-    if entropy:
-        log_p_BK = logits_BK.log_softmax(1)
-        last_B1 = -(log_p_BK.exp() * log_p_BK).sum(1, keepdim=True)
-    return torch.cat([logits_BT, *log_odds, prediction_B1, last_B1], 1)
-
-
-T = TypeVar("T")
-EngineCoroutine = Generator[Request, Reply, T]
+Result = TypeVar("Result")
+EngineCoroutine = Generator[Request, Reply, Result]
+"""A coroutine that yields engine requests, is sent their replies, and returns a result."""
 
 
 class CoroutineCost(NamedTuple):
-    """Device seconds, and tokens of all forwards (256 pixels of a pixel masking are one)."""
+    """The device work that all queries of one coroutine needed.
+
+    Attributes:
+        seconds: The device time.
+        tokens: The tokens of all forward passes. Under a pixel masking, 256 pixels count as one.
+    """
 
     seconds: float
     tokens: int
 
 
 class ImageSession:
-    """One image, cut into players. `classes` are read out, the target first: `meet` sets them.
+    """One image and its players, with the state that the games under all maskings share.
 
-    `regions_HW`: None for one player, the whole image; `begun`: what maskings have made of it
-    beforehand, on another thread. `answering`: the program of a masking's coalitions.
+    Args:
+        model: The model to explain.
+        view: The preprocessed image.
+        regions_HW: The player of each pixel. None makes the whole image a single player.
+        key: The key of the sample, which seeds all randomness.
+        masking_inputs: The results of `Masking.begin` that another thread has already computed.
+
+    Attributes:
+        share_N: The fraction of the pixels that each player covers.
+        classes: The classes whose outputs are read, with the target class first.
+            `evaluate_full_image` sets them.
+        program_factory: Builds the program that evaluates coalitions under a masking. A dry run
+            replaces it with a program that returns random outputs.
     """
 
     def __init__(
@@ -186,137 +73,231 @@ class ImageSession:
         view: View,
         regions_HW: Tensor | None,
         key: str,
-        begun: dict[Masking, Any] | None = None,
+        masking_inputs: dict[Masking, Any] | None = None,
     ):
+        if regions_HW is None:
+            regions_HW = torch.zeros(model.input_hw, dtype=torch.long)
         self.model = model
         self.view = view
-        whole_HW = torch.zeros(model.input_hw, dtype=torch.long)
-        self.regions_HW = whole_HW if regions_HW is None else regions_HW
+        self.regions_HW = regions_HW
         self.key = key
-        self.share_N = compute_area_fractions(self.regions_HW)
+        self.share_N = compute_area_fractions(regions_HW)
         self.program_factory: Callable[[Masking], CoalitionProgram] = CoalitionProgram
         self.classes: tuple[int, ...] = ()
-        self._begun = dict(begun or {})
+        self._masking_inputs = dict(masking_inputs or {})
         self._prepared: dict[Masking, Any] = {}
-        self._full: Outputs | None = None
+        self._full_outputs: Outputs | None = None
 
     def prepare(self, masking: Masking) -> EngineCoroutine[None]:
-        """Make the image ready to be played with under `masking`, once."""
+        """Prepare the image for a masking, unless it is prepared already.
+
+        Args:
+            masking: The masking. It may need the model, for example to embed the image's tokens.
+
+        Yields:
+            The engine requests of the masking.
+        """
         if masking in self._prepared:
             return
-        if masking not in self._begun:
-            self._begun[masking] = masking.begin(self.model, self.view.image_CHW, self.regions_HW)
-        steps, reply = masking.prepare(self.model, self._begun.pop(masking)), None
+        if masking in self._masking_inputs:
+            masking_input = self._masking_inputs.pop(masking)
+        else:
+            masking_input = masking.begin(self.model, self.view.image_CHW, self.regions_HW)
+        preparation = masking.prepare(self.model, masking_input)
+        answer = None
         while True:
             try:
-                request = steps.send(reply)
+                request = preparation.send(answer)
             except StopIteration as stop:
                 self._prepared[masking] = stop.value
                 return
-            reply = (yield request).answer
+            answer = (yield request).answer
 
     def evaluate_full_image(
         self, masking: Masking, target: int | None
     ) -> EngineCoroutine[tuple[int, int]]:
-        """Evaluate the full coalition, which is the same under any masking: the prediction and the
-        number of classes. `target`: the class to explain, None for the prediction."""
+        """Run the model with all players visible, and set `classes` to the target and prediction.
+
+        Args:
+            masking: Any masking. The full coalition has the same outputs under all maskings.
+            target: The class to explain, or None for the predicted class. The caller must check
+                it against the number of classes that is returned.
+
+        Yields:
+            Engine requests.
+
+        Returns:
+            The predicted class, and the number of classes of the model.
+        """
         yield from self.prepare(masking)
-        everyone_CN = torch.ones(1, len(self.share_N), dtype=torch.bool)
-        classes = (PREDICTED_CLASS,) if target is None else (target, PREDICTED_CLASS)
-        context = _GameContext(self.program_factory(masking), self._prepared[masking], classes)
-        found: Outputs = (yield context.request(Coalitions(everyone_CN, entropy=True))).answer
-        prediction = int(found.prediction_C[0])
-        self.classes = tuple(dict.fromkeys((*classes[:-1], prediction)))
-        wide, read = len(self.classes), len(classes)
-        own = [*range(wide), *range(read, read + wide), -2, -1]
-        self._full = Outputs(self.classes, found.read_CR[:, own], found.n_classes, has_entropy=True)
-        return prediction, found.n_classes
+        explicit_classes = () if target is None else (target,)
+        context = self._build_context(masking, (*explicit_classes, PREDICTED_CLASS))
+        full_1N = torch.ones(1, len(self.share_N), dtype=torch.bool)
+        outputs: Outputs = (yield context.request(Coalitions(full_1N, entropy=True))).answer
+        prediction = int(outputs.prediction_C[0])
+        self.classes = tuple(dict.fromkeys((*explicit_classes, prediction)))
+        read_1R = keep_first_classes(outputs.read_CR, len(self.classes))
+        self._full_outputs = Outputs(self.classes, read_1R, outputs.n_classes, has_entropy=True)
+        return prediction, outputs.n_classes
 
     def open_game(self, masking: Masking) -> EngineCoroutine[Game]:
-        """Evaluate the empty coalition under a masking; `meet` has evaluated the full one."""
-        assert self._full is not None
+        """Evaluate the empty coalition and build the `Game`. Call `evaluate_full_image` first.
+
+        Args:
+            masking: The masking of the game.
+
+        Yields:
+            Engine requests.
+
+        Returns:
+            The game to pass to a method or metric.
+        """
+        assert self._full_outputs is not None
         yield from self.prepare(masking)
         n_players = len(self.share_N)
-        nobody_CN = torch.zeros(1, n_players, dtype=torch.bool)
-        asked = Coalitions(nobody_CN, entropy=True)
-        empty = (yield self.get_context(masking).request(asked)).answer
+        empty_1N = torch.zeros(1, n_players, dtype=torch.bool)
+        reply = yield self.get_context(masking).request(Coalitions(empty_1N, entropy=True))
+        # The programs of a dry run use no model, so they cannot run in reduced precision.
+        uses_model = self.program_factory is CoalitionProgram
         return Game(
             n_players=n_players,
             key=self.key,
-            ends=Outputs.cat([empty, self._full]),
+            ends=Outputs.cat([reply.answer, self._full_outputs]),
             share_N=self.share_N,
             view=self.view,
             regions_HW=self.regions_HW,
-            # others that answer have no model that could be asked in reduced precision first
-            verified=self.model.verified and self.program_factory is CoalitionProgram,
+            verified=self.model.verified and uses_model,
             masking=masking,
             tokens=self.can_probe_tokens(masking),
         )
 
     def play(
-        self, coroutine: Generator[Query, Any, T], masking: Masking
-    ) -> EngineCoroutine[tuple[T, CoroutineCost]]:
-        """What a coroutine returns that asks under `masking`, and what it took."""
-        context, answer, seconds, tokens = self.get_context(masking), None, 0.0, 0
+        self, coroutine: Generator[Query, Any, Result], masking: Masking
+    ) -> EngineCoroutine[tuple[Result, CoroutineCost]]:
+        """Run the coroutine of a method or metric by passing its queries to the engine.
+
+        Args:
+            coroutine: A coroutine that has not been started, such as `method.explain(game)`.
+            masking: The masking for its coalitions. The image must be prepared for this masking.
+
+        Yields:
+            The engine request for each query.
+
+        Returns:
+            The return value of the coroutine, and the total cost of its queries.
+        """
+        context = self.get_context(masking)
+        answer = None
+        seconds = 0.0
+        tokens = 0
         while True:
             try:
-                ask = coroutine.send(answer)
+                query = coroutine.send(answer)
             except StopIteration as stop:
                 return stop.value, CoroutineCost(seconds, tokens)
-            if isinstance(ask, VariantGameQuery):
-                answer, cost = yield from self._elsewhere(ask, masking)
+            if isinstance(query, VariantGameQuery):
+                answer, cost = yield from self._answer_variant_query(query, masking)
             else:
-                reply = yield ask.at(context)
-                answer, cost = reply.answer, CoroutineCost(reply.seconds, reply.tokens)
-            seconds, tokens = seconds + cost.seconds, tokens + cost.tokens
+                reply = yield query.at(context)
+                answer = reply.answer
+                cost = CoroutineCost(reply.seconds, reply.tokens)
+            seconds += cost.seconds
+            tokens += cost.tokens
+
+    def get_context(self, masking: Masking) -> GameContext:
+        """Return the object that turns coalitions of this image into engine requests.
+
+        Args:
+            masking: A masking for which the image is prepared.
+
+        Returns:
+            A context whose requests read the outputs of `classes`.
+        """
+        return self._build_context(masking, self.classes)
 
     def can_probe_tokens(self, masking: Masking) -> bool:
-        """Whether probes can look into the model under this masking (`Game.tokens`)."""
+        """Check whether search probes can read the model's internal tokens.
+
+        Args:
+            masking: The masking of the game.
+
+        Returns:
+            The value of `Game.tokens`: True if the masking drops tokens and the model is supported.
+        """
         return isinstance(masking, TokenDrop) and supports_frozen_tokens(self.model)
 
     def count_max_tokens(self, masking: Masking, coalitions_CN: Tensor) -> EngineCoroutine[int]:
-        """Tokens of the longest of these rows."""
+        """Count the tokens of the largest forward pass that some coalitions would need.
+
+        Args:
+            masking: The masking of the hidden players.
+            coalitions_CN: The coalitions. They are not evaluated.
+
+        Yields:
+            The engine requests that prepare the image.
+
+        Returns:
+            The number of tokens of the longest row.
+        """
         yield from self.prepare(masking)
-        return int(np.max(masking.lengths(self.model, self._prepared[masking], coalitions_CN)))
+        lengths = masking.lengths(self.model, self._prepared[masking], coalitions_CN)
+        return int(np.max(lengths))
 
     def with_players(self, regions_HW: Tensor, view: View | None = None) -> "ImageSession":
-        """The same image, which has been met, with other players; `view`: of a changed image."""
+        """Create a session for the same sample with other players.
+
+        Args:
+            regions_HW: The new player of each pixel.
+            view: A modified image to use instead of this session's image.
+
+        Returns:
+            A session that inherits the classes and the outputs for the full image.
+        """
         session = ImageSession(self.model, view or self.view, regions_HW, self.key)
-        session.classes, session._full = self.classes, self._full
+        session.classes = self.classes
         session.program_factory = self.program_factory
+        session._full_outputs = self._full_outputs
         return session
 
-    def _elsewhere(
-        self, ask: VariantGameQuery, masking: Masking
-    ) -> EngineCoroutine[tuple[Any, CoroutineCost]]:
-        """Players cut here are cut on the engine's thread: what cuts them is known only now."""
-        view = self.view if ask.image is None else self.view.with_image(ask.image(self.view))
-        session = self.with_players(self.regions_HW if ask.cut is None else ask.cut(view), view)
-        visit = session._visit(ask, ask.masking or masking)
-        if (change := ask.through) is None:
-            return (yield from visit)
-        return (yield from map_requests(visit, lambda one: Request(change(one.program), one.rows)))
+    def _build_context(self, masking: Masking, classes: tuple[int, ...]) -> GameContext:
+        """Return a context for a prepared masking, whose requests read the given classes."""
+        return _SessionContext(self.program_factory(masking), self._prepared[masking], classes)
 
-    def _visit(
-        self, ask: VariantGameQuery, masking: Masking
+    def _answer_variant_query(
+        self, query: VariantGameQuery, masking: Masking
     ) -> EngineCoroutine[tuple[Any, CoroutineCost]]:
-        if ask.through is not None or ask.image is not None:  # so is the whole image's answer
+        """Build a session for a variant of the game, and run the query's coroutine in it."""
+        view = self.view if query.image is None else self.view.with_image(query.image(self.view))
+        # This runs on the engine's thread, because the function is known only once it is yielded.
+        regions_HW = self.regions_HW if query.cut is None else query.cut(view)
+        session = self.with_players(regions_HW, view)
+        coroutine = session._play_variant(query, query.masking or masking)
+        wrap_program = query.through
+        if wrap_program is not None:
+            coroutine = map_requests(
+                coroutine, lambda request: Request(wrap_program(request.program), request.rows)
+            )
+        return (yield from coroutine)
+
+    def _play_variant(
+        self, query: VariantGameQuery, masking: Masking
+    ) -> EngineCoroutine[tuple[Any, CoroutineCost]]:
+        """Open the game of this variant session, and run the query's coroutine in it."""
+        if query.through is not None or query.image is not None:
+            # Another model or image makes the inherited outputs for the full image invalid.
             yield from self.evaluate_full_image(masking, self.classes[0])
         game = yield from self.open_game(masking)
-        return (yield from self.play(ask.play(game), masking))
-
-    def get_context(self, masking: Masking) -> GameContext:
-        """Where questions are asked under a masking that is prepared, of the classes known."""
-        return _GameContext(self.program_factory(masking), self._prepared[masking], self.classes)
+        return (yield from self.play(query.play(game), masking))
 
 
-class _GameContext(NamedTuple):
-    """A masking's game, the image prepared for it, and the classes to read out."""
+class _SessionContext(NamedTuple):
+    """A `GameContext`: the program of a masking, the prepared image and the classes to read."""
 
     program: CoalitionProgram
     prepared: Any
     classes: tuple[int, ...]
 
-    def request(self, asked: Coalitions) -> Request:
-        reads = ReadoutSpec(self.classes, asked.entropy, asked.features)
-        return Request(self.program, CoalitionRows(self.prepared, asked.coalitions_CN, reads))
+    def request(self, query: Coalitions) -> Request:
+        """Return a request to the program, with one row for each coalition."""
+        readout = ReadoutSpec(self.classes, query.entropy, query.features)
+        return Request(self.program, CoalitionRows(self.prepared, query.coalitions_CN, readout))

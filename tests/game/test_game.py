@@ -1,4 +1,4 @@
-"""One image's games in process: what is asked of the model, what fails, players cut by heat."""
+"""Tests of one image's games: the forward passes, failures, and players built from a heatmap."""
 
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -59,7 +59,9 @@ def test_an_image_without_a_value_leaves_its_neighbours_in_the_batch_alone(linea
     good_CHW, engine = torch.ones(3, 12, 12), Engine(linear)
     images = [good_CHW, good_CHW * torch.nan, good_CHW]
     found = list(engine.run(map(meeting, images), in_flight=3))
-    assert sorted(map(str, found)) == ["3", "3", "the model gives NaN for the whole image"]
+    *n_classes, message = sorted(map(str, found))
+    assert n_classes == ["3", "3"]
+    assert message.startswith("The model returns NaN for the unmasked image.")
     assert engine.counters.batches == 1
 
 
