@@ -1,4 +1,7 @@
-"""Read images given as files, arrays, tensors, or lists of any of them."""
+"""Read the `images` argument of the API: files, PIL images, arrays, tensors, batches and lists.
+
+The private functions take a `name`, such as `images[3]`, which their error messages start with.
+"""
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
@@ -7,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 from PIL import Image
 from torch import Tensor
 
@@ -22,201 +24,260 @@ from pipeline.data.shard_listing import is_glob_pattern
 from pipeline.errors import UsageError
 from pipeline.system.error_messages import translate_errors
 
+Images = Any
+"""One image or several images, in any form that `explain` accepts."""
 InputImage = Image.Image | np.ndarray | Tensor
-"""An RGB image; shares of white (H, W, C) of other channels than grey or colours; or a tensor
-(C, H, W) that is normalised already."""
-IMAGES = ("pixel_values", "image", "images")
-"""What batches call them."""
-CHANNELS = (1, 3, 4)
-"""Grey, RGB, RGB and alpha."""
-NEARLY = 0.1
-"""How far resizing may have carried values beyond 0 and 1."""
-BRIGHT = 16
-"""From this maximum on, floats are levels from 0 to 255."""
-NORMALISED = "normalised images go as a float tensor (C, H, W)"
+"""One image after reading. It is an RGB PIL image, an array (H, W, C) of values from 0 to 1 if the
+image is neither grey nor RGB, or a tensor (C, H, W) that is already normalised."""
+
+BATCH_IMAGE_KEYS = ("pixel_values", "image", "images")
+"""The keys under which a dictionary batch may hold its images."""
+USUAL_CHANNEL_COUNTS = (1, 3, 4)
+"""The channel counts of grey, RGB and RGBA images."""
+UNIT_RANGE_TOLERANCE = 0.1
+"""How far float pixels may lie outside the range from 0 to 1, because resizing can overshoot."""
+MIN_PEAK_FOR_BYTE_RANGE = 16
+"""Float pixels whose maximum reaches this value are treated as values from 0 to 255."""
 
 
 def collect_images(images: Any) -> tuple[Any, int | None]:
-    """What is handed over, and how many images it holds, None where a generator has yet to tell.
+    """Check and count the caller's images without decoding them.
 
-    Of files it reads the headers; of a folder or a pattern it takes all images, by name. Raises
-    UsageError for what is no image, and for none at all.
+    Only the headers of files are read. A directory or a glob pattern is expanded to its image
+    files, sorted by name.
+
+    Args:
+        images: One image or several images, in any form that `explain` accepts.
+
+    Returns:
+        The object to pass to `iterate_images`, and the number of images. The number is None if the
+        images come from a generator or another iterable of unknown length.
+
+    Raises:
+        UsageError: If an item is not an image, or if there are no images.
     """
-    images = _files(images)
-    count = _count(images, "images")
-    if count is None:
-        source = iter(images)
-        first = next(source, None)
-        images, count = chain([first], source), 0 if first is None else None
-    if count == 0:
-        raise UsageError("images: there are none; did a pattern match no file?")
-    return images, count
-
-
-def _files(given: Any) -> Any:
-    """Those of a folder or a pattern; anything else as it is."""
-    if not isinstance(given, str | Path):
-        return given
-    path = os.path.expanduser(given)
-    if not os.path.isdir(path) and not is_glob_pattern(path):
-        return given
-    try:
-        return [str(one.image) for one in ImageFiles(patterns=[path]).entries()]
-    except UsageError as error:
-        raise UsageError(str(error).replace("dataset.path", "images", 1)) from None
+    images = _expand_directory_or_pattern(images)
+    n_images = _count_images(images, "images")
+    if n_images is None:
+        iterator = iter(images)
+        first_item = next(iterator, None)
+        if first_item is None:
+            n_images = 0
+        images = chain([first_item], iterator)
+    if n_images == 0:
+        raise UsageError(
+            "images: There are no images. If the list comes from a file pattern, check that the "
+            "pattern matches a file."
+        )
+    return images, n_images
 
 
 def iterate_images(images: Any, channels: int = 3) -> Iterator[InputImage]:
-    """Every image that is handed over, read when its turn comes, for a model of so many channels.
-    Raises UsageError for what is none."""
-    return _each(images, "images", channels)
+    """Read the caller's images one at a time.
+
+    Args:
+        images: The first result of `collect_images`.
+        channels: The number of channels that the model reads.
+
+    Returns:
+        An iterator that decodes each image only when the image is needed. It raises a `UsageError`
+        when it reaches an item that is not an image.
+    """
+    return _read_images(images, "images", channels)
 
 
-def _count(given: Any, name: str) -> int | None:
-    given = _of_batch(given)
-    if isinstance(given, str | Path):
-        with translate_errors(f"{name}={str(given)!r}"):
-            check_image_file(Path(os.path.expanduser(given)))
+def get_image_size(image: InputImage) -> tuple[int, int]:
+    """Return the size of an image in pixels.
+
+    Args:
+        image: A PIL image, an array (H, W, C) or a tensor (C, H, W).
+
+    Returns:
+        The width and the height, in the order that PIL uses.
+    """
+    if isinstance(image, Image.Image):
+        return image.size
+    height, width = image.shape[-2:] if isinstance(image, Tensor) else image.shape[:2]
+    return width, height
+
+
+def extract_batch_images(value: Any) -> Any:
+    """Take the images out of a batch from a `DataLoader` or an image processor.
+
+    Args:
+        value: A dictionary with one of `BATCH_IMAGE_KEYS`, a sequence of an image tensor and label
+            tensors, or any other object.
+
+    Returns:
+        The images of the batch without the labels. Any other object is returned unchanged.
+    """
+    if isinstance(value, Mapping):
+        return next((value[key] for key in BATCH_IMAGE_KEYS if key in value), value)
+    if not isinstance(value, list | tuple) or len(value) < 2:
+        return value
+    images, *other_items = value
+    if not isinstance(images, Tensor) or images.ndim != 4:
+        return value
+    are_labels = all(
+        isinstance(item, Tensor) and item.shape == (len(images),) for item in other_items
+    )
+    return images if are_labels else value
+
+
+def _expand_directory_or_pattern(images: Any) -> Any:
+    """Return the image paths of a directory or glob pattern, and any other object unchanged."""
+    if not isinstance(images, str | Path):
+        return images
+    path = os.path.expanduser(images)
+    if not os.path.isdir(path) and not is_glob_pattern(path):
+        return images
+    try:
+        return [str(entry.image) for entry in ImageFiles(patterns=[path]).entries()]
+    except UsageError as error:
+        # The message names the setting of a command, but here the path is the argument `images`.
+        raise UsageError(str(error).replace("dataset.path", "images", 1)) from None
+
+
+def _count_images(value: Any, name: str) -> int | None:
+    """Return the number of images in a value, or None if it is unknown. Reject other types."""
+    value = extract_batch_images(value)
+    if isinstance(value, str | Path):
+        with translate_errors(f"{name}={str(value)!r}"):
+            check_image_file(Path(os.path.expanduser(value)))
         return 1
-    if isinstance(given, Image.Image | bytes) or hasattr(given, "read"):
+    if isinstance(value, Image.Image | bytes) or hasattr(value, "read"):
         return 1
-    if isinstance(given, Tensor) or _of_numbers(given):
-        return len(given) if given.ndim == 4 else 1
-    if isinstance(given, list | tuple | np.ndarray):
-        counts = [_count(one, f"{name}[{i}]") for i, one in enumerate(given)]
+    if isinstance(value, Tensor) or _is_numeric_array(value):
+        return len(value) if value.ndim == 4 else 1
+    if isinstance(value, list | tuple | np.ndarray):
+        counts = [_count_images(item, f"{name}[{i}]") for i, item in enumerate(value)]
         return None if None in counts else sum(filter(None, counts))
-    if isinstance(given, Iterable) and not isinstance(given, Mapping):
+    if isinstance(value, Iterable) and not isinstance(value, Mapping):
         return None
     raise UsageError(
-        f"{name}: {type(given).__name__} is no image; give files, PIL images, arrays (H, W, 3) or "
-        "normalised tensors (C, H, W)"
+        f"{name}: An object of type {type(value).__name__} is not an image. Pass files, PIL "
+        "images, arrays (H, W, 3) or normalised tensors (C, H, W)."
     )
 
 
-def _each(given: Any, name: str, channels: int) -> Iterator[InputImage]:
-    given = _of_batch(given)
-    if isinstance(given, Image.Image):
-        yield read_opened_image(given, channels)
-    elif isinstance(given, str | Path):
-        with translate_errors(f"{name}={str(given)!r}"):
-            raw = Path(os.path.expanduser(given)).read_bytes()
-            picture = read_image(raw, channels=channels, exif=None)
-        yield picture
-    elif isinstance(given, bytes) or hasattr(given, "read"):
-        encoded = given if isinstance(given, bytes) else given.read()
+def _read_images(value: Any, name: str, channels: int) -> Iterator[InputImage]:
+    """Yield every image in a value, and descend into lists and other iterables."""
+    value = extract_batch_images(value)
+    if isinstance(value, Image.Image):
+        yield read_opened_image(value, channels)
+    elif isinstance(value, str | Path):
+        with translate_errors(f"{name}={str(value)!r}"):
+            encoded = Path(os.path.expanduser(value)).read_bytes()
+            image = read_image(encoded, channels=channels, exif=None)
+        yield image
+    elif isinstance(value, bytes) or hasattr(value, "read"):
+        encoded = value if isinstance(value, bytes) else value.read()
         yield read_image(encoded, channels=channels, exif=None)
-    elif isinstance(given, Tensor):
-        yield from _of_tensor(given, name, channels)
-    elif _of_numbers(given):
-        yield from _of_array(given, name, channels, first=False)
+    elif isinstance(value, Tensor):
+        yield from _read_tensor(value, name, channels)
+    elif _is_numeric_array(value):
+        yield from _read_array(value, name, channels, prefer_channels_first=False)
     else:
-        _count(given, name)
-        for i, item in enumerate(given):
-            yield from _each(item, f"{name}[{i}]", channels)
+        _count_images(value, name)  # The items of a generator have not been checked yet.
+        for i, item in enumerate(value):
+            yield from _read_images(item, f"{name}[{i}]", channels)
 
 
-def _of_batch(given: Any) -> Any:
-    """The images of a batch as a DataLoader or an image processor gives it, whose labels are not
-    asked for here; anything else as it is."""
-    if isinstance(given, Mapping):
-        return next((given[name] for name in IMAGES if name in given), given)
-    if not isinstance(given, list | tuple) or len(given) < 2:
-        return given
-    images, *labels = given
-    if not isinstance(images, Tensor) or images.ndim != 4:
-        return given
-    batch = all(isinstance(y, Tensor) and y.shape == (len(images),) for y in labels)
-    return images if batch else given
+def _is_numeric_array(value: Any) -> bool:
+    """Return whether a value is a NumPy array of numbers, and not of paths or other objects."""
+    return isinstance(value, np.ndarray) and value.dtype.kind not in "OUS"
 
 
-def _of_numbers(given: Any) -> bool:
-    return isinstance(given, np.ndarray) and given.dtype.kind not in "OUS"
-
-
-def _of_tensor(given: Tensor, name: str, channels: int) -> Iterator[InputImage]:
-    """Floats are normalised; integers, as torchvision reads files, are pixels."""
-    if not given.is_floating_point():
-        if given.is_complex():
-            raise UsageError(f"{name}: a complex tensor is no image")
-        yield from _of_array(given.detach().cpu().numpy(), name, channels, first=True)
-        return
-    if given.ndim not in (2, 3, 4):
-        raise UsageError(f"{name}: a tensor of shape {tuple(given.shape)} is no image (C, H, W)")
-    for one in given.detach() if given.ndim == 4 else [given.detach()]:
-        found = one.cpu().float().clone()  # of inference mode, it could not be differentiated by
-        if not found.isfinite().all():
-            raise UsageError(f"{name}: the tensor holds NaN or infinite values")
-        yield found if found.ndim == 3 else found[None]
-
-
-def _of_array(given: np.ndarray, name: str, channels: int, *, first: bool) -> Iterator[InputImage]:
-    """Pixels (H, W), (H, W, C), (C, H, W), or several of the last two; `first`: whether channels
-    come first where both could be meant."""
-    shape = given.shape
-    places = [p for p in ((-3, -1) if first else (-1, -3)) if given.ndim in (3, 4)]
-    fitting = [p for p in places if shape[p] == channels]
-    fitting += [p for p in places if shape[p] in CHANNELS]
-    if given.ndim != 2 and not fitting:
+def _read_tensor(tensor: Tensor, name: str, channels: int) -> Iterator[InputImage]:
+    """Yield the images of a tensor. Floats count as normalised, and integers as raw pixels."""
+    if tensor.is_complex():
         raise UsageError(
-            f"{name}: an array of shape {shape} is no image (H, W), (H, W, {channels}) or "
-            f"({channels}, H, W); give several as a list"
+            f"{name}: A complex tensor is not an image. Pass a float or integer tensor."
         )
-    white = _white(given, name)
-    for one in given if given.ndim == 4 else [given]:
-        levels = np.moveaxis(one, 0, 2) if fitting and fitting[0] == -3 else one
-        if levels.ndim == 3 and levels.shape[2] == channels and channels not in (1, 3):
-            yield (levels.astype(np.float32) / white).clip(0, 1)
+    tensor = tensor.detach()
+    if not tensor.is_floating_point():  # torchvision reads image files as integer tensors.
+        yield from _read_array(tensor.cpu().numpy(), name, channels, prefer_channels_first=True)
+        return
+    if tensor.ndim not in (2, 3, 4):
+        raise UsageError(
+            f"{name}: A tensor of shape {tuple(tensor.shape)} is not an image. Pass the shape "
+            "(C, H, W) or (B, C, H, W)."
+        )
+    for item in tensor if tensor.ndim == 4 else [tensor]:
+        # A tensor from inference mode must be cloned before gradients can flow to it.
+        image = item.cpu().float().clone()
+        if not image.isfinite().all():
+            raise UsageError(
+                f"{name}: The tensor holds NaN or infinite values. Check its preprocessing."
+            )
+        yield image if image.ndim == 3 else image[None]
+
+
+def _read_array(
+    pixels: np.ndarray, name: str, channels: int, *, prefer_channels_first: bool
+) -> Iterator[InputImage]:
+    """Yield the images of a pixel array (H, W), (H, W, C) or (C, H, W), or of a colour batch."""
+    channel_axis = _find_channel_axis(pixels.shape, channels, prefer_channels_first)
+    if pixels.ndim != 2 and channel_axis is None:
+        raise UsageError(
+            f"{name}: An array of shape {pixels.shape} is not an image. Use the shape (H, W), "
+            f"(H, W, {channels}) or ({channels}, H, W), and pass several images as a list."
+        )
+    white_level = _detect_white_level(pixels, name)
+    for image in pixels if pixels.ndim == 4 else [pixels]:
+        if channel_axis == -3:
+            image = np.moveaxis(image, 0, 2)
+        is_multiband = image.ndim == 3 and image.shape[2] == channels and channels not in (1, 3)
+        if is_multiband:
+            yield (image.astype(np.float32) / white_level).clip(0, 1)
         else:
-            yield _image(levels, white)
+            yield _convert_to_rgb_image(image, white_level)
 
 
-def _image(levels: np.ndarray, white: int) -> Image.Image:
-    """Of levels (H, W) or (H, W, C)."""
-    if levels.dtype != np.uint8:
-        levels = levels.astype(np.float64).clip(0, 1) * 255 if white == 1 else levels
-        levels = levels.round().astype(np.uint8)
-    grey = levels.ndim == 3 and levels.shape[2] == 1
-    return decode_opened_image(
-        Image.fromarray(np.ascontiguousarray(levels[..., 0] if grey else levels))
-    )
+def _find_channel_axis(
+    shape: tuple[int, ...], channels: int, prefer_channels_first: bool
+) -> int | None:
+    """Return the axis (-3 or -1) that most likely holds the channels, or None if neither fits."""
+    if len(shape) not in (3, 4):
+        return None
+    axes = (-3, -1) if prefer_channels_first else (-1, -3)
+    for channel_counts in ((channels,), USUAL_CHANNEL_COUNTS):
+        for axis in axes:
+            if shape[axis] in channel_counts:
+                return axis
+    return None
 
 
-def _white(pixels: np.ndarray, name: str) -> int:
-    """1 for floats from 0 to 1, 255 for any numbers up to there."""
-    if pixels.dtype in (np.uint8, bool):
-        return 1 if pixels.dtype == bool else 255
-    if not pixels.size or not np.isfinite(pixels).all():
-        raise UsageError(f"{name}: the array is empty or holds NaN or infinite values")
-    low, high = float(pixels.min()), float(pixels.max())
-    whole = pixels.dtype.kind in "iu"
-    if not whole and low >= -NEARLY and high <= 1 + NEARLY:
+def _detect_white_level(pixels: np.ndarray, name: str) -> int:
+    """Return the value of a white pixel, 1 or 255, from an array's dtype and range."""
+    if pixels.dtype == bool:
         return 1
-    if low >= 0 and high <= 255 and (whole or high >= BRIGHT):
+    if pixels.dtype == np.uint8:
+        return 255
+    if not pixels.size or not np.isfinite(pixels).all():
+        raise UsageError(
+            f"{name}: The array is empty or holds NaN or infinite values. Pass an image with "
+            "finite pixel values."
+        )
+    low, high = float(pixels.min()), float(pixels.max())
+    is_integer = pixels.dtype.kind in "iu"
+    if not is_integer and low >= -UNIT_RANGE_TOLERANCE and high <= 1 + UNIT_RANGE_TOLERANCE:
+        return 1
+    if low >= 0 and high <= 255 and (is_integer or high >= MIN_PEAK_FOR_BYTE_RANGE):
         return 255
     raise UsageError(
-        f"{name}: {pixels.dtype} values from {low:g} to {high:g}; pixels go from 0 to 1 or from 0 "
-        f"to 255, so divide by the largest possible value; {NORMALISED}"
+        f"{name}: The array has {pixels.dtype} values from {low:g} to {high:g}, but pixels must "
+        "range from 0 to 1 or from 0 to 255. Divide by the largest possible value. If the image is "
+        "already normalised, pass it as a float tensor (C, H, W)."
     )
 
 
-def convert_transform_output(made: Any) -> Tensor:
-    """What a transform has made of one image, (C, H, W): a tensor, an array, or what image
-    processors of transformers give. Raises UsageError for anything else."""
-    made = getattr(made, "pixel_values", _of_batch(made))
-    if isinstance(made, Mapping) and len(made) == 1:
-        (made,) = made.values()
-    if isinstance(made, list | tuple) and len(made) == 1:
-        made = made[0]
-    if isinstance(made, np.ndarray):
-        if made.ndim == 3 and made.shape[0] not in CHANNELS and made.shape[2] in CHANNELS:
-            made = np.moveaxis(made, 2, 0)
-        made = torch.from_numpy(np.ascontiguousarray(made))
-    if isinstance(made, Tensor) and made.ndim == 4 and len(made) == 1:
-        made = made[0]
-    if not isinstance(made, Tensor) or made.ndim != 3:
-        shape = f" of shape {tuple(made.shape)}" if isinstance(made, Tensor) else ""
-        raise UsageError(
-            f"transform: it gives {type(made).__name__}{shape}, not a tensor (C, H, W); end it "
-            "with ToTensor() and Normalize()"
-        )
-    return made.detach().cpu().float()
+def _convert_to_rgb_image(pixels: np.ndarray, white_level: int) -> Image.Image:
+    """Convert a pixel array (H, W) or (H, W, C) to an RGB PIL image."""
+    if pixels.dtype != np.uint8:
+        if white_level == 1:
+            pixels = pixels.astype(np.float64).clip(0, 1) * 255
+        pixels = pixels.round().astype(np.uint8)
+    if pixels.ndim == 3 and pixels.shape[2] == 1:
+        pixels = pixels[..., 0]
+    return decode_opened_image(Image.fromarray(np.ascontiguousarray(pixels)))

@@ -1,71 +1,151 @@
-"""Build components by the names of the configuration files."""
+"""Build components from the names and shortcuts that the Python API accepts.
 
-from collections.abc import Mapping
+A preset is a file `conf/<group>/<name>.yaml`. The functions here import `pipeline.config` only when
+they need a preset, because that package loads Hydra.
+"""
+
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from types import MappingProxyType, ModuleType
+from types import MappingProxyType
 from typing import Any
 
 from pipeline.answers import Answer, check_answer_fits_model
+from pipeline.answers.box import Box
 from pipeline.answers.similarity import Similarity
 from pipeline.answers.words import Words
+from pipeline.api.images import InputImage, get_image_size
 from pipeline.components import build_component
 from pipeline.errors import UsageError
 from pipeline.models import Model
 
 
 def load_preset_settings(group: str, name: str) -> dict[str, Any]:
-    """What commands compose of conf/<group>/<name>.yaml."""
-    return _composition().load_preset(group, name)
+    """Load the settings of a preset, exactly as a command composes them.
+
+    Args:
+        group: A directory of `conf/`, such as `methods` or `masking`.
+        name: The name of a YAML file in that directory, without the extension.
+
+    Returns:
+        The resolved settings. The settings of a method are nested under the method's name.
+    """
+    from pipeline.config.composition import load_preset
+
+    return load_preset(group, name)
 
 
 def build_preset(group: str, name: str) -> Any:
-    """The component of conf/<group>/<name>.yaml, None where there is no such file."""
-    if name not in _composition().list_presets(group):
+    """Build the component that a preset describes.
+
+    Args:
+        group: A directory of `conf/`, such as `methods` or `masking`.
+        name: The name of a YAML file in that directory, without the extension.
+
+    Returns:
+        The component, or None if there is no such preset.
+    """
+    from pipeline.config.composition import list_presets
+
+    if name not in list_presets(group):
         return None
-    node = load_preset_settings(group, name)
-    return build_component(node if "_target_" in node else node[name])
+    settings = load_preset_settings(group, name)
+    return build_component(settings if "_target_" in settings else settings[name])
+
+
+def resolve_component(group: str, component_or_name: Any) -> Any:
+    """Turn an argument that is either a component or the name of a preset into a component.
+
+    Args:
+        group: The directory of `conf/` that holds the presets for this argument.
+        component_or_name: A component, which is returned unchanged, or the name of a preset.
+
+    Returns:
+        The component.
+
+    Raises:
+        UsageError: If there is no preset with this name.
+    """
+    if not isinstance(component_or_name, str):
+        return component_or_name
+    component = build_preset(group, component_or_name)
+    if component is None:
+        from pipeline.config.composition import list_presets
+
+        raise UsageError(
+            f"{group}={component_or_name!r}: There is no preset with this name. Use one of "
+            f"{', '.join(list_presets(group))}."
+        )
+    return component
 
 
 def build_model_component(name: str) -> Any:
-    """The model that a command makes of `model=<name>`."""
-    if found := build_preset("model", name):
-        return found
+    """Build the model component that `model=<name>` selects on the command line.
+
+    Args:
+        name: A preset of `conf/model`, a timm name, a hub repository or a local path.
+
+    Returns:
+        A component whose `load` method returns the `Model`. No weights are loaded yet.
+    """
+    if component := build_preset("model", name):
+        return component
     from pipeline.config.shorthands import Shorthand, resolve_shorthand
 
-    choice, given = resolve_shorthand("model", name) or Shorthand("timm", {"name": name})
-    return build_component(load_preset_settings("model", choice) | dict(given))
+    preset_name, overrides = resolve_shorthand("model", name) or Shorthand("timm", {"name": name})
+    return build_component(load_preset_settings("model", preset_name) | dict(overrides))
 
 
 def select_answer(
-    model: Model, given: Any, words: Mapping[str, str | None] = MappingProxyType({})
+    model: Model, answer: Any, texts: Mapping[str, str | None] = MappingProxyType({})
 ) -> Answer | None:
-    """The answer to explain: the one that is `given`, by name or itself, or else the usual one of
-    what the model gives; None for a class. `words`: settings of an answer in words, None for its
-    own. Raises UsageError where the model gives no such."""
-    kind = getattr(model.module, "answer_kind", None)
-    found = resolve_component("answer", given or kind) if given or kind else None
-    check_answer_fits_model(found, model)
-    said = {name: text for name, text in words.items() if text is not None}
-    if isinstance(found, Similarity) and "prompt" in said:
-        found = replace(found, text=said.pop("prompt"))
-    if said and not isinstance(found, Words):
-        raise UsageError(f"{', '.join(said)}: {model.name} answers no prompts; leave it out")
-    return replace(found, **said) if isinstance(found, Words) else found
+    """Decide which part of a model's output is explained.
+
+    Args:
+        model: The model to explain.
+        answer: An answer, the name of a preset of `conf/answer`, or None for the usual answer of
+            this kind of model.
+        texts: The caller's `prompt` and `phrase`. A value of None keeps the answer's own setting.
+
+    Returns:
+        The answer with the texts filled in, or None if a class is explained.
+
+    Raises:
+        UsageError: If the model cannot give this answer, or the answer does not use the texts.
+    """
+    choice = answer or getattr(model.module, "answer_kind", None)
+    selected = resolve_component("answer", choice) if choice else None
+    check_answer_fits_model(selected, model)
+    overrides = {name: text for name, text in texts.items() if text is not None}
+    if isinstance(selected, Words):
+        return replace(selected, **overrides)
+    if isinstance(selected, Similarity) and "prompt" in overrides:
+        selected = replace(selected, text=overrides.pop("prompt"))
+    if overrides:
+        names = ", ".join(overrides)
+        raise UsageError(
+            f"{names}: The model {model.name} does not reply to prompts. Call it without {names}."
+        )
+    return selected
 
 
-def resolve_component(group: str, given: Any) -> Any:
-    """`given` itself, or the component that it names. Raises UsageError for an unknown name."""
-    if not isinstance(given, str):
-        return given
-    found = build_preset(group, given)
-    if found is None:
-        known = ", ".join(_composition().list_presets(group))
-        raise UsageError(f"{group}={given!r} does not exist: choose from {known}")
-    return found
+def build_box_answer(answer: Any, box: Sequence[float], image: InputImage) -> Box:
+    """Build the answer that explains a detector's score for a box that the caller chose.
 
+    Args:
+        answer: The caller's `answer` argument. If it is a `Box`, its other settings are kept.
+        box: The box as (left, top, right, bottom), in pixels of `image`.
+        image: The image before any resizing.
 
-def _composition() -> ModuleType:
-    """Hydra is loaded with it, which only presets need."""
-    from pipeline.config import composition
+    Returns:
+        A `Box` whose position is given as fractions of the image's size, clipped to the image.
 
-    return composition
+    Raises:
+        UsageError: If `box` does not have four numbers.
+    """
+    if len(box) != 4:
+        raise UsageError(f"box={box}: Pass four numbers in pixels: left, top, right, bottom.")
+    width, height = get_image_size(image)
+    sides = (width, height, width, height)
+    fractions = [float(coordinate) / side for coordinate, side in zip(box, sides, strict=True)]
+    base_answer = answer if isinstance(answer, Box) else Box()
+    return replace(base_answer, at=[min(1.0, max(0.0, fraction)) for fraction in fractions])

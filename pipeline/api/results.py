@@ -1,70 +1,55 @@
-"""What `explain` and `judge` return: orders, curves, areas, and a picture of them."""
+"""The object that `explain` and `judge` return."""
 
-import io
-import math
-import os
-import sys
-import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from textwrap import shorten
 from typing import Any, Literal
 
-import matplotlib
 import numpy as np
 from matplotlib.figure import Figure
-from matplotlib.patches import Rectangle
-from PIL import Image, ImageShow
 
+from pipeline.api import display
+from pipeline.api.curve import Curve
+from pipeline.api.figure import FigureRow, draw_figure, overlay_heatmap
 from pipeline.errors import UsageError
 from pipeline.game import OBJECTIVES, Objective
 from pipeline.methods import Attribution
 from pipeline.players import compute_assigned_values, compute_rank_scores, compute_two_sided_values
 from pipeline.report import figures
 
-MOST = 200
-"""Rows of a figure: a picture of more would be higher than matplotlib can draw."""
-HEAT = matplotlib.colormaps["turbo"]
-_DRAWN: list[int] = []
-"""What was shown last in a notebook, and in which cell."""
-
-
-@dataclass(frozen=True, kw_only=True, repr=False)
-class Curve:
-    """Of one image: arrays over the G points of the curve. `auc_*`: trapezoids over `fraction`;
-    `flip`: first k at which the target becomes (insertion) or stops being the prediction. `value`
-    of `measure`: what the judge says in one number; of one that plays no curve the rest is empty.
-    Of a scalar output `log_odds` is the output itself, and all that speaks of classes is empty.
-    """
-
-    measure: str
-    value: float
-    fraction: np.ndarray = field(default_factory=lambda: np.zeros(0))
-    probability: np.ndarray = field(default_factory=lambda: np.zeros(0))
-    log_odds: np.ndarray = field(default_factory=lambda: np.zeros(0))
-    top1: np.ndarray = field(default_factory=lambda: np.zeros(0, bool))
-    auc_probability: float = math.nan
-    auc_top1: float = math.nan
-    flip: int | None = None
-    curve_masking: str | None = None
-
-    @property
-    def output(self) -> np.ndarray:
-        """The probability along the curve, or a scalar output."""
-        return self.probability if len(self.probability) else self.log_odds
-
-    def __repr__(self) -> str:
-        return f"<Curve of {len(self.fraction)} points, {self.measure} {self.value:.4g}>"
+MAX_FIGURE_ROWS = 200
+"""The number of images in a figure. A figure with more would be too tall for matplotlib."""
+MAX_DESCRIBED_IMAGES = 3
+"""The number of images that `repr` and `show` describe in words."""
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class Explained:
-    """B images explained. Lists hold an item an image, and the only item of a list is read without
-    [0] as well as with it; a dict of them has an item an objective.
+    """The explanations of B images, as `explain` and `judge` return them.
 
-    `pixels`: uint8 (H, W, C) as the model sees them; `regions`: the player of each pixel (H, W);
-    `said`: where no class is explained, what is: the columns of rows, `box` and others, by name;
-    `names`: of classes by index, where known.
+    Every list has one item for each image. For a single image, `order`, `curve` and `auc` also work
+    without the index, so `result.curve.flip` equals `result.curve[0].flip`.
+
+    A method ranks the players for one or both objectives, `"insertion"` and `"deletion"`. The
+    properties refer to the first of them, `objective`. `attributions` and `curves` hold both.
+
+    Attributes:
+        pixels: Each image after resizing and cropping, as a uint8 array (H, W, C).
+        regions: For each image, the player of each pixel, as an int64 array (H, W).
+        attributions: For each image, the complete result of the method by objective.
+        curves: For each image, the result of the metric by objective.
+        prediction: The class that the model predicts for each unmasked image.
+        target: The class that is explained for each image.
+        forwards: The total number of forward passes, including those of the metric.
+        said: The older name of `answer_details`.
+        names: The older name of `class_names`.
+
+    Example:
+        >>> result = explain("resnet18", ["cat.jpg", "dog.jpg"])
+        >>> result.order[0][:4]  # The four most important patches of the first image.
+        >>> result.auc.mean()  # The mean insertion AUC.
+        >>> result.curves[1]["deletion"].auc_probability
+        >>> result.figure().savefig("explanations.png")
     """
 
     pixels: Sequence[np.ndarray]
@@ -78,171 +63,245 @@ class Explained:
     names: Sequence[str] = ()
 
     def __repr__(self) -> str:
-        """The first images: what is explained, and how many players are enough for it."""
-        shown = [self.answer(i) for i in range(len(self.target))[:3]]
-        more = ["..."] if len(self.target) > 3 else []
-        images = f"{len(self.target)} image{'s' if len(self.target) > 1 else ''}"
-        return f"<Explained {images}, {self.objective}; {'; '.join([*shown, *more])}>"
+        n_images = len(self.target)
+        descriptions = self._describe_first_images()
+        if n_images > MAX_DESCRIBED_IMAGES:
+            descriptions.append("...")
+        noun = "images" if n_images > 1 else "image"
+        return f"<Explained {n_images} {noun}, {self.objective}; {'; '.join(descriptions)}>"
 
     @property
     def objective(self) -> Objective:
-        """The first that the method serves, of which the properties below speak."""
+        """The method's first objective, to which `order`, `scores`, `curve` and `auc` refer."""
         return next(iter(self.attributions[0]))
-
-    def answer(self, i: int = 0) -> str:
-        """What was found of an image, such as "Egyptian cat: 4 of 49 patches are enough"."""
-        curve, about = self.curves[i].get("insertion"), self._explained(i)
-        if curve is None or curve.flip is None or any(self.said):
-            one = self.curve[i]
-            return f"{about}: {one.measure} {one.value:.4g}"
-        verb = "is" if curve.flip == 1 else "are"
-        return f"{about}: {curve.flip} of {self._n_players(i)} patches {verb} enough"
 
     @property
     def order(self) -> list[list[int]]:
-        """Players of each image, most important first."""
-        return _read([found[self.objective].order for found in self.attributions])
+        """For each image, the indices of its players, with the most important player first."""
+        orders = [attributions[self.objective].order for attributions in self.attributions]
+        return _wrap_single_item(orders)
 
     @property
     def scores(self) -> list[np.ndarray]:
-        """Importance per player (N,): the method's own, or else n - k for the k-th pick, over n."""
-        return [self._scores(i) for i in range(len(self.pixels))]
+        """For each image, the importance of each player, as an array of shape (N,).
+
+        If the method returns only an order, the player at position k gets the score (N - k) / N.
+        """
+        return [self._compute_scores(i) for i in range(len(self.pixels))]
 
     @property
-    def heat_BHW(self) -> np.ndarray:
-        """Each pixel's player's score."""
+    def heatmaps_BHW(self) -> np.ndarray:
+        """The heatmap of each image, in which every pixel has the score of its player."""
         pairs = zip(self.scores, self.regions, strict=True)
         return np.stack([scores_N[regions_HW] for scores_N, regions_HW in pairs])
 
-    def maps(self, kind: Literal["rank", "assigned"]) -> np.ndarray:
-        """Maps (B, H, W) in which every pixel has a value, players without a place the lowest.
-
-        `rank`: n - k for the k-th pick. `assigned`: 1 to 0, falling by what each pick changes (see
-        `pipeline.players`): in the target's probability, of both curves where one order
-        serves both.
-        """
-        if kind not in ("rank", "assigned"):
-            raise UsageError(f"kind={kind!r}: use 'rank' or 'assigned'")
-        values = self._ranks if kind == "rank" else self._assigned
-        return np.stack([values(i)[regions_HW] for i, regions_HW in enumerate(self.regions)])
+    @property
+    def heat_BHW(self) -> np.ndarray:
+        """The older name of `heatmaps_BHW`."""
+        return self.heatmaps_BHW
 
     @property
     def curve(self) -> list[Curve]:
-        """Of `objective`; `curves` holds those of all."""
-        return _read([curves[self.objective] for curves in self.curves])
+        """The curve of each image for `objective`. `curves` holds the curves of all objectives."""
+        return _wrap_single_item([curves[self.objective] for curves in self.curves])
 
     @property
     def auc(self) -> np.ndarray:
-        """Area under each image's probability curve, (B,); of a scalar output, under its own."""
-        areas = [c.auc_probability if len(c.probability) else c.value for c in self.curve]
-        return np.array(areas).view(_Areas)
+        """The area under the probability curve of each image, as an array of shape (B,).
+
+        Without a probability curve, as for a scalar output, it holds the metric's summary values.
+        """
+        areas = [
+            curve.auc_probability if len(curve.probability) else curve.value for curve in self.curve
+        ]
+        return np.array(areas).view(_AucArray)
+
+    @property
+    def answer_details(self) -> Sequence[Mapping[str, Any]]:
+        """For each image, a dictionary that describes the explained answer (empty for a class).
+
+        The keys are the columns that a run stores for this kind of answer, such as `box` for a
+        detector, or `prompt`, `reply` and `phrase` for a vision-language model.
+        """
+        return self.said
+
+    @property
+    def class_names(self) -> Sequence[str]:
+        """The names of the model's classes by index. It is empty if the names are unknown."""
+        return self.names
+
+    def describe(self, i: int = 0) -> str:
+        """Summarise the result for one image in a line of text.
+
+        Args:
+            i: The index of the image.
+
+        Returns:
+            A line such as "Egyptian cat: 4 of 49 patches are enough". If there is no such number
+            of patches, the line gives the metric's summary value instead.
+        """
+        outcome = self._describe_sufficient_players(i)
+        if outcome is None:
+            curve = self.curve[i]
+            outcome = f"{curve.measure} {curve.value:.4g}"
+        return f"{self._describe_target(i)}: {outcome}"
+
+    answer = describe  # The name in earlier releases.
+
+    def maps(self, kind: Literal["rank", "assigned"]) -> np.ndarray:
+        """Build heatmaps from the order of the players instead of the method's scores.
+
+        If a search stopped early, the players that it did not rank get the lowest value.
+
+        Args:
+            kind: The value of the player at position k of the order.
+
+                - `"rank"`: The value is N - k.
+                - `"assigned"`: The values fall from 1 to 0. Each step is the change that the player
+                  causes in the target's probability. If one order serves both objectives, both
+                  curves are used. See `pipeline.players.compute_assigned_values`.
+
+        Returns:
+            An array of shape (B, H, W).
+
+        Raises:
+            UsageError: If `kind` has any other value.
+        """
+        if kind not in ("rank", "assigned"):
+            raise UsageError(f"kind={kind!r}: Use 'rank' or 'assigned'.")
+        compute_values = self._compute_ranks if kind == "rank" else self._compute_assigned_values
+        return np.stack(
+            [compute_values(i)[regions_HW] for i, regions_HW in enumerate(self.regions)]
+        )
 
     def figure(self) -> Figure:
-        """A row an image: what the model sees, the players that are enough for it, or heat where
-        there is no such number, and the curves; of the first MOST."""
-        rows = min(len(self.pixels), MOST)
-        figure = Figure(figsize=(9.0, 2.9 * rows), layout="constrained")
-        for i, (photo, over, plot) in enumerate(figure.subplots(rows, 3, squeeze=False)):
-            about, _, found = self.answer(i).rpartition(": ")
-            photo.imshow(self.pixels[i])
-            photo.set_title(shorten(about, 34))
-            over.imshow(self._lit(i))
-            over.set_title(found if found.endswith("enough") else "first picks are red")
-            if box := (self.said[i].get("box") if self.said else None):
-                left, top, right, bottom = box
-                frame = {"fill": False, "edgecolor": "white", "linewidth": 2}
-                photo.add_patch(Rectangle((left, top), right - left, bottom - top, **frame))
-            for axes in (photo, over):
-                axes.set_axis_off()
-            for objective, curve in self.curves[i].items():
-                label = f"{objective}, {curve.measure} {curve.value:.3f}"
-                label = label.replace("auc_probability", "AUC")
-                plot.plot(curve.fraction, curve.output, lw=1.8, label=label)
-            plot.set(xlim=(0, 1), xlabel="fraction of pixels")
-            scalar = not any(len(curve.probability) for curve in self.curves[i].values())
-            if not scalar:
-                plot.set_ylim(-0.02, 1.02)
-            plot.set_title("output" if scalar else "probability")
-            plot.legend(fontsize=8, frameon=False)
-            plot.grid(alpha=0.25)
-        return figure
+        """Draw a matplotlib figure with one row for each of the first 200 images.
+
+        A row shows the image, its important regions and its curves. The important regions are the
+        players that are enough for the model to predict the target. If there is no such set, the
+        heatmap is shown instead.
+
+        Returns:
+            A new figure, which is not registered with pyplot. Save it with `savefig`.
+        """
+        n_rows = min(len(self.pixels), MAX_FIGURE_ROWS)
+        return draw_figure([self._build_figure_row(i) for i in range(n_rows)])
 
     def show(self) -> "Explained":
-        """Say what was found, and display the figure in a notebook, else open it as a picture;
-        where no program can, say in which file it is."""
-        picture = self._png()
-        shell = _notebook()
-        if shell is not None:
-            from IPython.display import Image as Shown  # type: ignore[import-not-found]
-            from IPython.display import display  # type: ignore[import-not-found]
+        """Display the figure.
 
-            display(Shown(picture))
-            _DRAWN[:] = [id(self), shell.execution_count]
+        In a notebook, the figure appears in the cell's output. Elsewhere, the results for the first
+        images are printed, and the figure opens in an image viewer. Without a viewer, the figure is
+        saved to a temporary file, and the path is printed.
+
+        Returns:
+            This object, so that `result = explain(...).show()` works.
+        """
+        png = display.render_png(self.figure())
+        if display.is_in_notebook():
+            display.show_in_notebook(png, owner=self)
             return self
-        for i in range(len(self.target))[:3]:
-            print(self.answer(i))
-        if ImageShow._viewers and _has_display():
-            Image.open(io.BytesIO(picture)).show()
-        else:
-            with tempfile.NamedTemporaryFile(suffix=".png", delete=False) as file:
-                file.write(picture)
-            print(
-                f"no program here opens pictures: see {file.name}, or save one by "
-                '.figure().savefig("found.png")'
-            )
+        for description in self._describe_first_images():
+            print(description)
+        display.open_in_viewer(png)
         return self
 
     def _repr_png_(self) -> bytes | None:
-        """The figure, as notebooks ask for it; none in a cell that has shown it."""
-        shell = _notebook()
-        if shell is not None and [id(self), shell.execution_count] == _DRAWN:
+        """Return the figure for a notebook, unless `show` already displayed it in this cell."""
+        if display.is_shown_in_current_cell(self):
             return None
-        return self._png()
+        return display.render_png(self.figure())
 
-    def _png(self) -> bytes:
-        buffer = io.BytesIO()
-        self.figure().savefig(buffer, format="png", dpi=110, metadata={"Software": None})
-        return buffer.getvalue()
+    def _build_figure_row(self, i: int) -> FigureRow:
+        """Collect the images, titles and curves that the figure shows for one image."""
+        n_sufficient = self._count_sufficient_players(i)
+        if n_sufficient:
+            sufficient_players = self.attributions[i]["insertion"].order[:n_sufficient]
+            is_sufficient_HW = np.isin(self.regions[i], sufficient_players)
+            importance_HWC = figures.highlight_image(self.pixels[i] / 255, is_sufficient_HW)
+        else:
+            heatmap_HW = self._compute_scores(i)[self.regions[i]]
+            importance_HWC = overlay_heatmap(self.pixels[i], heatmap_HW)
+        return FigureRow(
+            pixels_HWC=self.pixels[i],
+            title=self._describe_target(i),
+            box=self._get_answer_detail(i, "box"),
+            importance_HWC=importance_HWC,
+            importance_title=self._describe_sufficient_players(i) or "most important in red",
+            curves=self.curves[i],
+        )
 
-    def _lit(self, i: int) -> np.ndarray:
-        """The photograph with the players lit that are enough, or under heat."""
-        curve, heat_HW = self.curves[i].get("insertion"), self.scores[i][self.regions[i]]
-        if curve is None or not curve.flip or any(self.said):
-            return _overlay(self.pixels[i], heat_HW)
-        first = self.attributions[i]["insertion"].order[: curve.flip]
-        return figures.highlight_image(self.pixels[i] / 255, np.isin(self.regions[i], first))
+    def _describe_first_images(self) -> list[str]:
+        """Return the summary lines of the first few images."""
+        return [self.describe(i) for i in range(min(len(self.target), MAX_DESCRIBED_IMAGES))]
 
-    def _explained(self, i: int) -> str:
-        """Words of an answer, in quotes, or a class."""
-        if phrase := (self.said[i].get("phrase") if self.said else None):
+    def _describe_target(self, i: int) -> str:
+        """Return the explained phrase in quotes, or else the name or index of the target class."""
+        if phrase := self._get_answer_detail(i, "phrase"):
             return f'"{shorten(phrase, 40)}"'
         target = self.target[i]
-        known = not any(self.said) and isinstance(target, int) and target < len(self.names)
-        return self.names[target].partition(",")[0] if known else f"class {target}"
+        if self._explains_classes() and isinstance(target, int) and target < len(self.class_names):
+            return self.class_names[target].partition(",")[0]
+        return f"class {target}"
 
-    def _scores(self, i: int) -> np.ndarray:
-        found = self.attributions[i][self.objective]
-        if found.scores_N is not None:
-            return found.scores_N.float().numpy()
-        return (self._ranks(i) / self._n_players(i)).astype(np.float32)
+    def _describe_sufficient_players(self, i: int) -> str | None:
+        """Return text such as "4 of 49 patches are enough", or None if there is no such number."""
+        n_sufficient = self._count_sufficient_players(i)
+        if n_sufficient is None:
+            return None
+        verb = "is" if n_sufficient == 1 else "are"
+        return f"{n_sufficient} of {self._count_players(i)} patches {verb} enough"
 
-    def _ranks(self, i: int) -> np.ndarray:
-        return compute_rank_scores(self.order[i], self._n_players(i))
+    def _count_sufficient_players(self, i: int) -> int | None:
+        """Return how many inserted players make the model predict the target, if that is known."""
+        curve = self.curves[i].get("insertion")
+        if curve is None or not self._explains_classes():
+            return None
+        return curve.flip
 
-    def _assigned(self, i: int) -> np.ndarray:
-        found, curves = self.attributions[i], self.curves[i]
-        order, values_G = self.order[i], curves[self.objective].output
-        if all(o in found and found[o].order == order for o in OBJECTIVES):
-            shown, left = (curves[objective].output for objective in OBJECTIVES)
-            values_G = compute_two_sided_values(shown, left)
-        return compute_assigned_values(order, values_G[: len(order) + 1], self._n_players(i))
+    def _explains_classes(self) -> bool:
+        """Return whether classes are explained, instead of answers such as boxes or words."""
+        return not any(self.answer_details)
 
-    def _n_players(self, i: int) -> int:
+    def _get_answer_detail(self, i: int, name: str) -> Any:
+        """Return one value of an image's `answer_details`, or None if it is missing."""
+        return self.answer_details[i].get(name) if self.answer_details else None
+
+    def _count_players(self, i: int) -> int:
+        """Return the number of players of one image."""
         return int(self.regions[i].max()) + 1
 
+    def _compute_scores(self, i: int) -> np.ndarray:
+        """Return the method's scores for one image, or else its ranks scaled to at most 1."""
+        attribution = self.attributions[i][self.objective]
+        if attribution.scores_N is not None:
+            return attribution.scores_N.float().numpy()
+        return (self._compute_ranks(i) / self._count_players(i)).astype(np.float32)
 
-class _Alone(list):
-    """The only item of a list, which is read as that item too."""
+    def _compute_ranks(self, i: int) -> np.ndarray:
+        """Return the value of each player of one image for `maps("rank")`."""
+        return compute_rank_scores(self.order[i], self._count_players(i))
+
+    def _compute_assigned_values(self, i: int) -> np.ndarray:
+        """Return the value of each player of one image for `maps("assigned")`."""
+        attributions = self.attributions[i]
+        curves = self.curves[i]
+        order = self.order[i]
+        serves_both_objectives = all(
+            objective in attributions and attributions[objective].order == order
+            for objective in OBJECTIVES
+        )
+        if serves_both_objectives:
+            values_G = compute_two_sided_values(
+                curves["insertion"].output, curves["deletion"].output
+            )
+        else:
+            values_G = curves[self.objective].output
+        return compute_assigned_values(order, values_G[: len(order) + 1], self._count_players(i))
+
+
+class _SingleItemList(list):
+    """A list of one item, which also has the attributes of that item and compares equal to it."""
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -253,32 +312,18 @@ class _Alone(list):
         return super().__eq__(other) or self[0] == other
 
 
-class _Areas(np.ndarray):
-    """A number for each image; one alone is formatted and converted as a number."""
+class _AucArray(np.ndarray):
+    """An array of AUCs. With a single element, it formats and converts like a float."""
 
-    def __format__(self, how: str) -> str:
-        return format(self.item(), how) if self.size == 1 else super().__format__(how)
+    def __format__(self, format_spec: str) -> str:
+        if self.size == 1:
+            return format(self.item(), format_spec)
+        return super().__format__(format_spec)
 
     def __float__(self) -> float:
         return float(self.item())
 
 
-def _read(found: list[Any]) -> list[Any]:
-    return _Alone(found) if len(found) == 1 else found
-
-
-def _has_display() -> bool:
-    """Whether a program could show a picture, of which Linux has some that cannot."""
-    return sys.platform != "linux" or bool({"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys())
-
-
-def _notebook() -> Any:
-    """IPython's shell, where it can display pictures."""
-    shell = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()
-    return None if shell is None or "Terminal" in type(shell).__name__ else shell
-
-
-def _overlay(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
-    low, high = float(heat_HW.min()), float(heat_HW.max())
-    level_HW = (heat_HW - low) / max(high - low, 1e-12)
-    return (0.5 * pixels_HWC / 255 + 0.5 * HEAT(level_HW)[..., :3]).clip(0, 1)
+def _wrap_single_item(items: list[Any]) -> list[Any]:
+    """Return the list in a form that needs no `[0]` if it has only one item."""
+    return _SingleItemList(items) if len(items) == 1 else items

@@ -1,267 +1,221 @@
-"""Play the set games of images on one device: for `explain`, which keeps what is to be shown of a
-stream of them, and for `value_function`, the game of one as a plain function of coalitions."""
+"""Explain a stream of images on one device, and collect the results for `explain`."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, NamedTuple
 
 import numpy as np
-import torch
-from torch import Tensor, nn
+from torch import Tensor
 from tqdm import tqdm
 
 from pipeline.answers import Answer, attach_question, request_question
-from pipeline.api.images import collect_images, iterate_images
-from pipeline.api.inputs import (
-    Images,
-    Transform,
-    find_class_names,
-    get_input_channels,
-    parse_targets,
-    prepare_model_and_stream,
-    resolve_model,
-    resolve_target_names,
-)
-from pipeline.api.modules import borrow_module
+from pipeline.api.curve import Curve
 from pipeline.api.presets import resolve_component
-from pipeline.api.results import Curve, Explained
-from pipeline.engine import Engine, Task
+from pipeline.api.result_arrays import ArrayBlocks, CompactRegions, compact_regions
+from pipeline.api.results import Explained
+from pipeline.engine import Engine
 from pipeline.errors import UsageError
 from pipeline.evaluation.work import Explainer, segment_by_heatmap
-from pipeline.game import OBJECTIVES, Coalitions, Game, Objective, Read
+from pipeline.game import OBJECTIVES, Game, Objective
 from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
 from pipeline.masking.zero import Zero
 from pipeline.methods import Attribution
-from pipeline.methods.sampling import check_read
-from pipeline.models import Model, OutputKind
+from pipeline.models import Model
 from pipeline.models.questions import YES_CLASS
 from pipeline.players import Players, View
 from pipeline.players.patch_grid import choose_patch_grid
 
 MAX_IN_FLIGHT_BY_DEVICE = {"cpu": 16}
-"""Images in memory at a time, by device; elsewhere MOST_IN_FLIGHT, as larger batches pay there."""
-MOST_IN_FLIGHT = 64
+"""The number of images that are processed at the same time, by device type."""
+DEFAULT_MAX_IN_FLIGHT = 64
+"""The same number for all other devices, which gain more from large batches."""
 PROGRESS_DELAY_S = 5
-"""Seconds after which a terminal shows how far it is."""
-
-
-CURVE = tuple(field.name for field in fields(Curve))
-"""What a judge says of an order."""
-
-
-class _Found(NamedTuple):
-    """What `Explained` has of an image: nothing of the size of what the model reads."""
-
-    pixels: np.ndarray
-    regions: np.ndarray
-    attributions: Mapping[Objective, Attribution]
-    curves: Mapping[Objective, Curve]
-    prediction: Any  # a class, None where an answer has none
-    target: Any
-    said: Mapping[str, Any]
+"""The time before a progress bar appears in a terminal."""
+CURVE_COLUMNS = tuple(field.name for field in fields(Curve))
+"""The columns of a metric's result that a `Curve` holds."""
 
 
 def explain_stream(
-    loaded: Model,
-    each: Iterable[tuple[Tensor, int | None, Any]],
-    count: int | None,
+    model: Model,
+    items: Iterable[tuple[Tensor, int | None, Any]],
+    n_images: int | None,
     grid: int | None,
     players: Players | None,
     masking: Any,
-    by: Any,
+    metric: Any,
     answer: Answer | None = None,
-    names: Sequence[str] = (),
+    class_names: Sequence[str] = (),
 ) -> Explained:
-    """Explain and judge images, few of them in memory at a time. `each`: an image, its class, None
-    for the prediction, and its method; `count`: how many, None where nobody knows; `answer`: what
-    is explained instead of a class; `names`: of classes."""
-    cut, hidden = (
-        players or choose_patch_grid(loaded.input_hw, grid),
-        resolve_component("masking", masking),
+    """Explain and score images, while only a few of them are in memory.
+
+    Args:
+        model: The model to explain.
+        items: For each image, the normalised tensor (C, H, W), the target class and the method. A
+            target of None stands for the prediction.
+        n_images: The number of items, or None if it is unknown.
+        grid: The number of patches along each side. It is used only if `players` is None.
+        players: The way to divide an image into players, or None for a patch grid.
+        masking: A masking, or the name of one.
+        metric: A metric, or the name of one.
+        answer: The part of the output to explain, or None for a class.
+        class_names: The names of the model's classes, by index.
+
+    Returns:
+        The results, in the order of the items.
+    """
+    players = players or choose_patch_grid(model.input_hw, grid)
+    masking = resolve_component("masking", masking)
+    explainer = Explainer(
+        model=model,
+        players=players,
+        masking=masking,
+        curve_masking=masking,
+        judge=resolve_component("judge", metric),
     )
-    how = Explainer(
-        model=loaded,
-        players=cut,
-        masking=hidden,
-        curve_masking=hidden,
-        judge=resolve_component("judge", by),
+    max_in_flight = MAX_IN_FLIGHT_BY_DEVICE.get(model.device.type, DEFAULT_MAX_IN_FLIGHT)
+    in_flight = min(n_images or max_in_flight, max_in_flight)
+    task_builder = _TaskBuilder(explainer, answer, ArrayBlocks(in_flight))
+    tasks = (task_builder.explain_item(index, *item) for index, item in enumerate(items))
+
+    engine = Engine(model)
+    results: list[_ImageResult] = []
+    progress = tqdm(
+        total=n_images, unit=" images", delay=PROGRESS_DELAY_S, leave=False, disable=None
     )
-    most = MAX_IN_FLIGHT_BY_DEVICE.get(loaded.device.type, MOST_IN_FLIGHT)
-    in_flight = min(count or most, most)
-    found, blocks = dict[int, _Found](), ArrayBlocks(in_flight)
-
-    def task(i: int, image_CHW: Tensor, asked: int | None, method: Any) -> Task:
-        if answer is None:
-            yield from explained(i, image_CHW, asked, method, {})
-            return
-        target = "prediction" if asked is None else asked
-        question = yield from request_question(answer, image_CHW, None, target)
-        yield from attach_question(
-            question, explained(i, image_CHW, YES_CLASS, method, question.columns)
-        )
-
-    def explained(
-        i: int, image_CHW: Tensor, asked: int | None, method: Any, said: Mapping[str, Any]
-    ) -> Task:
-        session, game, prediction = yield from open_image_game(
-            loaded, cut, hidden, image_CHW, asked, str(i)
-        )
-        explanation: dict[Objective, Attribution] = {}
-        curves: dict[Objective, Curve] = {}
-        served = getattr(method, "objectives", OBJECTIVES)  # a program's own may not say
-        orders = yield from how.explain_and_score(session, {hidden: game}, method, served)
-        for objective, order in orders.items():
-            if isinstance(order, Exception):
-                raise order
-            columns = order.columns
-            explanation[objective] = replace(order.attribution, evaluations=columns["evaluations"])
-            known = {name: columns[name] for name in CURVE if columns.get(name) is not None}
-            curves[objective] = Curve(**known)
-        small_HW = blocks.store(compact_regions(session.regions_HW.numpy()), shared=True)
-        kept = (blocks.store(session.view.pixels_HWC), small_HW, explanation, curves)
-        classes: dict[str, Any] = {"prediction": prediction, "target": game.target, **said}
-        found[i] = _Found(*kept, classes["prediction"], classes["target"], said)
-
-    engine = Engine(loaded)
-    tasks = (task(i, *one) for i, one in enumerate(each))
-    bar = tqdm(total=count, unit=" images", delay=PROGRESS_DELAY_S, leave=False, disable=None)
-    with bar:
-        for _ in engine.run(tasks, in_flight=in_flight):
-            bar.update()
-    every = zip(*(found[i] for i in range(len(found))), strict=True)
-    held: dict[str, Any] = dict(zip(_Found._fields, map(list, every), strict=True))
-    held["regions"] = CompactRegions(held["regions"])
-    return Explained(**held, forwards=engine.counters.forwards, names=names)
+    with progress:
+        for result in engine.run(tasks, in_flight=in_flight):
+            results.append(result)
+            progress.update()
+    results.sort(key=lambda result: result.image_index)
+    return Explained(
+        pixels=[result.pixels_HWC for result in results],
+        regions=CompactRegions([result.regions_HW for result in results]),
+        attributions=[result.attributions for result in results],
+        curves=[result.curves for result in results],
+        prediction=[result.prediction for result in results],
+        target=[result.target for result in results],
+        forwards=engine.counters.forwards,
+        said=[result.answer_details for result in results],
+        names=class_names,
+    )
 
 
 def open_image_game(
-    model: Model, players: Players, masking: Masking, image_CHW: Tensor, asked: int | None, key: str
+    model: Model,
+    players: Players,
+    masking: Masking,
+    image_CHW: Tensor,
+    target: int | None,
+    key: str,
 ) -> EngineCoroutine[tuple[ImageSession, Game, int]]:
-    """An image's session, its game and the prediction. Raises UsageError for a class that the model
-    has not."""
-    view = View(image_CHW, model.preprocessing)
-    regions_HW = None if getattr(players, "prior", None) else players(view)
-    session = ImageSession(model, view, regions_HW, key)
-    whole = Zero() if regions_HW is None else masking
-    prediction, n_classes = yield from session.evaluate_full_image(whole, asked)
-    if asked is not None and not 0 <= asked < n_classes:
-        raise UsageError(f"target: class {asked} is not one of the model's {n_classes}")
-    if regions_HW is None:
-        session = yield from segment_by_heatmap(session, players)
-    return session, (yield from session.open_game(masking)), prediction
+    """Divide an image into players, run the model on it, and open its game.
 
+    Args:
+        model: The model to explain.
+        players: The way to divide the image. It may need a heatmap, which is then computed here.
+        masking: The masking of the game.
+        image_CHW: The normalised image.
+        target: The class to explain, or None for the prediction.
+        key: The key that seeds the randomness of this image.
 
-class ArrayBlocks:
-    """Arrays of one shape and type lie side by side, `rows` in an allocation: each by itself would
-    split the memory that larger ones around it leave free."""
+    Yields:
+        Engine requests.
 
-    def __init__(self, rows: int):
-        self._rows = rows
-        self._open: dict[tuple[Any, ...], tuple[np.ndarray, int]] = {}
+    Returns:
+        The session of the image, its game, and the predicted class.
 
-    def store(self, found: np.ndarray, *, shared: bool = False) -> np.ndarray:
-        """The same array, in its place; `shared`: in that of the last one, if it equals that."""
-        kind = (found.shape, found.dtype)
-        block, used = self._open.get(kind, (found, self._rows))
-        if used == self._rows:
-            block, used = np.empty((self._rows, *found.shape), found.dtype), 0
-        elif shared and np.array_equal(block[used - 1], found):
-            return block[used - 1]
-        block[used] = found
-        self._open[kind] = (block, used + 1)
-        return block[used]
-
-
-class CompactRegions(Sequence[np.ndarray]):
-    """Regions (H, W) of many images, int64, which are kept in an eighth of that."""
-
-    def __init__(self, kept: Sequence[np.ndarray]):
-        self._kept = kept
-
-    def __len__(self) -> int:
-        return len(self._kept)
-
-    def __getitem__(self, at: Any) -> Any:
-        found = self._kept[at]
-        return CompactRegions(found) if isinstance(at, slice) else found.astype(np.int64)
-
-
-def compact_regions(regions_HW: np.ndarray) -> np.ndarray:
-    """The same numbers in as few bytes as they need."""
-    return regions_HW.astype(np.min_scalar_type(int(regions_HW.max())))
-
-
-@dataclass(frozen=True, eq=False, repr=False)
-class ValueFunction:
-    """v of one image: called with coalitions (C, N), True = visible, values (C,) in float64, in
-    device batches. `regions_HW`: the player of each pixel; `target`: the class explained."""
-
-    n_players: int
-    target: int
-    regions_HW: np.ndarray
-    _engine: Engine
-    _session: ImageSession
-    _masking: Masking
-    _read: Read
-
-    def __call__(self, coalitions_CN: np.ndarray | Tensor) -> np.ndarray:
-        """Raises ValueError for coalitions of another number of players."""
-        asked_CN = torch.as_tensor(np.array(coalitions_CN, dtype=bool))
-        if asked_CN.ndim != 2 or asked_CN.shape[1] != self.n_players:
-            raise ValueError(
-                f"coalitions_CN: shape {tuple(asked_CN.shape)}, the game has {self.n_players} "
-                "players"
-            )
-        if not len(asked_CN):
-            return np.zeros(0)
-        with borrow_module(self._engine.model.module):
-            (found_C,) = self._engine.run([self._asked(asked_CN)], in_flight=1)
-        return found_C.numpy()
-
-    def __repr__(self) -> str:
-        return f"<ValueFunction of {self.n_players} players for class {self.target}>"
-
-    def _asked(self, asked_CN: Tensor) -> EngineCoroutine[Tensor]:
-        reply = yield self._session.get_context(self._masking).request(Coalitions(asked_CN))
-        return reply.answer.reading(self._read)
-
-
-def value_function(
-    model: str | nn.Module | Model,
-    image: Images,
-    target: int | str | None = None,
-    grid: int | None = None,
-    *,
-    players: Players | None = None,
-    masking: str | Masking = "zero",
-    read: Read = "log_odds",
-    transform: Transform | None = None,
-    output: OutputKind | None = None,
-) -> ValueFunction:
-    """The game that `explain` plays, for other packages: `docs/extending.md`.
-
-    `read`: the value of a coalition, `log_odds`, `probability` or `logit` of the target; the other
-    arguments are those of `explain`, of one image. Raises UsageError for what does not fit.
+    Raises:
+        UsageError: If the model does not have the target class.
     """
-    check_read("value_function", read)
-    given, count = collect_images(image)
-    if count not in (None, 1):
-        raise UsageError(f"image: {count} images; a game is about one")
-    found, lent = resolve_model(model, transform)
-    with lent:
-        each = iterate_images(given, get_input_channels(found))
-        loaded, images_CHW = prepare_model_and_stream(found, each, transform, output)
-        image_CHW, *others = images_CHW
-        if others:
-            raise UsageError(f"image: {1 + len(others)} images; a game is about one")
-        (asked,) = resolve_target_names(parse_targets(target, 1), find_class_names(model, loaded))
-        cut, hidden = (
-            players or choose_patch_grid(loaded.input_hw, grid),
-            resolve_component("masking", masking),
+    view = View(image_CHW, model.preprocessing)
+    needs_heatmap = bool(getattr(players, "prior", None))
+    session = ImageSession(model, view, None if needs_heatmap else players(view), key)
+    first_masking = Zero() if needs_heatmap else masking
+    prediction, n_classes = yield from session.evaluate_full_image(first_masking, target)
+    if target is not None and not 0 <= target < n_classes:
+        raise UsageError(
+            f"target: Class {target} is not one of the model's {n_classes} classes. Use an index "
+            f"from 0 to {n_classes - 1}."
         )
-        engine = Engine(loaded)
-        task = open_image_game(loaded, cut, hidden, image_CHW, asked, "0")
-        ((session, game, _),) = engine.run([task], in_flight=1)
-    regions_HW = session.regions_HW.numpy()
-    return ValueFunction(game.n_players, game.target, regions_HW, engine, session, hidden, read)
+    if needs_heatmap:
+        session = yield from segment_by_heatmap(session, players)
+    game = yield from session.open_game(masking)
+    return session, game, prediction
+
+
+class _ImageResult(NamedTuple):
+    """The values that `Explained` keeps of one image. The large input tensor is not among them."""
+
+    image_index: int
+    pixels_HWC: np.ndarray
+    regions_HW: np.ndarray
+    attributions: Mapping[Objective, Attribution]
+    curves: Mapping[Objective, Curve]
+    # These two are class indices, or None for an answer that has no class.
+    prediction: Any
+    target: Any
+    answer_details: Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class _TaskBuilder:
+    """Creates the engine task of each image from the parts that all images share."""
+
+    explainer: Explainer
+    answer: Answer | None
+    blocks: ArrayBlocks
+
+    def explain_item(
+        self, index: int, image_CHW: Tensor, target: int | None, method: Any
+    ) -> EngineCoroutine[_ImageResult]:
+        """Explain the target class of one image, or its answer if the model is no classifier."""
+        if self.answer is None:
+            return (yield from self._explain_class(index, image_CHW, target, method, {}))
+        answer_target = "prediction" if target is None else target
+        question = yield from request_question(self.answer, image_CHW, None, answer_target)
+        # With a question attached, the model acts as a classifier with the classes no and yes.
+        task = self._explain_class(index, image_CHW, YES_CLASS, method, question.columns)
+        return (yield from attach_question(question, task))
+
+    def _explain_class(
+        self,
+        index: int,
+        image_CHW: Tensor,
+        target: int | None,
+        method: Any,
+        answer_details: Mapping[str, Any],
+    ) -> EngineCoroutine[_ImageResult]:
+        """Run the method and the metric for one class of one image."""
+        explainer = self.explainer
+        session, game, prediction = yield from open_image_game(
+            explainer.model, explainer.players, explainer.masking, image_CHW, target, str(index)
+        )
+        # A user's own method may not declare its objectives.
+        objectives = getattr(method, "objectives", OBJECTIVES)
+        games = {explainer.masking: game}
+        scored_orders = yield from explainer.explain_and_score(session, games, method, objectives)
+        attributions: dict[Objective, Attribution] = {}
+        curves: dict[Objective, Curve] = {}
+        for objective, scored in scored_orders.items():
+            if isinstance(scored, Exception):
+                raise scored
+            evaluations = scored.columns["evaluations"]
+            attributions[objective] = replace(scored.attribution, evaluations=evaluations)
+            curves[objective] = _build_curve(scored.columns)
+        regions_HW = compact_regions(session.regions_HW.numpy())
+        return _ImageResult(
+            image_index=index,
+            regions_HW=self.blocks.store(regions_HW, shared=True),
+            pixels_HWC=self.blocks.store(session.view.pixels_HWC),
+            attributions=attributions,
+            curves=curves,
+            prediction=answer_details.get("prediction", prediction),
+            target=answer_details.get("target", game.target),
+            answer_details=answer_details,
+        )
+
+
+def _build_curve(columns: Mapping[str, Any]) -> Curve:
+    """Build a `Curve` from the columns that a metric returned."""
+    return Curve(**{name: columns[name] for name in CURVE_COLUMNS if columns.get(name) is not None})

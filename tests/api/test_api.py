@@ -1,4 +1,4 @@
-"""Explaining and judging from Python, on real weights and photographs."""
+"""Tests of `explain` and `judge` with real weights and real images."""
 
 import re
 import sys
@@ -13,7 +13,7 @@ import timm
 import torch
 from PIL import Image, ImageShow
 
-from pipeline.api import explain, judge
+from pipeline.api import evaluate_heatmaps, explain, judge
 from pipeline.errors import UsageError
 from pipeline.methods.random import Random
 from pipeline.methods.subset import Subset
@@ -122,7 +122,9 @@ def test_a_folder_a_pattern_and_a_class_by_name(pictures, tmp_path):
         64,
         3,
     )
-    with pytest.raises(UsageError, match=r"target: 'dog' is no class; close: .*hunting dog"):
+    with pytest.raises(
+        UsageError, match=r"target: 'dog' does not identify a class.*such as .*hunting dog"
+    ):
         explain(model, tmp_path, target="dog")
     with pytest.raises(UsageError, match="images: no image file matches"):
         explain(model, f"{tmp_path}/*.jpg")
@@ -158,7 +160,7 @@ def test_every_pixel_of_a_map_has_a_value(tiny_model):
         first = stopped.maps(kind)[0]
         there_HW = np.isin(stopped.regions[0], stopped.order[0])
         assert first[there_HW].min() > first[~there_HW].max()
-    with pytest.raises(UsageError, match="kind='heat': use 'rank' or 'assigned'"):
+    with pytest.raises(UsageError, match="kind='heat': Use 'rank' or 'assigned'"):
         found.maps("heat")
 
 
@@ -193,7 +195,7 @@ def test_a_module_without_a_word_on_its_images_needs_a_transform(pictures):
         ({"masking": "grey"}, "masking='grey'.*blur"),
         ({"grid": 7}, "grid=7 does not divide"),
         ({"target": [1, 2, 3]}, "3 classes for 1 images"),
-        ({"target": 10}, "class 10 is not one of the model's 10"),
+        ({"target": 10}, "Class 10 is not one of the model's 10"),
     ],
 )
 def test_what_does_not_fit_is_said_in_a_line(given, said, tiny_model):
@@ -202,9 +204,24 @@ def test_what_does_not_fit_is_said_in_a_line(given, said, tiny_model):
     assert "\n" not in str(caught.value)
 
 
+def test_older_and_newer_names_give_the_same_values(tiny_model):
+    x_BCHW = torch.randn(1, 3, 160, 160, generator=torch.Generator().manual_seed(0))
+    result = explain(tiny_model, x_BCHW, method="random_0", grid=2)
+    assert np.array_equal(result.heatmaps_BHW, result.heat_BHW)
+    assert result.describe(0) == result.answer(0)
+    assert result.answer_details == result.said == [{}] and result.class_names == result.names
+    arguments = (result.heatmaps_BHW, tiny_model, x_BCHW)
+    newer = evaluate_heatmaps(*arguments, grid=2, metric="srg").curve[0]
+    older = judge(*arguments, grid=2, by="srg").curve[0]
+    assert (newer.measure, newer.value) == (older.measure, older.value)
+    assert newer.measure != result.curve[0].measure
+    with pytest.raises(UsageError, match="Pass only `metric`"):
+        judge(*arguments, grid=2, metric="srg", by="moxi")
+
+
 def test_maps_that_do_not_fit_are_refused(tiny_model):
     images_BCHW = torch.randn(2, 3, 160, 160)
-    with pytest.raises(UsageError, match="1 maps for 2 images"):
+    with pytest.raises(UsageError, match="1 heatmaps for 2 images"):
         judge(torch.rand(1, 160, 160), tiny_model, images_BCHW, grid=2)
     with pytest.raises(UsageError, match="interpolate"):
         judge(torch.rand(2, 7, 7), tiny_model, images_BCHW, grid=2)

@@ -1,4 +1,4 @@
-"""Batches, loaders and generators are read rightly, with few images in memory at a time."""
+"""The API reads batches, data loaders and generators correctly, with few images in memory."""
 
 import weakref
 
@@ -9,7 +9,7 @@ from PIL import Image
 from torch.utils.data import DataLoader, TensorDataset
 
 from pipeline.api import explain, judge, runner, value_function
-from pipeline.api.runner import ArrayBlocks
+from pipeline.api.result_arrays import ArrayBlocks
 from pipeline.errors import UsageError
 from tests.api.test_inputs import PIXELS, READ, X_CHW, network
 
@@ -56,15 +56,15 @@ def test_modules_and_images_of_half_precision(dtype):
 
 
 def test_a_generator_has_as_many_images_as_classes_and_maps():
-    for classes, said in ((3, "given for 3 images, and there are more"), (5, "there are 4")):
+    for classes, said in ((3, "values for 3 images, but there are more"), (5, "there are 4")):
         with pytest.raises(UsageError, match=f"target: .*{said}"):
             explain(network(), iter(X_BCHW), target=[1] * classes, **GIVEN)
-    with pytest.raises(UsageError, match="attributions_BHW: given for 3"):
+    with pytest.raises(UsageError, match="attributions_BHW: It has values for 3"):
         judge(torch.rand(3, 32, 32), network(), iter(X_BCHW), grid=2, transform=READ)
     for none in ([], iter(())):
-        with pytest.raises(UsageError, match="there are none"):
+        with pytest.raises(UsageError, match="There are no images"):
             explain("no model is looked for", none)
-    with pytest.raises(UsageError, match="image: 4 images; a game is about one"):
+    with pytest.raises(UsageError, match="image: There are 4 images, but a game belongs to one"):
         value_function(network(), iter(X_BCHW), grid=2, transform=READ)
 
 

@@ -1,4 +1,4 @@
-"""Images, classes, modules and maps as people have them; a module is given back as it was."""
+"""The API accepts images, targets, modules and heatmaps in many forms, and restores a module."""
 
 import warnings
 
@@ -77,15 +77,15 @@ def test_an_image_is_the_same_in_every_form(form, files):
 @pytest.mark.parametrize(
     ("images", "said"),
     [
-        ([], "there are none"),
-        (PIXELS.astype(np.uint16) * 16, r"uint16 values from 0 to 4\d+; .*divide by"),
-        (X_CHW.permute(1, 2, 0).numpy(), "normalised images go as a float tensor"),
+        ([], "There are no images"),
+        (PIXELS.astype(np.uint16) * 16, r"uint16 values from 0 to 4\d+, .*Divide by"),
+        (X_CHW.permute(1, 2, 0).numpy(), "already normalised, pass it as a float tensor"),
         (np.full((8, 8, 3), np.nan), "NaN"),
         (torch.from_numpy(PIXELS).permute(2, 0, 1).float(), r"values up to 2\d\d is not normal"),
         ("nowhere.png", "nowhere.png.*No such file"),
-        ((X_CHW, 3), r"images\[1\]: int is no image"),
-        ({"photo": X_CHW}, "dict is no image"),
-        ([X_CHW, X_CHW[:, :16]], r"\(3, 16, 32\).*resize it"),
+        ((X_CHW, 3), r"images\[1\]: .*type int is not an image"),
+        ({"photo": X_CHW}, "type dict is not an image"),
+        ([X_CHW, X_CHW[:, :16]], r"\(3, 16, 32\).*resize the image"),
     ],
 )
 def test_what_is_no_image_is_said_in_a_line(images, said):
@@ -95,10 +95,11 @@ def test_what_is_no_image_is_said_in_a_line(images, said):
 
 
 def test_a_tensor_that_nobody_explains_is_doubted():
-    with pytest.warns(UserWarning, match="how these tensors are normalised is not known"):
+    with pytest.warns(UserWarning, match="normalisation of these tensors is unknown") as caught:
         explain(network(), X_CHW, grid=2)
+    assert caught[0].filename == __file__
     module = timm.create_model("test_resnet", num_classes=5)
-    with pytest.warns(UserWarning, match="as before Normalize"):
+    with pytest.warns(UserWarning, match="as they do before Normalize"):
         explain(module, torch.rand(3, 160, 160), grid=2, method="random_0")
 
 
@@ -114,7 +115,7 @@ def test_a_class_is_any_whole_number(target):
 
 @pytest.mark.parametrize("target", [-1, 2.5, "cat", torch.eye(5)[:1]], ids=repr)
 def test_what_is_no_class_is_refused(target):
-    with pytest.raises(UsageError, match="is no class"):
+    with pytest.raises(UsageError, match="is not a class|does not identify a class"):
         explained(network(), X_CHW, target=target)
 
 
@@ -246,7 +247,7 @@ def test_a_transform_says_how_it_normalises():
 def test_a_transform_for_training_and_a_function_of_tensors_are_refused():
     image = Image.fromarray(PIXELS)
     turning = transforms.Compose([transforms.RandomHorizontalFlip(), READ])
-    with pytest.raises(UsageError, match="each time, as for training; give the one for evalua"):
+    with pytest.raises(UsageError, match="each time, like a transform for training.*evaluation"):
         explained(network(), image, transform=turning)
     with pytest.raises(UsageError, match="given a PIL image and returns a number: for a network"):
         explained(network().forward, image, transform=None)

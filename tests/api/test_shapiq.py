@@ -1,4 +1,4 @@
-"""The page of the documentation runs as it is written; shapiq's exact values are ours."""
+"""The shapiq example in the documentation runs unchanged, and its exact values equal ours."""
 
 import re
 
@@ -62,9 +62,9 @@ def test_settings_of_a_game(tiny_model, image):
 
 
 def test_games_that_cannot_be(tiny_model, image):
-    with pytest.raises(UsageError, match="class 10 is not one"):
+    with pytest.raises(UsageError, match="Class 10 is not one"):
         value_function(tiny_model, image, 10, grid=4)
-    with pytest.raises(UsageError, match="a game is about one"):
+    with pytest.raises(UsageError, match="a game belongs to one image"):
         value_function(tiny_model, torch.stack([image, image]))
     with pytest.raises(UsageError, match=r"value_function\.read='odds'"):
         value_function(tiny_model, image, read="odds")  # type: ignore[arg-type]

@@ -1,0 +1,94 @@
+"""Use a caller's module temporarily, and restore its state afterwards even if an error occurs."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from threading import Condition, get_ident
+from typing import Any
+
+import torch
+from torch import nn
+
+from pipeline.models.layers import override_attribute
+from pipeline.models.loading import set_training_mode
+
+MAX_RESTORED_BUFFER_SIZE = 2**16
+"""Buffers with up to this many elements may be running statistics, so their values are restored."""
+
+_OWNER_THREADS: dict[int, int] = {}
+"""For the `id` of each borrowed submodule and weight, the thread that has borrowed it."""
+_RELEASED = Condition()
+
+
+@contextmanager
+def borrow_module(module: nn.Module) -> Iterator[None]:
+    """Put a module into the state that explanations need, for the duration of a `with` block.
+
+    Inside the block, the module is in eval mode and its weights need no gradients. Compiled calls
+    are disabled, because they skip hooks. Autograd is enabled even if the caller has disabled it.
+    Other threads that borrow any part of the same module wait until the block ends.
+
+    Args:
+        module: The caller's module.
+
+    Yields:
+        Nothing.
+    """
+    submodules = list(module.modules())
+    weights = list(module.parameters())
+    with ExitStack() as stack:
+        stack.enter_context(_lock_objects([*submodules, *weights]))
+        stack.enter_context(torch.inference_mode(False))
+        stack.enter_context(torch.enable_grad())
+        if torch.get_default_device().type != "cpu":
+            # Our code expects that tensors without an explicit device are created on the host.
+            stack.enter_context(torch.device("cpu"))
+        compiled = [layer for layer in submodules if getattr(layer, "_compiled_call_impl", None)]
+        stack.enter_context(override_attribute(compiled, "_compiled_call_impl", None))
+        stack.enter_context(override_attribute(weights, "requires_grad", False))
+        stack.enter_context(_use_eval_mode(module))
+        yield
+
+
+@contextmanager
+def _use_eval_mode(module: nn.Module) -> Iterator[None]:
+    """Switch to eval mode, then restore the mode of each submodule and the running statistics."""
+    modes = [(layer, layer.training) for layer in module.modules() if hasattr(layer, "training")]
+    saved_buffers = [
+        (buffer.data, buffer.clone())
+        for buffer in module.buffers()
+        if buffer.numel() <= MAX_RESTORED_BUFFER_SIZE
+    ]
+    try:
+        set_training_mode(module, False)
+        yield
+    finally:
+        if any(was_training for _, was_training in modes):
+            set_training_mode(module, True)
+        for layer, was_training in modes:
+            layer.training = was_training
+        for buffer, saved_values in saved_buffers:
+            buffer.copy_(saved_values)
+
+
+@contextmanager
+def _lock_objects(objects: Iterable[Any]) -> Iterator[None]:
+    """Wait until no other thread holds any of the objects, and hold them during the block.
+
+    Threads cannot share a layer, because a call changes its mode and methods attach hooks to it.
+    The same thread may lock an object again.
+    """
+    thread = get_ident()
+    object_ids = {id(item) for item in objects}
+    with _RELEASED:
+        _RELEASED.wait_for(
+            lambda: all(_OWNER_THREADS.get(object_id, thread) == thread for object_id in object_ids)
+        )
+        newly_locked_ids = object_ids - _OWNER_THREADS.keys()
+        _OWNER_THREADS.update(dict.fromkeys(newly_locked_ids, thread))
+    try:
+        yield
+    finally:
+        with _RELEASED:
+            for object_id in newly_locked_ids:
+                del _OWNER_THREADS[object_id]
+            _RELEASED.notify_all()

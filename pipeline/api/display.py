@@ -1,0 +1,93 @@
+"""Show a figure in a notebook, in an image viewer or, if neither exists, as a file."""
+
+import io
+import os
+import sys
+import tempfile
+from typing import Any
+
+from matplotlib.figure import Figure
+from PIL import Image, ImageShow
+
+_LAST_SHOWN: list[int] = []
+"""The `id` of the object that a notebook showed last, and the execution count of its cell."""
+
+
+def render_png(figure: Figure) -> bytes:
+    """Render a figure as a PNG file in memory.
+
+    Args:
+        figure: The figure to render.
+
+    Returns:
+        The bytes of the file. They do not include the version of matplotlib.
+    """
+    buffer = io.BytesIO()
+    figure.savefig(buffer, format="png", dpi=110, metadata={"Software": None})
+    return buffer.getvalue()
+
+
+def is_in_notebook() -> bool:
+    """Return whether the code runs in an IPython shell that can display images."""
+    return _find_notebook_shell() is not None
+
+
+def show_in_notebook(png: bytes, owner: object) -> None:
+    """Display an image in the output of the current notebook cell.
+
+    Args:
+        png: The bytes of a PNG file.
+        owner: The object that the image shows. `is_shown_in_current_cell` then recognises it.
+    """
+    from IPython.display import Image as NotebookImage  # type: ignore[import-not-found]
+    from IPython.display import display  # type: ignore[import-not-found]
+
+    display(NotebookImage(png))
+    _LAST_SHOWN[:] = [id(owner), _find_notebook_shell().execution_count]
+
+
+def is_shown_in_current_cell(owner: object) -> bool:
+    """Check whether the current notebook cell has just displayed an object.
+
+    A notebook also displays the last value of a cell, so `result.show()` would otherwise draw the
+    same figure twice.
+
+    Args:
+        owner: The object to check.
+
+    Returns:
+        True if the last call of `show_in_notebook` was for this object and in this cell.
+    """
+    shell = _find_notebook_shell()
+    return shell is not None and [id(owner), shell.execution_count] == _LAST_SHOWN
+
+
+def open_in_viewer(png: bytes) -> None:
+    """Open an image in the system's viewer. Without one, save it and print the path.
+
+    Args:
+        png: The bytes of a PNG file.
+    """
+    if ImageShow._viewers and _has_display():
+        Image.open(io.BytesIO(png)).show()
+        return
+    with tempfile.NamedTemporaryFile(suffix=".png", delete=False) as file:
+        file.write(png)
+    print(
+        f"No image viewer is available, so the figure was saved as {file.name}. To choose the "
+        'path, call .figure().savefig("explanation.png").'
+    )
+
+
+def _has_display() -> bool:
+    """Return whether windows can open. A Linux machine may have a viewer but no display."""
+    return sys.platform != "linux" or bool({"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys())
+
+
+def _find_notebook_shell() -> Any:
+    """Return the running IPython shell, or None if there is none or it runs in a terminal."""
+    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
+    shell = get_ipython() if get_ipython else None
+    if shell is None or "Terminal" in type(shell).__name__:
+        return None
+    return shell

@@ -1,0 +1,248 @@
+"""The functions `explain` and `judge`."""
+
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Any
+
+import numpy as np
+from torch import Tensor, nn
+
+from pipeline.answers import Answer
+from pipeline.api.heatmaps import PrecomputedHeatmaps
+from pipeline.api.images import Images, collect_images, iterate_images
+from pipeline.api.inputs import (
+    get_input_channels,
+    prepare_model_and_stream,
+    resolve_model,
+    zip_with_images,
+)
+from pipeline.api.presets import build_box_answer, resolve_component, select_answer
+from pipeline.api.results import Explained
+from pipeline.api.runner import explain_stream
+from pipeline.api.targets import find_class_names, parse_targets, resolve_target_names
+from pipeline.api.transforms import Transform
+from pipeline.errors import UsageError
+from pipeline.masking import Masking
+from pipeline.methods import Method
+from pipeline.metrics import Judge
+from pipeline.models import Model, OutputKind
+from pipeline.players import Players
+
+DEFAULT_METRIC = "regions"
+
+
+def explain(
+    model: str | nn.Module | Model,
+    images: Images,
+    target: int | str | Sequence[int | str] | None = None,
+    method: str | Method = "moxi_fast",
+    grid: int | None = None,
+    *,
+    players: Players | None = None,
+    masking: str | Masking = "zero",
+    metric: str | Judge | None = None,
+    by: str | Judge = DEFAULT_METRIC,
+    transform: Transform | None = None,
+    output: OutputKind | None = None,
+    answer: str | Answer | None = None,
+    box: Sequence[float] | None = None,
+    prompt: str | None = None,
+    phrase: str | None = None,
+) -> Explained:
+    """Rank the regions of images by their importance for a model's output, and score the ranking.
+
+    Each image is divided into regions, called players. The method ranks the players, and the metric
+    measures how the model's output changes as they are revealed or hidden in that order. Files and
+    generators are read lazily, so only a few input images are in memory at a time.
+
+    Args:
+        model: The model to explain. It is one of:
+
+            - A name that `model=` accepts on the command line, such as `"resnet50"` or a
+              repository on the Hugging Face hub.
+            - A `torch.nn.Module`. It is used in eval mode on its own device, and its state is
+              restored afterwards.
+            - A `Model`, or a model component such as `TimmModel(name="resnet18")`.
+            - A function from a PIL image to a number.
+        images: A directory, a glob pattern, one image, or a list or generator of images. An image
+            is one of:
+
+            - A file path, the bytes of an image file, an open file or a PIL image.
+            - An array (H, W, C) of uint8 pixels or of floats from 0 to 1.
+            - An integer tensor (C, H, W) or (B, C, H, W), which holds pixels from 0 to 255.
+            - A float tensor (C, H, W) or (B, C, H, W), which must be normalised already.
+            - A batch from a `DataLoader`. Its labels are ignored.
+        target: The class to explain, as an index or a name. Pass one class for all images, or a
+            sequence with a class for each image. None explains the predicted class.
+        method: The attribution method, as a name from `conf/methods` or as a method object.
+        grid: The number of patches along each side of the image. None chooses 7, or the nearest
+            number that divides the model's input size.
+        players: Another way to divide the image, such as superpixels. It replaces `grid`.
+        masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
+            masking object.
+        metric: The metric that scores the ranking, as a name from `conf/judge` or as a metric
+            object. The default, `"regions"`, computes insertion and deletion curves.
+        by: The older name of `metric`.
+        transform: A function from a PIL image to a normalised tensor (C, H, W). A module needs it
+            unless the module has a timm configuration or a saved image processor. For a
+            vision-language model or CLIP, pass the processor here if it cannot be loaded from the
+            model's directory or repository.
+        output: The meaning of the model's output. None detects it.
+
+            - `"softmax"`: Logits or probabilities of classes that exclude each other.
+            - `"sigmoid"`: Logits or probabilities of independent labels. With a single label,
+              class 1 means yes and class 0 means no.
+            - `"scalar"`: Any single number.
+        answer: The part of the output to explain if the model is not a classifier, as a name from
+            `conf/answer` or as an answer object. None chooses the usual answer of the model, such
+            as the most confident box of a detector.
+        box: For a detector, the box to explain, as (left, top, right, bottom) in pixels of the
+            image. The explained class is `target`, or else the class that the detector finds in
+            the box. This argument requires a single image.
+        prompt: For a vision-language model, the question about the image. For CLIP and similar
+            models, the text whose similarity to the image is explained.
+        phrase: The part of a vision-language model's reply to explain. None explains all of it.
+
+    Returns:
+        The ranking, the curves and the prediction for each image.
+
+    Raises:
+        UsageError: If an argument is invalid, or does not fit the model or the other arguments.
+        ValueError: If an image cannot be explained, for example because its heatmap is constant.
+
+    Example:
+        Explain the prediction of a pretrained model:
+
+        >>> result = explain("resnet18", "cat.jpg")
+        >>> result.describe()
+        'Egyptian cat: 4 of 49 patches are enough'
+        >>> result.show()
+
+        Explain a chosen class of your own module with Grad-CAM:
+
+        >>> result = explain(module, "images/", target=3, method="gradcam", transform=preprocess)
+        >>> result.heatmaps_BHW.shape
+        (8, 224, 224)
+
+        Explain one word in the reply of a vision-language model:
+
+        >>> result = explain(vlm, "cat.jpg", prompt="What is this?", phrase="cat")
+        >>> result.answer_details[0]["reply"]
+    """
+    metric = _choose_metric(metric, by)
+    method = resolve_component("methods", method)
+    # The images are checked first, because loading a model can take a long time.
+    image_source, n_images = collect_images(images)
+    targets = parse_targets(target, n_images)
+    if isinstance(method, PrecomputedHeatmaps):
+        methods = method.build_methods(n_images)
+    else:
+        methods = repeat(method)
+
+    uses_text = answer == "similarity" or bool(getattr(answer, "text", "") or prompt)
+    network, borrow_context = resolve_model(model, transform, uses_text=uses_text)
+    with borrow_context:
+        input_images = iterate_images(image_source, get_input_channels(network))
+        if box is not None:
+            if n_images != 1:
+                raise UsageError("box: A box belongs to a single image. Pass exactly one image.")
+            image = next(input_images)
+            input_images = iter([image])
+            answer = build_box_answer(answer, box, image)
+        prepared_model, tensors = prepare_model_and_stream(network, input_images, transform, output)
+        class_names = find_class_names(model, prepared_model)
+        # The keywords are the names of the user's arguments, which the error messages quote.
+        items = zip_with_images(
+            tensors, target=resolve_target_names(targets, class_names), attributions_BHW=methods
+        )
+        answer = select_answer(prepared_model, answer, {"prompt": prompt, "phrase": phrase})
+        return explain_stream(
+            prepared_model, items, n_images, grid, players, masking, metric, answer, class_names
+        )
+
+
+def judge(
+    attributions_BHW: Tensor | np.ndarray | Sequence[Any],
+    model: str | nn.Module | Model,
+    images: Images,
+    target: int | str | Sequence[int | str] | None = None,
+    grid: int | None = None,
+    *,
+    players: Players | None = None,
+    masking: str | Masking = "zero",
+    metric: str | Judge | None = None,
+    by: str | Judge = DEFAULT_METRIC,
+    transform: Transform | None = None,
+    output: OutputKind | None = None,
+    answer: str | Answer | None = None,
+) -> Explained:
+    """Score existing heatmaps, such as the attributions that captum computes.
+
+    The players of each image are ranked by the mean of the heatmap over their pixels. They are then
+    inserted and deleted in that order, exactly as in `pixel-quorum evaluate`. `evaluate_heatmaps`
+    is another name for this function.
+
+    Args:
+        attributions_BHW: One heatmap for each image, at the model's input size. It is a tensor or
+            array of shape (B, H, W), or a list of heatmaps. Attributions of shape (B, C, H, W) are
+            summed over their channels.
+        model: The model that the heatmaps explain, in any form that `explain` accepts.
+        images: The images, in the order of the heatmaps and in any form that `explain` accepts.
+        target: The class that the heatmaps explain, as an index or a name. Pass one class for all
+            images, or a sequence with a class for each image. None uses the predicted class.
+        grid: The number of patches along each side of the image. None chooses 7, or the nearest
+            number that divides the model's input size.
+        players: Another way to divide the image, such as superpixels. It replaces `grid`.
+        masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
+            masking object.
+        metric: The metric that scores the heatmaps, as a name from `conf/judge` or as a metric
+            object. The default, `"regions"`, computes insertion and deletion curves.
+        by: The older name of `metric`.
+        transform: A function from a PIL image to a normalised tensor (C, H, W). See `explain`.
+        output: The meaning of the model's output: `"softmax"`, `"sigmoid"` or `"scalar"`. None
+            detects it.
+        answer: The part of the output that the heatmaps explain, if the model is not a classifier.
+            See `explain`.
+
+    Returns:
+        The ranking and the curves for each image. `auc` holds the insertion AUCs, and `curves`
+        also holds the deletion curves.
+
+    Raises:
+        UsageError: If the number or size of the heatmaps does not match the images, or if another
+            argument is invalid.
+        ValueError: If a heatmap cannot rank the players, for example because it is constant.
+
+    Example:
+        >>> from captum.attr import Saliency
+        >>> attributions = Saliency(module).attribute(images_BCHW, target=labels)
+        >>> result = judge(attributions, module, images_BCHW, target=labels, transform=preprocess)
+        >>> insertion_auc = result.auc
+        >>> deletion_auc = [curves["deletion"].auc_probability for curves in result.curves]
+    """
+    return explain(
+        model,
+        images,
+        target,
+        PrecomputedHeatmaps(attributions_BHW),  # type: ignore[arg-type]
+        grid,
+        players=players,
+        masking=masking,
+        metric=metric,
+        by=by,
+        transform=transform,
+        output=output,
+        answer=answer,
+    )
+
+
+evaluate_heatmaps = judge
+
+
+def _choose_metric(metric: str | Judge | None, by: str | Judge) -> str | Judge:
+    """Return the metric that the caller chose under either name of the argument."""
+    if metric is None:
+        return by
+    if by != DEFAULT_METRIC:
+        raise UsageError("metric: `by` is another name for this argument. Pass only `metric`.")
+    return metric

@@ -1,0 +1,105 @@
+"""Draw the figure of `Explained.figure`."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from textwrap import shorten
+
+import matplotlib
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+from matplotlib.patches import Rectangle
+
+from pipeline.api.curve import Curve
+from pipeline.game import Objective
+
+HEATMAP_COLOURS = matplotlib.colormaps["turbo"]
+MAX_TITLE_LENGTH = 34
+
+
+@dataclass(frozen=True, kw_only=True)
+class FigureRow:
+    """The content of the three panels that show one image.
+
+    Attributes:
+        pixels_HWC: The image for the left panel.
+        title: The explained class or phrase, which is the title of the left panel.
+        box: The explained box as (left, top, right, bottom) in pixels, or None.
+        importance_HWC: The image with its important regions marked, for the middle panel.
+        importance_title: The title of the middle panel.
+        curves: The curves for the right panel, by objective.
+    """
+
+    pixels_HWC: np.ndarray
+    title: str
+    box: Sequence[float] | None
+    importance_HWC: np.ndarray
+    importance_title: str
+    curves: Mapping[Objective, Curve]
+
+
+def draw_figure(rows: Sequence[FigureRow]) -> Figure:
+    """Draw each image next to its important regions and its curves.
+
+    Args:
+        rows: The content for each image, from top to bottom.
+
+    Returns:
+        A new figure, which is not registered with pyplot.
+    """
+    figure = Figure(figsize=(9.0, 2.9 * len(rows)), layout="constrained")
+    panels = figure.subplots(len(rows), 3, squeeze=False)
+    for row, (image_axes, importance_axes, curve_axes) in zip(rows, panels, strict=True):
+        _draw_image(image_axes, row.pixels_HWC, shorten(row.title, MAX_TITLE_LENGTH))
+        if row.box:
+            _draw_box(image_axes, row.box)
+        _draw_image(importance_axes, row.importance_HWC, row.importance_title)
+        _draw_curves(curve_axes, row.curves)
+    return figure
+
+
+def overlay_heatmap(pixels_HWC: np.ndarray, heatmap_HW: np.ndarray) -> np.ndarray:
+    """Blend an image with a coloured heatmap in equal parts.
+
+    Args:
+        pixels_HWC: The image, with values from 0 to 255.
+        heatmap_HW: The heatmap. Its minimum is drawn in blue and its maximum in red.
+
+    Returns:
+        An RGB image with values from 0 to 1.
+    """
+    low, high = float(heatmap_HW.min()), float(heatmap_HW.max())
+    scaled_HW = (heatmap_HW - low) / max(high - low, 1e-12)
+    return (0.5 * pixels_HWC / 255 + 0.5 * HEATMAP_COLOURS(scaled_HW)[..., :3]).clip(0, 1)
+
+
+def _draw_image(axes: Axes, image_HWC: np.ndarray, title: str) -> None:
+    """Draw an image with a title and without axis lines."""
+    axes.imshow(image_HWC)
+    axes.set_title(title)
+    axes.set_axis_off()
+
+
+def _draw_box(axes: Axes, box: Sequence[float]) -> None:
+    """Draw the white outline of a box, given as (left, top, right, bottom)."""
+    left, top, right, bottom = box
+    axes.add_patch(
+        Rectangle(
+            (left, top), right - left, bottom - top, fill=False, edgecolor="white", linewidth=2
+        )
+    )
+
+
+def _draw_curves(axes: Axes, curves: Mapping[Objective, Curve]) -> None:
+    """Plot the curve of each objective, with its summary value in the legend."""
+    for objective, curve in curves.items():
+        measure = curve.measure.replace("auc_probability", "AUC")
+        label = f"{objective}, {measure} {curve.value:.3f}"
+        axes.plot(curve.fraction, curve.output, lw=1.8, label=label)
+    axes.set(xlim=(0, 1), xlabel="fraction of pixels")
+    has_probabilities = any(len(curve.probability) for curve in curves.values())
+    if has_probabilities:
+        axes.set_ylim(-0.02, 1.02)
+    axes.set_title("probability" if has_probabilities else "output")
+    axes.legend(fontsize=8, frameon=False)
+    axes.grid(alpha=0.25)

@@ -1,0 +1,91 @@
+"""Wrap the heatmaps that a caller passes to `judge`, so that they can stand in for a method."""
+
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+
+from pipeline.errors import UsageError
+from pipeline.methods import HeatMap, HeatmapCoroutine
+
+
+class PrecomputedHeatmaps(NamedTuple):
+    """The heatmaps of all images, which `judge` passes to `explain` instead of a method.
+
+    Attributes:
+        attributions: The heatmaps, in any form that `parse_heatmaps` accepts.
+    """
+
+    attributions: Any
+
+    def build_methods(self, n_images: int | None) -> list[Any]:
+        """Build one method for each image, which returns the heatmap of that image.
+
+        Args:
+            n_images: The number of images, or None if they come from a generator.
+
+        Returns:
+            The methods, in the order of the heatmaps.
+        """
+        return [_FixedHeatmap(heatmap) for heatmap in parse_heatmaps(self.attributions, n_images)]
+
+
+def parse_heatmaps(attributions: Any, n_images: int | None) -> list[Tensor]:
+    """Convert a caller's attributions into one float heatmap (H, W) on the CPU for each image.
+
+    Args:
+        attributions: A tensor, array or list of shape (B, H, W) or (B, C, H, W). For one image, the
+            shapes (H, W) and (C, H, W) also work. Channels are summed.
+        n_images: The number of images, or None if they come from a generator.
+
+    Returns:
+        The heatmaps, in their original order.
+
+    Raises:
+        UsageError: If the shape is invalid, or the number of heatmaps differs from `n_images`.
+    """
+    if isinstance(attributions, list | tuple):
+        heatmaps = torch.stack([_to_float_tensor(heatmap) for heatmap in attributions])
+    else:
+        heatmaps = _to_float_tensor(attributions)
+    is_single_colour_heatmap = heatmaps.ndim == 3 and n_images == 1 and len(heatmaps) in (3, 4)
+    if heatmaps.ndim == 2 or is_single_colour_heatmap:
+        heatmaps = heatmaps[None]
+    if heatmaps.ndim == 4:
+        heatmaps = heatmaps.sum(1)
+    if heatmaps.ndim != 3:
+        raise UsageError(
+            f"attributions_BHW: The shape {tuple(heatmaps.shape)} is not valid for heatmaps. Pass "
+            "the shape (B, H, W) or (B, C, H, W)."
+        )
+    if n_images is not None and len(heatmaps) != n_images:
+        raise UsageError(
+            f"attributions_BHW: There are {len(heatmaps)} heatmaps for {n_images} images. Pass one "
+            "heatmap for each image."
+        )
+    return list(heatmaps)
+
+
+def _to_float_tensor(values: Any) -> Tensor:
+    """Convert an array or tensor to a float32 tensor on the CPU, without gradients."""
+    return torch.as_tensor(values).detach().cpu().float()
+
+
+class _FixedHeatmap(HeatMap):
+    """A method that returns an existing heatmap and runs no forward pass."""
+
+    forwards = 0
+
+    def __init__(self, heatmap_HW: Tensor):
+        self.heatmap_HW = heatmap_HW
+
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Return the stored heatmap, after checking that it has the size of the image."""
+        yield from ()
+        if self.heatmap_HW.shape != image_CHW.shape[1:]:
+            raise UsageError(
+                f"attributions_BHW: The heatmaps have {tuple(self.heatmap_HW.shape)} pixels, but "
+                f"the model's input has {tuple(image_CHW.shape[1:])}. Resize them, for example "
+                "with torch.nn.functional.interpolate."
+            )
+        return self.heatmap_HW

@@ -1,0 +1,132 @@
+"""Convert the `target` argument of the API into a class index for each image."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from difflib import get_close_matches
+from itertools import repeat
+from typing import Any
+
+import numpy as np
+from torch import Tensor, nn
+
+from pipeline.data.class_matching import load_imagenet_spellings
+from pipeline.errors import UsageError
+from pipeline.models import Model
+from pipeline.models.loading import unwrap_module
+from pipeline.models.questions import QuestionNetwork
+from pipeline.studies.work import resolve_target_setting
+
+MAX_SUGGESTED_NAMES = 5
+
+
+def parse_targets(target: Any, n_images: int | None) -> Iterable[int | str | None]:
+    """Expand the caller's `target` into one target for each image.
+
+    Args:
+        target: A class index, a class name or None, or a sequence, array or tensor of them.
+        n_images: The number of images, or None if they come from a generator.
+
+    Returns:
+        For each image, an index, a name, or None for the prediction. If there is a single target
+        and `n_images` is None, the iterable is endless.
+
+    Raises:
+        UsageError: If a target is not a class, or the number of targets differs from `n_images`.
+    """
+    values = target.detach().cpu().numpy() if isinstance(target, Tensor) else target
+    if target is None or isinstance(target, str) or np.ndim(values) == 0:
+        shared_target = _parse_target(target)
+        return repeat(shared_target) if n_images is None else [shared_target] * n_images
+    targets = [_parse_target(value) for value in values]
+    if n_images is not None and len(targets) != n_images:
+        raise UsageError(
+            f"target: There are {len(targets)} classes for {n_images} images. Pass one class for "
+            "each image, or a single class for all images."
+        )
+    return targets
+
+
+def find_class_names(model_argument: Any, model: Model) -> Sequence[str]:
+    """Find the names of a model's classes.
+
+    Args:
+        model_argument: The `model` that the caller passed.
+        model: The `Model` that was built from it.
+
+    Returns:
+        The names by class index. A classifier without names gets the ImageNet names if it has 1,000
+        classes, unless it is the caller's own module from outside timm and torchvision. Otherwise
+        the result is empty.
+    """
+    if model.class_names or isinstance(model.module, QuestionNetwork) or model.output != "softmax":
+        return model.class_names
+    if isinstance(model_argument, nn.Module):
+        defining_module = type(unwrap_module(model_argument)).__module__
+        if not defining_module.startswith(("timm.", "torchvision.")):
+            return ()
+    imagenet_names = [spellings[0] for spellings in load_imagenet_spellings()]
+    return imagenet_names if model.n_classes == len(imagenet_names) else ()
+
+
+def resolve_target_names(
+    targets: Iterable[int | str | None], class_names: Sequence[str]
+) -> Iterable[int | None]:
+    """Replace the class names among the targets with class indices.
+
+    Args:
+        targets: The result of `parse_targets`.
+        class_names: The names of the model's classes, by index.
+
+    Returns:
+        An index or None for each target. A sequence is converted at once, and an iterator lazily.
+
+    Raises:
+        UsageError: If a name does not identify exactly one class.
+    """
+    indices = (
+        _find_class_index(target, class_names) if isinstance(target, str) else target
+        for target in targets
+    )
+    return list(indices) if isinstance(targets, Sequence) else indices
+
+
+def _parse_target(value: Any) -> int | str | None:
+    """Convert a Python, NumPy or torch number to an index. Return a name or None unchanged."""
+    if value is None or isinstance(value, str):
+        return value
+    with suppress(TypeError, ValueError, RuntimeError):
+        number = value.item() if hasattr(value, "item") else value
+        if int(number) == number and number >= 0:
+            return int(number)
+    raise UsageError(
+        f"target: {value!r} is not a class. Pass a class index from 0, a class name, or None for "
+        "the prediction."
+    )
+
+
+def _find_class_index(name: str, class_names: Sequence[str]) -> int:
+    """Look up a class name as the setting `target` does, but word the error for Python callers."""
+    try:
+        return resolve_target_setting({"target": name}, class_names)
+    except UsageError:
+        raise UsageError(
+            f"target: {name!r} does not identify a class. {_suggest_classes(name, class_names)}"
+        ) from None
+
+
+def _suggest_classes(name: str, class_names: Sequence[str]) -> str:
+    """Return advice for a class name that is unknown or ambiguous, with similar classes if any."""
+    if not class_names:
+        return "The model has no class names, so pass a class index from 0."
+    word = name.casefold()
+    similar_names = [candidate for candidate in class_names if word in candidate.casefold().split()]
+    similar_names = similar_names or get_close_matches(name, class_names, 3, 0.5)
+    suggestions = [
+        f"{candidate} ({index})"
+        for index, candidate in enumerate(class_names)
+        if candidate in similar_names
+    ]
+    if not suggestions:
+        return "No class has a similar name. Pass a class index from 0."
+    examples = ", ".join(suggestions[:MAX_SUGGESTED_NAMES])
+    return f"Pass the name or index of a class, such as {examples}."

@@ -1,0 +1,181 @@
+"""Apply and inspect the `transform` that converts a caller's image into the model's input."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import torch
+from PIL import Image
+from torch import Tensor
+
+from pipeline.api.images import USUAL_CHANNEL_COUNTS, InputImage, extract_batch_images
+from pipeline.errors import UsageError
+from pipeline.models.examination import UnreadableInputError
+from pipeline.system.error_messages import end_sentence, format_one_line
+
+Transform = Callable[[Any], Any]
+"""A function from a PIL image to a normalised tensor (C, H, W)."""
+
+N_DETERMINISM_TRIALS = 8
+"""How often a transform is run on one image. A random flip changes only every second result."""
+MAX_TRIAL_IMAGE_SIZE = (1024, 1024)
+"""The size to which a larger image is shrunk for these trials."""
+
+
+def transform_images(images: Sequence[InputImage], transform: Transform | None) -> list[Tensor]:
+    """Convert images into the model's input tensors.
+
+    Args:
+        images: The images. Tensors are normalised already, so they are returned unchanged.
+        transform: The transform for all other images.
+
+    Returns:
+        A float tensor (C, H, W) on the CPU for each image.
+
+    Raises:
+        UsageError: If an image needs a transform but there is none, or if the transform fails.
+    """
+    if transform is None and not all(isinstance(image, Tensor) for image in images):
+        raise UsageError(
+            "model: This module does not specify how its images are preprocessed. Pass "
+            "transform=<function from a PIL image to a normalised tensor>, such as torchvision's "
+            "ResNet18_Weights.DEFAULT.transforms()."
+        )
+    return [
+        image if isinstance(image, Tensor) else _apply_transform(transform, image)
+        for image in images
+    ]
+
+
+def convert_transform_output(output: Any) -> Tensor:
+    """Convert the result of a transform for one image into a float tensor (C, H, W) on the CPU.
+
+    Args:
+        output: A tensor, an array with its channels first or last, or the dictionary that an image
+            processor of transformers returns. A batch of one image is also accepted.
+
+    Returns:
+        The tensor, without gradients.
+
+    Raises:
+        UsageError: If the output has any other type or shape.
+    """
+    output = getattr(output, "pixel_values", extract_batch_images(output))
+    if isinstance(output, Mapping) and len(output) == 1:
+        (output,) = output.values()
+    if isinstance(output, list | tuple) and len(output) == 1:
+        output = output[0]
+    if isinstance(output, np.ndarray):
+        if _has_channels_last(output):
+            output = np.moveaxis(output, 2, 0)
+        output = torch.from_numpy(np.ascontiguousarray(output))
+    if isinstance(output, Tensor) and output.ndim == 4 and len(output) == 1:
+        output = output[0]
+    if not isinstance(output, Tensor) or output.ndim != 3:
+        shape = f" with the shape {tuple(output.shape)}" if isinstance(output, Tensor) else ""
+        raise UsageError(
+            f"transform: It returns an object of type {type(output).__name__}{shape}, but the "
+            "model needs a tensor (C, H, W). End the transform with ToTensor() and Normalize()."
+        )
+    return output.detach().cpu().float()
+
+
+def check_transform_is_deterministic(transform: Transform, images: Sequence[InputImage]) -> None:
+    """Reject a transform with random augmentation, which would show another crop on each call.
+
+    Args:
+        transform: The caller's transform.
+        images: The first images. The first PIL image is used, and without one nothing is checked.
+
+    Raises:
+        UsageError: If the transform returns different results for the same image.
+    """
+    trial_image = next((image.copy() for image in images if isinstance(image, Image.Image)), None)
+    if trial_image is None:
+        return
+    trial_image.thumbnail(MAX_TRIAL_IMAGE_SIZE)
+    first, *repeats = (
+        _apply_transform(transform, trial_image) for _ in range(N_DETERMINISM_TRIALS)
+    )
+    if any(result.shape != first.shape or not torch.equal(result, first) for result in repeats):
+        raise UsageError(
+            "transform: It returns a different result each time, like a transform for training. "
+            "Pass the deterministic transform that you use for evaluation."
+        )
+
+
+def measure_normalisation(
+    transform: Transform | None, images: Sequence[InputImage]
+) -> dict[str, Any]:
+    """Infer the mean and std of a transform by applying it to a black, a grey and a white image.
+
+    These values are needed to mask with black and to convert tensors back into visible images.
+
+    Args:
+        transform: The transform to measure, or None.
+        images: The first images, which determine the size and the channels of the test images.
+
+    Returns:
+        A dictionary with a tuple of values for the channels under `mean` and under `std`. These are
+        0 and 1 if there is no transform, or if the transform is not an increasing linear function.
+    """
+    if transform is None:
+        channels = next((len(image) for image in images if isinstance(image, Tensor)), 3)
+        return _build_identity_normalisation(channels)
+    example = next((image for image in images if not isinstance(image, Tensor)), None)
+    black_C, grey_C, white_C = (
+        _transform_uniform_image(transform, example, level) for level in (0, 255 // 5, 255)
+    )
+    range_C = white_C - black_C
+    is_linear = torch.allclose(grey_C, black_C + range_C / 5, atol=1e-2)
+    if not (range_C > 0).all() or not is_linear:
+        return _build_identity_normalisation(len(black_C))
+    return {
+        "mean": tuple(round(value, 6) for value in (-black_C / range_C).tolist()),
+        "std": tuple(round(value, 6) for value in (1 / range_C).tolist()),
+    }
+
+
+def _apply_transform(transform: Any, image: Image.Image | np.ndarray) -> Tensor:
+    """Run a transform on one image, and turn any failure into an `UnreadableInputError`."""
+    try:
+        output = transform(image)
+    except UsageError:
+        raise
+    except Exception as error:
+        if isinstance(image, Image.Image):
+            description = f"a PIL image of {image.width} x {image.height} pixels"
+        else:
+            description = f"an array of shape {image.shape}"
+        raise UnreadableInputError(
+            f"transform: It fails on {description}: {end_sentence(format_one_line(error))} Pass a "
+            "transform that accepts this input."
+        ) from None
+    return convert_transform_output(output)
+
+
+def _has_channels_last(array: np.ndarray) -> bool:
+    """Return whether an array clearly has the shape (H, W, C) and not (C, H, W)."""
+    return (
+        array.ndim == 3
+        and array.shape[0] not in USUAL_CHANNEL_COUNTS
+        and array.shape[2] in USUAL_CHANNEL_COUNTS
+    )
+
+
+def _transform_uniform_image(
+    transform: Transform, example: Image.Image | np.ndarray | None, level: int
+) -> Tensor:
+    """Return the transformed centre pixel (C,) of a uniform image in the form of `example`."""
+    if isinstance(example, np.ndarray):
+        image = np.full_like(example, level / 255)
+    else:
+        image = Image.new("RGB", (256, 256) if example is None else example.size, (level,) * 3)
+    image_CHW = _apply_transform(transform, image)
+    _, height, width = image_CHW.shape
+    return image_CHW[:, height // 2, width // 2].double()
+
+
+def _build_identity_normalisation(channels: int) -> dict[str, Any]:
+    """Return the mean and std that leave pixel values from 0 to 1 unchanged."""
+    return {"mean": (0.0,) * channels, "std": (1.0,) * channels}
