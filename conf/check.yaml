@@ -1,7 +1,7 @@
-# pixel-quorum check, with the settings of pixel-quorum evaluate
+# The settings of `pixel-quorum check`. It also accepts all settings of `pixel-quorum evaluate`.
 defaults:
   - evaluate
   - _self_
   - override schema: check
 
-images: 16  # the first readable ones
+images: 16  # The number of images to check. The first readable images are used.

@@ -1,7 +1,7 @@
-# pixel-quorum plan, with the settings of pixel-quorum evaluate
+# The settings of `pixel-quorum plan`. It also accepts all settings of `pixel-quorum evaluate`.
 defaults:
   - evaluate
   - _self_
   - override schema: plan
 
-timed_images: 4
+timed_images: 4  # The number of images on which each method is timed.

@@ -1,7 +1,7 @@
-# pixel-quorum quickstart
+# The settings of `pixel-quorum quickstart`.
 defaults:
   - quickstart_schema
   - _self_
 
-out: runs/quickstart  # run directory
-photographs: 8  # of the demo
+out: runs/quickstart  # The run directory, which receives the results and the report.
+photographs: 8  # The number of demo images to evaluate.

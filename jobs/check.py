@@ -1,9 +1,14 @@
-"""Check a model and a data set on a few images before a run; nothing is written.
+"""Check a model and a dataset for common mistakes on a few images, before you start a run.
 
-Prints the softmax's temperature, what maskings leave of the prediction, whether channels, their
-normalisation or the crop are mistaken, classes against labels, and whether heat maps of the methods
-find a photograph planted in a grey image. With `answer=`, all is about that answer instead of a
-class. Warnings do not change the exit status.
+The command writes no files. It prints:
+
+- how confident the softmax is, and whether the labels fit the model's classes;
+- how much of the prediction remains when each masking hides the whole image;
+- whether the model does better with another channel order, normalisation or crop;
+- whether the heatmaps of each method find an image that is pasted onto a grey background.
+
+With `answer=`, the checks apply to that answer instead of a class. Warnings do not change the exit
+status.
 
     pixel-quorum check dataset=demo
     pixel-quorum check model=timm model.name=resnet18 masking=blur dataset=imagenet
@@ -14,42 +19,50 @@ from typing import Any
 
 from jobs.evaluate import EvaluateConfig
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 
 
 @dataclass
 class CheckConfig(EvaluateConfig):
-    """Settings: those of `pixel-quorum evaluate`, and how many images are looked at."""
+    """The settings of `pixel-quorum evaluate`, plus the number of images to check."""
 
     images: int = setting(16, at_least(1))
 
 
 @entry_point("check", CheckConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Tables and warnings."""
+    """Load the model and the dataset, run the checks, and print the report.
+
+    Args:
+        settings: The resolved settings, with the fields of `CheckConfig`.
+    """
     import torch
 
-    from pipeline import answers
+    from pipeline.answers import check_answer_fits_model
     from pipeline.components import build_from_settings
     from pipeline.data import build_dataset
     from pipeline.preflight import check_model_and_data
     from pipeline.studies.work import build_methods, load_configured_model
 
+    config = read_options(CheckConfig, settings)
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    model, data = load_configured_model(settings, device), build_dataset(settings)
-    answer = build_from_settings(settings, "answer") if settings["answer"] else None
-    answers.check_answer_fits_model(answer, model)
-    roles = ("curve_masking",) if settings["orders"] else ("masking", "curve_masking")
-    maskings = dict.fromkeys(build_from_settings(settings, role) for role in roles)
+    model = load_configured_model(settings, device)
+    data = build_dataset(settings)
+    answer = build_from_settings(settings, "answer") if config.answer else None
+    check_answer_fits_model(answer, model)
+    # A run that reuses stored orders runs no method, so it needs only the masking of the curves.
+    masking_keys = ("curve_masking",) if config.orders else ("masking", "curve_masking")
+    distinct_maskings = dict.fromkeys(build_from_settings(settings, key) for key in masking_keys)
     report = check_model_and_data(
         model,
         data,
         data.index(),
-        maskings=list(maskings),
-        images=settings["images"],
-        methods={} if settings["orders"] else build_methods(settings),
+        maskings=list(distinct_maskings),
+        images=config.images,
+        methods={} if config.orders else build_methods(settings),
         answer=answer,
-        target=settings["target"],
+        target=config.target,
     )
     print(report.format_text())
 

@@ -1,71 +1,99 @@
-"""Print what `pixel-quorum evaluate` would take with the same settings; nothing is written.
+"""Estimate the cost of running `pixel-quorum evaluate` with the same settings.
 
-Images, forwards, device hours from a few timed images, the memory of the largest batch beyond the
-model, and bytes of output, method by method.
+The command times a few images on this machine and writes no files. For each method it prints the
+forward passes, the device hours, the memory that the largest batch needs in addition to the model,
+and the size of the results.
 
     pixel-quorum plan experiment=quickstart
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
+from pipeline.system.error_messages import end_sentence
+from pipeline.system.failures import format_failure_reasons
 
-SECONDS = 30
-"""For timing: with the start of the process and the model, a minute at most."""
+if TYPE_CHECKING:
+    from pipeline.preflight.plan import MethodCost
+
+TIMING_BUDGET_S = 30
+"""The time for all measurements. With start-up and model loading, the command takes a minute."""
 
 
 @dataclass
 class PlanConfig(EvaluateConfig):
-    """Settings: those of `pixel-quorum evaluate`, and how many images are timed."""
+    """The settings of `pixel-quorum evaluate`, plus the number of images to time."""
 
     timed_images: int = setting(4, at_least(1))
 
 
 @entry_point("plan", PlanConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Time a few images on this machine's device; nothing is written."""
+    """Time a few images on this machine, and print the estimated cost of each method.
+
+    Args:
+        settings: The resolved settings, with the fields of `PlanConfig`.
+    """
     import torch
 
     from pipeline.evaluation.build import build_curves_work
     from pipeline.evaluation.stored_orders import resolve_stored_orders
-    from pipeline.preflight import plan
-    from pipeline.system.failures import format_failure_reasons
+    from pipeline.preflight.plan import estimate_costs
 
+    config = read_options(PlanConfig, settings)
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    _say("loading the model")
-    evaluation = build_curves_work(resolve_stored_orders(settings), device)
-    _say("indexing the data set")
-    refs = list(evaluation.data.index())
-    plans = plan.estimate_costs(
-        evaluation,
+    _print_progress("Loading the model")
+    work = build_curves_work(resolve_stored_orders(settings), device)
+    _print_progress("Indexing the dataset")
+    refs = list(work.data.index())
+    costs = estimate_costs(
+        work,
         refs,
-        timed_images=settings["timed_images"],
-        seconds=SECONDS,
-        report_progress=_say,
+        timed_images=config.timed_images,
+        seconds=TIMING_BUDGET_S,
+        report_progress=_print_progress,
     )
-    print(f"{settings['dataset']['name']}: {len(refs)} images; one {device}, timed on this machine")
-    print(f"{'method':18} {'forwards':>16} {'device hours':>13} {'peak':>11} {'output':>10}")
-    for line in plans:
+    dataset_name = config.dataset["name"]
+    print(f"{dataset_name}: {len(refs)} images. The times are for one {device} of this machine.")
+    _print_cost_table(costs)
+    _print_caveats(costs)
+
+
+def _print_progress(step: str) -> None:
+    """Print the description of a step at once, before the step runs."""
+    print(f"{step} ...", flush=True)
+
+
+def _print_cost_table(costs: Sequence["MethodCost"]) -> None:
+    """Print one line for each method, and a line with the totals."""
+    print(f"{'method':18} {'forwards':>16} {'device hours':>13} {'peak memory':>11} {'output':>10}")
+    for cost in costs:
         print(
-            f"{line.method:18} {line.forwards:16,} {line.device_hours:13.3f} "
-            f"{line.peak_bytes / 1e6:8.0f} MB {line.bytes / 1e6:7.2f} MB"
+            f"{cost.method:18} {cost.forwards:16,} {cost.device_hours:13.3f} "
+            f"{cost.peak_bytes / 1e6:8.0f} MB {cost.bytes / 1e6:7.2f} MB"
         )
-    total = sum(line.device_hours for line in plans)
-    print(f"{'in all':18} {sum(p.forwards for p in plans):16,} {total:13.3f}")
-    for line in plans:
-        if line.is_upper_bound:
-            print(f"{line.method} takes long to time: counted by the forwards it may need at most")
-        if failed := sum(line.failures.values()):
+    total_forwards = sum(cost.forwards for cost in costs)
+    total_hours = sum(cost.device_hours for cost in costs)
+    print(f"{'total':18} {total_forwards:16,} {total_hours:13.3f}")
+
+
+def _print_caveats(costs: Sequence["MethodCost"]) -> None:
+    """Print a line for each method that ran out of time or that failed on an image."""
+    for cost in costs:
+        if cost.is_upper_bound:
             print(
-                f"{line.method} fails on {failed} of the timed images: {format_failure_reasons(line.failures)}"
+                f"{cost.method} is too slow to time completely, so its estimate uses its maximum "
+                "number of forward passes."
             )
-
-
-def _say(text: str) -> None:
-    print(f"{text} ...", flush=True)
+        if cost.failures:
+            n_failed = sum(cost.failures.values())
+            reasons = end_sentence(format_failure_reasons(cost.failures))
+            print(f"{cost.method} fails on {n_failed} of the timed images: {reasons}")
 
 
 if __name__ == "__main__":

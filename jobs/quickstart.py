@@ -1,7 +1,8 @@
-"""Show what this is about in a minute: a first picture, then a small evaluation and its report.
+"""Try Pixel Quorum in about a minute: explain one image, then run a small evaluation with a report.
 
-Packs eight photographs, explains one, and compares a search with Grad-CAM and a random order on all
-of them. The same command again computes only what is missing.
+The command packs eight demo images and saves a figure that explains the first image. It then
+compares a search with Grad-CAM and a random order on all the images. If you run it again, it
+computes only the results that are missing.
 
     pixel-quorum quickstart
     pixel-quorum quickstart out=runs/first
@@ -14,13 +15,14 @@ from omegaconf import MISSING
 
 from jobs import demo, run
 from pipeline.components.limits import at_least, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
 class QuickstartConfig:
-    """Settings: see conf/quickstart.yaml."""
+    """The settings of `pixel-quorum quickstart`. `conf/quickstart.yaml` describes each of them."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     photographs: int = setting(8, at_least(1))
@@ -28,11 +30,19 @@ class QuickstartConfig:
 
 @entry_point("quickstart", QuickstartConfig)
 def main(settings: dict[str, Any]) -> None:
-    """One job after the other in one process, which loads PyTorch once."""
-    out, photographs = settings["out"], settings["photographs"]
-    given = ["experiment=quickstart", f"out={out}", f"dataset.limit={photographs}"]
-    demo.main.job(demo.main.settings([f"picture={out}/first.png"]))
-    run.main.job(run.main.settings(given))
+    """Run the jobs `demo` and `run` in this process, so that PyTorch is imported only once.
+
+    Args:
+        settings: The resolved settings, with the fields of `QuickstartConfig`.
+    """
+    config = read_options(QuickstartConfig, settings)
+    demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
+    overrides = [
+        "experiment=quickstart",
+        f"out={config.out}",
+        f"dataset.limit={config.photographs}",
+    ]
+    run.main.job(run.main.settings(overrides))
 
 
 if __name__ == "__main__":

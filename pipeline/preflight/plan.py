@@ -1,9 +1,10 @@
-"""What a run will take, before it is begun: forwards, device hours, memory and bytes, by method.
+"""Estimate the forward passes, device hours, memory and storage that each method of a run needs.
 
-Methods are played on real images, cut into their players: what they ask of other programs
-(heatmaps) is computed and timed, coalitions are counted by size and answered at random, at the
-price of a row of that size, which comes from timing the engine at a few sizes. What would take too
-long to time is counted, and priced by as much of it as was seen.
+Each method is rehearsed on a few real images. Its coalitions are not evaluated: they are counted
+and answered with random outputs. Their cost comes from timing the engine on coalitions with a few
+different fractions of visible players. All other requests, such as heatmaps, are really computed
+and timed. If a rehearsal takes too long, the method's declared maximum of forward passes is used,
+at the speed that was observed until then.
 """
 
 import math
@@ -21,6 +22,7 @@ from torch import Tensor
 
 from pipeline.answers import attach_question, request_question
 from pipeline.components import get_component_name
+from pipeline.counters import Counters
 from pipeline.data import SampleRef
 from pipeline.engine import Engine
 from pipeline.engine.device import PeakMemory
@@ -31,25 +33,42 @@ from pipeline.game import Coalitions, Query
 from pipeline.game.session import EngineCoroutine
 from pipeline.masking import Masking
 from pipeline.models.questions import Question
-from pipeline.system.error_messages import format_one_line
+from pipeline.system.error_messages import end_sentence, format_one_line
 from pipeline.system.failures import format_failure_reasons
 
-WARM, TIMED = 8, 32
-"""Rows of an image at each size: first some that are not timed."""
-IN_FLIGHT = 8
-"""Images that are played at a time."""
-SIZES = (0.02, 0.25, 0.5, 0.75, 1.0)
-"""Shares of visible players at which rows are timed."""
+VISIBLE_FRACTIONS = (0.02, 0.25, 0.5, 0.75, 1.0)
+"""The fractions of visible players at which coalitions are timed."""
+WARM_UP_COALITIONS = 8
+"""The coalitions for each image and fraction that run before the timing starts."""
+TIMED_COALITIONS = 32
+"""The coalitions for each image and fraction that are timed."""
+MAX_IN_FLIGHT = 8
+"""The number of images that are rehearsed at the same time."""
+
+ROW_OVERHEAD_BYTES = 200
+"""The approximate size of the names and scalar values in a result row."""
+BYTES_PER_LIST_VALUE = 4
+LIST_COLUMNS_PER_ROW = 6
+"""The approximate number of columns in a result row that have a value for each player."""
+SECONDS_PER_HOUR = 3600
 
 
 @dataclass(frozen=True, kw_only=True)
 class MethodCost:
-    """One method's cost over the whole data set. `bytes`: its rows before compression. `failures`:
-    of the timed images, those on which it fails, as jobs.evaluate would tell in their rows.
+    """The estimated cost of one method and its metric on the whole dataset.
 
-    `peak_bytes`: the most memory that a batch took, of its coalitions or of other programs, beyond
-    the model (`pipeline.engine.device.PeakMemory`). `counted`: not played to its end for want of time,
-    but taken for the forwards it may need at most.
+    Attributes:
+        method: The name of the method, or "(end points)" for the work that all methods share.
+        images: The number of images in the dataset.
+        forwards: The number of forward passes.
+        device_hours: The time on one device like the device that was timed.
+        bytes: The size of the result rows before compression.
+        peak_bytes: The most memory that one batch needed in addition to the model. See
+            `pipeline.engine.device.PeakMemory`.
+        failures: For each error message, the number of timed images that failed with it. In a run,
+            these images would get failed rows.
+        is_upper_bound: Whether the rehearsal ran out of time, so that the estimate uses the
+            method's maximum number of forward passes.
     """
 
     method: str
@@ -62,18 +81,6 @@ class MethodCost:
     is_upper_bound: bool = False
 
 
-@dataclass
-class _Cost:
-    """Of one method on the images played: coalitions by their visible share, of the search and of
-    the judge, seconds of other programs, bytes of rows, images that failed by reason."""
-
-    searched: Counter = field(default_factory=Counter)
-    judged: Counter = field(default_factory=Counter)
-    seconds: float = 0.0
-    bytes: int = 0
-    failures: Counter = field(default_factory=Counter)
-
-
 def estimate_costs(
     work: CurvesWork,
     refs: Sequence[SampleRef],
@@ -82,220 +89,379 @@ def estimate_costs(
     seconds: float = math.inf,
     report_progress: Callable[[str], None] = lambda text: None,
 ) -> list[MethodCost]:
-    """Time rows on the first readable images; one Plan a method. `seconds`: about how long that may
-    take; `say` is told what is timed.
+    """Rehearse an evaluation on its first readable images, and extrapolate to all images.
 
-    Raises UsageError where none can be read.
+    Args:
+        work: The evaluation, with its model on the device to time.
+        refs: All samples of the dataset.
+        timed_images: The number of images to rehearse on.
+        seconds: The approximate time limit for the whole estimate.
+        report_progress: Called with a short description when a step starts.
+
+    Returns:
+        The cost of the empty and full coalitions, which all methods share, followed by the cost of
+        each method.
+
+    Raises:
+        UsageError: If the settings do not fit the model, or no image can be read and explained.
     """
-    begun = time.monotonic()
-    end = begun + seconds
-    report_progress(f"trying the settings on {work.model.name}")
+    start = time.monotonic()
+    deadline = start + seconds
+    report_progress(f"Checking the settings with {work.model.name}")
     work.check_settings()
-    readable = list[PreparedImage]()
-    for ref in refs:
-        with suppress(ValueError):
-            readable.append(work.prepare_image(ref, work.expected_rows, {}))
-        if len(readable) == timed_images:
-            break
-    if not readable:
-        raise UsageError(f"dataset.shards: none of {len(refs)} images can be read")
-    engine, found = Engine(work.model), []
-    for one in engine.run((_posed(work, ready) for ready in readable), in_flight=1):
-        found.append(one)
-        if time.monotonic() > begun + seconds / 2:
-            break
-    images = [one for one in found if isinstance(one, _Posed)]
-    unclear = Counter(one for one in found if isinstance(one, str))
-    if not images:
-        raise UsageError(
-            f"answer: none of {len(found)} images has one: {format_failure_reasons(unclear)}"
-        )
-    posing, each = engine.counters, len(refs) / len(found)
-    explained = round(len(images) * each)
-    price, peaks = {}, {}
+    timing_set = _select_timing_set(work, refs, timed_images, deadline=start + seconds / 2)
+
+    timings: dict[Masking, _MaskingTiming] = {}
     maskings = dict.fromkeys((work.masking, work.curve_masking))
     for masking in maskings:
-        report_progress(f"timing forwards under {get_component_name(masking)}")
-        peak, share = PeakMemory(work.model.device), (end - time.monotonic()) / (2 * len(maskings))
-        price[masking] = _seconds_per_row(work, masking, images, share)
-        peaks[masking] = peak.measure_bytes()
-    ends = 2 if work.masking == work.curve_masking else 3
-    hours = ends * explained * float(price[work.masking][1].max()) / 3600
-    plans = [
-        MethodCost(
-            method="(end points)",
-            images=len(refs),
-            forwards=ends * explained + round(posing.forwards * each),
-            device_hours=hours + posing.seconds * each / 3600,
-            bytes=0,
-            peak_bytes=max(peaks.values()),
-        )
-    ]
+        report_progress(f"Timing forward passes with the masking {get_component_name(masking)}")
+        budget_s = (deadline - time.monotonic()) / (2 * len(maskings))
+        timings[masking] = _time_masking(work, masking, timing_set.images, budget_s)
+
+    costs = [_estimate_end_point_cost(work, timing_set, timings)]
     for i, name in enumerate(work.methods):
-        report_progress(f"timing {name} ({i + 1} of {len(work.methods)})")
-        until = time.monotonic() + max(0.0, end - time.monotonic()) / (len(work.methods) - i)
-        cost, engine, peak = _Cost(), Engine(work.model), PeakMemory(work.model.device)
-        cost.failures |= unclear
-        whole = _within(engine, [_tried(work, image, name, cost) for image in images], until)
-        coalitions = ((work.masking, cost.searched), (work.curve_masking, cost.judged))
-        asked = [masking for masking, rows in coalitions if rows]
-        peak_bytes = max(peak.measure_bytes(), *(peaks[masking] for masking in asked), 0)
-        forwards = cost.searched.total() + cost.judged.total() + engine.counters.forwards
-        seconds = cost.seconds + _price(cost.searched, price[work.masking])
-        seconds += _price(cost.judged, price[work.curve_masking])
-        share = each
-        if not whole:
-            prices = [
-                float(price[masking][1].max()) for masking in (work.masking, work.curve_masking)
-            ]
-            forwards, seconds, cost.bytes = _counted(work, name, engine, *prices)
-            share = explained
-        plans.append(
-            MethodCost(
-                method=name,
-                images=len(refs),
-                forwards=round(forwards * share),
-                device_hours=seconds * share / 3600,
-                bytes=round(cost.bytes * share),
-                peak_bytes=peak_bytes,
-                failures=cost.failures,
-                is_upper_bound=not whole,
-            )
+        report_progress(f"Timing {name} ({i + 1} of {len(work.methods)})")
+        now = time.monotonic()
+        method_deadline = now + max(0.0, deadline - now) / (len(work.methods) - i)
+        costs.append(_estimate_method_cost(work, name, timing_set, timings, method_deadline))
+    return costs
+
+
+class _TimedImage(NamedTuple):
+    """An image to rehearse on, and its question. The question is None if a class is explained."""
+
+    prepared: PreparedImage
+    question: Question | None
+
+    def bind_question(self, task: EngineCoroutine[Any]) -> EngineCoroutine[Any]:
+        """Return the task with this image's question attached to all its requests."""
+        return task if self.question is None else attach_question(self.question, task)
+
+
+class _TimingSet(NamedTuple):
+    """The images that stand for the whole dataset.
+
+    Attributes:
+        images: The sampled images that can be explained.
+        failures: The number of sampled images that have no answer to explain, by error message.
+        question_counters: The device work that was needed to choose the questions.
+        n_dataset_images: The number of images in the dataset.
+    """
+
+    images: list[_TimedImage]
+    failures: Counter[str]
+    question_counters: Counters
+    n_dataset_images: int
+
+    @property
+    def scale(self) -> float:
+        """The factor from a total over the sampled images to a total over the dataset."""
+        return self.n_dataset_images / (len(self.images) + self.failures.total())
+
+    @property
+    def n_explainable_images(self) -> int:
+        """The estimated number of images in the dataset that have an answer to explain."""
+        return round(len(self.images) * self.scale)
+
+
+class _MaskingTiming(NamedTuple):
+    """The measured cost of a forward pass under one masking.
+
+    Attributes:
+        visible_fractions: The fractions of visible players that were timed.
+        seconds_per_forward: The device time of one coalition at each of these fractions.
+        peak_bytes: The most memory that a batch needed.
+    """
+
+    visible_fractions: np.ndarray
+    seconds_per_forward: np.ndarray
+    peak_bytes: int
+
+    @property
+    def max_seconds_per_forward(self) -> float:
+        """The device time of the most expensive coalition."""
+        return float(self.seconds_per_forward.max())
+
+    def estimate_seconds(self, coalition_counts: Counter[float]) -> float:
+        """Return the interpolated device time of coalitions, counted by their visible fraction."""
+        if not coalition_counts:
+            return 0.0
+        fractions = np.array(list(coalition_counts))
+        counts = np.array(list(coalition_counts.values()))
+        seconds = np.interp(fractions, self.visible_fractions, self.seconds_per_forward)
+        return float((seconds * counts).sum())
+
+
+@dataclass
+class _RehearsalTotals:
+    """The work of one method and its metric, summed over the rehearsed images.
+
+    Attributes:
+        method_coalitions: The number of the method's coalitions, by their visible fraction.
+        metric_coalitions: The same counts for the metric.
+        seconds: The device time of the requests that were really computed.
+        row_bytes: The size of the result rows.
+        failures: The number of failed images, by error message.
+    """
+
+    method_coalitions: Counter[float] = field(default_factory=Counter)
+    metric_coalitions: Counter[float] = field(default_factory=Counter)
+    seconds: float = 0.0
+    row_bytes: int = 0
+    failures: Counter[str] = field(default_factory=Counter)
+
+
+def _select_timing_set(
+    work: CurvesWork, refs: Sequence[SampleRef], n_images: int, deadline: float
+) -> _TimingSet:
+    """Read the first images and choose their questions. Use fewer images after the deadline."""
+    prepared_images = _read_first_images(work, refs, n_images)
+    engine = Engine(work.model)
+    images: list[_TimedImage] = []
+    failures: Counter[str] = Counter()
+    for result in engine.run(
+        (_choose_question(work, image) for image in prepared_images), in_flight=1
+    ):
+        if isinstance(result, str):
+            failures[result] += 1
+        else:
+            images.append(result)
+        if time.monotonic() > deadline:
+            break
+    if not images:
+        raise UsageError(
+            f"answer: None of the {failures.total()} timed images has an answer to explain: "
+            f"{end_sentence(format_failure_reasons(failures))} Check the settings of the answer, "
+            "or raise timed_images."
         )
-    return plans
+    return _TimingSet(images, failures, engine.counters, len(refs))
 
 
-def _within(engine: Engine, tasks: list[EngineCoroutine[None]], until: float) -> bool:
-    """Whether the tasks have ended in time; an engine that has not is of no further use."""
-    for first in range(0, len(tasks), IN_FLIGHT):
-        for task in tasks[first : first + IN_FLIGHT]:
-            engine.add(task, lambda found: None)
+def _read_first_images(
+    work: CurvesWork, refs: Sequence[SampleRef], n_images: int
+) -> list[PreparedImage]:
+    """Decode the first readable images and divide them into players."""
+    images: list[PreparedImage] = []
+    for ref in refs:
+        with suppress(ValueError):
+            images.append(work.prepare_image(ref, work.expected_rows, {}))
+        if len(images) == n_images:
+            break
+    if not images:
+        raise UsageError(
+            f"dataset.shards: None of the {len(refs)} images can be read. Check that the shards "
+            "hold valid image files."
+        )
+    return images
+
+
+def _choose_question(work: CurvesWork, image: PreparedImage) -> EngineCoroutine[_TimedImage | str]:
+    """Return the image with its question, or an error message if it has no answer to explain."""
+    if work.answer is None:
+        return _TimedImage(image, None)
+    try:
+        image_CHW = image.view.image_CHW
+        question = yield from request_question(work.answer, image_CHW, image.sample, work.target)
+    except Exception as error:
+        return format_one_line(error)
+    return _TimedImage(image, question)
+
+
+def _time_masking(
+    work: CurvesWork, masking: Masking, images: list[_TimedImage], budget_s: float
+) -> _MaskingTiming:
+    """Time coalitions at each of `VISIBLE_FRACTIONS`, or only the full image if time is short."""
+    peak_memory = PeakMemory(work.model.device)
+    engine = Engine(work.model)
+
+    def run_coalitions(selected: list[_TimedImage], visible_fraction: float, count: int) -> None:
+        """Evaluate `count` random coalitions on each of the selected images."""
+        tasks = [
+            image.bind_question(
+                _evaluate_random_coalitions(work, masking, image.prepared, visible_fraction, count)
+            )
+            for image in selected
+        ]
+        list(engine.run(tasks, in_flight=len(tasks)))
+
+    run_coalitions(images[:1], 1.0, 1)  # The first forward pass is slower than all later passes.
+    start = time.monotonic()
+    run_coalitions(images[:1], 1.0, 1)
+    single_forward_s = time.monotonic() - start
+
+    max_per_image = WARM_UP_COALITIONS + TIMED_COALITIONS
+    affordable_per_fraction = budget_s / single_forward_s / len(VISIBLE_FRACTIONS)
+    n_coalitions = int(min(affordable_per_fraction, len(images) * max_per_image))
+    if n_coalitions < 2:
+        return _MaskingTiming(
+            np.array([1.0]), np.array([single_forward_s]), peak_memory.measure_bytes()
+        )
+    images = images[: max(1, n_coalitions // max_per_image)]
+    n_warm_up = max(1, min(WARM_UP_COALITIONS, n_coalitions // 5))
+    n_timed = max(1, min(TIMED_COALITIONS, n_coalitions - n_warm_up))
+    seconds_per_forward = []
+    for visible_fraction in VISIBLE_FRACTIONS:
+        run_coalitions(images, visible_fraction, n_warm_up)
+        before = replace(engine.counters)
+        run_coalitions(images, visible_fraction, n_timed)
+        after = engine.counters
+        seconds_per_forward.append(
+            (after.seconds - before.seconds) / (after.forwards - before.forwards)
+        )
+    return _MaskingTiming(
+        np.array(VISIBLE_FRACTIONS), np.array(seconds_per_forward), peak_memory.measure_bytes()
+    )
+
+
+def _evaluate_random_coalitions(
+    work: CurvesWork, masking: Masking, image: PreparedImage, visible_fraction: float, count: int
+) -> EngineCoroutine[None]:
+    """Run the model on random coalitions of one size, and discard the outputs."""
+    session = yield from work.open_session(image)
+    session.classes = (0,)
+    yield from session.prepare(masking)
+    n_players = len(session.share_N)
+    n_visible = max(1, round(visible_fraction * n_players))
+    random_ranks_CN = torch.rand(count, n_players).argsort(1).argsort(1)
+
+    def query_coalitions() -> Generator[Query, Any, None]:
+        """Yield a single query with all the coalitions."""
+        yield Coalitions(random_ranks_CN < n_visible)
+
+    yield from session.play(query_coalitions(), masking)
+
+
+def _estimate_end_point_cost(
+    work: CurvesWork, timing_set: _TimingSet, timings: Mapping[Masking, _MaskingTiming]
+) -> MethodCost:
+    """Estimate the work that all methods share: the questions, and the ends of the curves."""
+    # Each image needs the full coalition once, and the empty coalition once for each masking.
+    end_forwards = (1 + len(timings)) * timing_set.n_explainable_images
+    end_seconds = end_forwards * timings[work.masking].max_seconds_per_forward
+    questions = timing_set.question_counters
+    return MethodCost(
+        method="(end points)",
+        images=timing_set.n_dataset_images,
+        forwards=end_forwards + round(questions.forwards * timing_set.scale),
+        device_hours=(end_seconds + questions.seconds * timing_set.scale) / SECONDS_PER_HOUR,
+        bytes=0,
+        peak_bytes=max(timing.peak_bytes for timing in timings.values()),
+    )
+
+
+def _estimate_method_cost(
+    work: CurvesWork,
+    name: str,
+    timing_set: _TimingSet,
+    timings: Mapping[Masking, _MaskingTiming],
+    deadline: float,
+) -> MethodCost:
+    """Rehearse one method until the deadline, and extrapolate its cost to the whole dataset."""
+    method_timing = timings[work.masking]
+    metric_timing = timings[work.curve_masking]
+    totals = _RehearsalTotals(failures=timing_set.failures.copy())
+    engine = Engine(work.model)
+    peak_memory = PeakMemory(work.model.device)
+    tasks = [_rehearse_or_record_failure(work, image, name, totals) for image in timing_set.images]
+    has_finished = _run_until(engine, tasks, deadline)
+
+    peak_bytes = max(0, peak_memory.measure_bytes())
+    if totals.method_coalitions:
+        peak_bytes = max(peak_bytes, method_timing.peak_bytes)
+    if totals.metric_coalitions:
+        peak_bytes = max(peak_bytes, metric_timing.peak_bytes)
+
+    if has_finished:
+        scale = timing_set.scale
+        n_coalitions = totals.method_coalitions.total() + totals.metric_coalitions.total()
+        forwards = n_coalitions + engine.counters.forwards
+        seconds = totals.seconds + method_timing.estimate_seconds(totals.method_coalitions)
+        seconds += metric_timing.estimate_seconds(totals.metric_coalitions)
+        row_bytes = totals.row_bytes
+    else:
+        scale = timing_set.n_explainable_images
+        forwards, seconds, row_bytes = _bound_image_cost(
+            work, name, engine.counters, method_timing, metric_timing
+        )
+    return MethodCost(
+        method=name,
+        images=timing_set.n_dataset_images,
+        forwards=round(forwards * scale),
+        device_hours=seconds * scale / SECONDS_PER_HOUR,
+        bytes=round(row_bytes * scale),
+        peak_bytes=peak_bytes,
+        failures=totals.failures,
+        is_upper_bound=not has_finished,
+    )
+
+
+def _run_until(engine: Engine, tasks: list[EngineCoroutine[None]], deadline: float) -> bool:
+    """Run tasks and return whether all finished in time. If not, the engine must be discarded."""
+    for start in range(0, len(tasks), MAX_IN_FLIGHT):
+        for task in tasks[start : start + MAX_IN_FLIGHT]:
+            engine.add(task, lambda result: None)
         while engine.step():
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 return False
     return True
 
 
-def _counted(
-    work: CurvesWork, name: str, engine: Engine, searched: float, judged: float
+def _bound_image_cost(
+    work: CurvesWork,
+    name: str,
+    observed: Counters,
+    method_timing: _MaskingTiming,
+    metric_timing: _MaskingTiming,
 ) -> tuple[int, float, int]:
-    """Forwards, seconds and bytes of an image at most, by the price of a row of the search, as far
-    as it was seen, and of the judge."""
-    wanted, spent = [pair for pair in work.expected_rows if pair[0] == name], engine.counters
-    search = work.methods[name].most_forwards(work.n_players)
-    judge = work.estimate_metric_forwards(name)
-    each = spent.seconds / spent.forwards if spent.forwards else searched
-    size = len(wanted) * (200 + 6 * 4 * work.n_players)
-    return search + judge, search * each + judge * judged, size
+    """Return the most forward passes, seconds and row bytes that a method needs for one image."""
+    method_forwards = work.methods[name].most_forwards(work.n_players)
+    metric_forwards = work.estimate_metric_forwards(name)
+    if observed.forwards:
+        seconds = method_forwards * observed.seconds / observed.forwards
+    else:
+        seconds = method_forwards * method_timing.max_seconds_per_forward
+    seconds += metric_forwards * metric_timing.max_seconds_per_forward
+    n_rows = sum(method == name for method, _ in work.expected_rows)
+    list_bytes = LIST_COLUMNS_PER_ROW * BYTES_PER_LIST_VALUE * work.n_players
+    return method_forwards + metric_forwards, seconds, n_rows * (ROW_OVERHEAD_BYTES + list_bytes)
 
 
-class _Posed(NamedTuple):
-    """An image, and what is explained of it, None for a class."""
-
-    ready: PreparedImage
-    question: Question | None
-
-    def play(self, coroutine: EngineCoroutine[Any]) -> EngineCoroutine[Any]:
-        """The same coroutine, which asks about that."""
-        return coroutine if self.question is None else attach_question(self.question, coroutine)
-
-
-def _posed(work: CurvesWork, ready: PreparedImage) -> EngineCoroutine[_Posed | str]:
-    """An image as it is explained, or why it cannot be."""
-    if work.answer is None:
-        return _Posed(ready, None)
-    try:
-        image_CHW = ready.view.image_CHW
-        return _Posed(
-            ready, (yield from request_question(work.answer, image_CHW, ready.sample, work.target))
-        )
-    except Exception as error:
-        return format_one_line(error)
-
-
-def _tried(work: CurvesWork, image: _Posed, name: str, cost: _Cost) -> EngineCoroutine[None]:
-    """A rehearsal that may fail, as the image's row then does."""
-    try:
-        yield from image.play(_rehearsal(work, image.ready, name, cost))
-    except Exception as error:
-        cost.failures[format_one_line(error)] += 1
-
-
-def _rehearsal(
-    work: CurvesWork, ready: PreparedImage, name: str, cost: _Cost
+def _rehearse_or_record_failure(
+    work: CurvesWork, image: _TimedImage, name: str, totals: _RehearsalTotals
 ) -> EngineCoroutine[None]:
-    """Play a method and its judge on one image, coalitions answered at random."""
-    session, method = (yield from work.open_session(ready)), work.methods[name]
-    guesses = partial(RandomOutputs, rng=np.random.default_rng(0))
-    session.program_factory = guesses
+    """Rehearse a method on one image, and count an error just as a run would store a failed row."""
+    try:
+        yield from image.bind_question(_rehearse(work, image.prepared, name, totals))
+    except Exception as error:
+        totals.failures[format_one_line(error)] += 1
+
+
+def _rehearse(
+    work: CurvesWork, image: PreparedImage, name: str, totals: _RehearsalTotals
+) -> EngineCoroutine[None]:
+    """Run a method and its metric on one image with random outputs, and add up their work."""
+    method = work.methods[name]
+    session = yield from work.open_session(image)
+    random_outputs = partial(RandomOutputs, rng=np.random.default_rng(0))
+    session.program_factory = random_outputs
     yield from session.evaluate_full_image(work.masking, 0)
     game = yield from session.open_game(work.masking)
-    session.program_factory = partial(guesses, visible_fractions=cost.searched)
-    explanation, spent = yield from session.play(method.explain(game), work.masking)
-    cost.seconds += spent.seconds
-    own = work.masking == work.curve_masking
-    session.program_factory = partial(guesses, visible_fractions=cost.judged)
-    for objective, found in explanation.items():
-        along = replace(found, path=found.path if own else None, method=method)
-        judgement = work.judge.judge(along, objective, game)
-        row, spent = yield from session.play(judgement, work.masking)
-        cost.seconds += spent.seconds
-        # floats of 4 bytes, and some 200 for names and numbers
-        lists = [
-            v for v in (row | vars(found)).values() if isinstance(v, list | np.ndarray | Tensor)
-        ]
-        cost.bytes += 200 + sum(4 * len(v) for v in lists)
+
+    session.program_factory = partial(random_outputs, visible_fractions=totals.method_coalitions)
+    explanation, cost = yield from session.play(method.explain(game), work.masking)
+    totals.seconds += cost.seconds
+
+    session.program_factory = partial(random_outputs, visible_fractions=totals.metric_coalitions)
+    for objective, attribution in explanation.items():
+        # The metric can reuse the outputs along a search only if both use the same masking.
+        path = attribution.path if work.masking == work.curve_masking else None
+        metric = work.judge.judge(replace(attribution, path=path, method=method), objective, game)
+        columns, cost = yield from session.play(metric, work.masking)
+        totals.seconds += cost.seconds
+        totals.row_bytes += _estimate_row_bytes(columns | vars(attribution))
 
 
-def _seconds_per_row(
-    work: CurvesWork, masking: Masking, images: list[_Posed], within: float
-) -> tuple[np.ndarray, np.ndarray]:
-    """Share of visible players and device seconds of a row, at each of SIZES; of a model so slow
-    that there is no time for these, at one."""
-    seconds = []
-    engine = Engine(work.model)
-    for _ in range(2):  # the first is slower
-        started = time.monotonic()
-        one = images[0].play(_rows(work, masking, images[0].ready, 1.0, 1))
-        list(engine.run([one], in_flight=1))
-        row = time.monotonic() - started
-    rows = int(min(within / row / len(SIZES), len(images) * (WARM + TIMED)))
-    if rows < 2:
-        return np.array([1.0]), np.array([row])
-    images = images[: max(1, rows // (WARM + TIMED))]
-    warm_rows = max(1, min(WARM, rows // 5))
-    timed_rows = max(1, min(TIMED, rows - warm_rows))
-    for share in SIZES:
-        for warm in (True, False):
-            before = (engine.counters.seconds, engine.counters.forwards)
-            count = warm_rows if warm else timed_rows
-            tasks = [
-                image.play(_rows(work, masking, image.ready, share, count)) for image in images
-            ]
-            list(engine.run(tasks, in_flight=len(tasks)))
-        spent = engine.counters
-        seconds.append((spent.seconds - before[0]) / (spent.forwards - before[1]))
-    return np.array(SIZES), np.array(seconds)
-
-
-def _rows(
-    work: CurvesWork, masking: Masking, ready: PreparedImage, share: float, rows: int
-) -> EngineCoroutine[Any]:
-    session = yield from work.open_session(ready)
-    session.classes = (0,)
-    yield from session.prepare(masking)
-    n_players = len(session.share_N)
-    places_CN = torch.rand(rows, n_players).argsort(1).argsort(1)
-
-    def ask() -> Generator[Query, Any, None]:
-        yield Coalitions(places_CN < max(1, round(share * n_players)))
-
-    yield from session.play(ask(), masking)
-
-
-def _price(rows: Counter, timed: tuple[np.ndarray, np.ndarray]) -> float:
-    """Device seconds of rows by their visible share, by the line through the timed sizes."""
-    if not rows:
-        return 0.0
-    visible, count = np.array(list(rows)), np.array(list(rows.values()))
-    return float((np.interp(visible, *timed) * count).sum())
+def _estimate_row_bytes(columns: Mapping[str, Any]) -> int:
+    """Return the approximate uncompressed size of a result row with these values."""
+    lists = [value for value in columns.values() if isinstance(value, list | np.ndarray | Tensor)]
+    return ROW_OVERHEAD_BYTES + BYTES_PER_LIST_VALUE * sum(map(len, lists))

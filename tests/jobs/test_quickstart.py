@@ -1,4 +1,4 @@
-"""The first command of the README, on fewer photographs."""
+"""Runs the first command of the README on a single image."""
 
 import time
 from contextlib import suppress

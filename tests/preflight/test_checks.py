@@ -1,4 +1,4 @@
-"""What jobs.check says of models and data sets with known faults."""
+"""`pixel-quorum check` warns about models and datasets that have known mistakes."""
 
 import json
 import re
@@ -30,7 +30,9 @@ from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import read_detector_preprocessing
 from pipeline.models.torchvision_detectors import TorchvisionDetector
 from pipeline.preflight import check_model_and_data
-from pipeline.preflight.preprocessing import NORMALISATIONS, CheckBatch, compute_sign_flip_p_value
+from pipeline.preflight.batch import CheckBatch
+from pipeline.preflight.preprocessing import NORMALISATIONS
+from pipeline.preflight.significance import compute_sign_flip_p_value
 from tests.support.files import encode, write_tar
 from tests.support.small_detectors import SIZE, build_bright_square_detector
 
@@ -60,7 +62,7 @@ def test_a_model_that_is_right_gets_no_warning(resnet18, shard):
     assert found.warnings == [] and "no warnings" in found.format_text()
     assert found.facts["images"] == "8, 8 of them labelled"
     assert found.facts["classes"] == "1000; labels from 282 to 985"
-    assert found.facts["features"] == "512 numbers, then one linear classifier"
+    assert found.facts["features"] == "512 features, followed by a linear classifier"
     assert found.facts["mean, std"] == "0.485 0.456 0.406; 0.229 0.224 0.225"
     assert "zero" in found.tables[0] and "as configured" in found.tables[1]
 
@@ -103,7 +105,7 @@ def colours(module, path, mean=0.5, std=0.5, **given):
 @pytest.mark.parametrize("bgr", [False, True])
 def test_weights_that_expect_bgr_are_noticed(bgr, tmp_path):
     found = colours(Colours([2, 1, 0] if bgr else [0, 1, 2]), tmp_path)
-    doubts = [said for said in found.warnings if "(BGR) do better" in said]
+    doubts = [said for said in found.warnings if "better with other preprocessing (BGR)" in said]
     assert len(doubts) == bgr
     assert found.tables[1].splitlines()[2].split()[2] == f"{0 if bgr else 1:.3f}"
 
@@ -115,14 +117,14 @@ def test_a_wrong_normalisation_is_noticed(wrong, tmp_path):
     module.fc.weight.data = torch.tensor([[20.0, 0, 0], [0, 0, 0], [0, 0, 0]])
     module.fc.bias.data = torch.tensor([0.0, -5, 0])
     found = colours(module, tmp_path, mean=0.0 if wrong else 0.5, std=1.0 if wrong else 0.5)
-    doubts = [said for said in found.warnings if "(mean 0.5, std 0.5) do better" in said]
+    doubts = [said for said in found.warnings if "preprocessing (mean 0.5, std 0.5)" in said]
     assert len(doubts) == wrong
 
 
 @pytest.mark.parametrize(
     ("configured", "better"),
     [
-        ({"crop_pct": 0.5}, "16 instead of 0 of 16 .* with model.preprocessing.crop_pct=1.0$"),
+        ({"crop_pct": 0.5}, "16 instead of 0 of 16 .* Try `model.preprocessing.crop_pct=1.0`.$"),
         ({"crop_pct": 1.0}, ""),
     ],
 )
@@ -149,7 +151,7 @@ def test_maps_that_do_not_find_a_photograph_are_told(tmp_path):
     found = colours(Colours([0, 1, 2]), tmp_path, methods=methods)
     said = [one for one in found.warnings if one.startswith(tuple(methods))]
     assert [one.partition(":")[0] for one in said] == ["saliency", "rollout"]
-    assert "(hotter there 0.50 of the time" in said[0] and "no plain Vision" in said[1]
+    assert "grey background (AUC 0.50," in said[0] and "no plain Vision" in said[1]
     assert "input_x_gradient" in found.tables[-1] and "rollout" not in found.tables[-1]
 
 
@@ -164,7 +166,7 @@ def test_maps_that_heed_no_class_are_told(tmp_path):
     methods = {"loud": Loud(), "input_x_gradient": InputXGradient()}
     found = colours(Colours([0, 1, 2]), tmp_path, methods=methods)
     said = [one for one in found.warnings if one.startswith(tuple(methods))]
-    assert len(said) == 1 and said[0].startswith("loud: of two photographs")
+    assert len(said) == 1 and said[0].startswith("loud: Of two images")
 
 
 @pytest.mark.thorough
@@ -184,12 +186,14 @@ def test_what_is_explained_is_looked_at(colour, tmp_path):
     )
     given = {"answer": Box(least=0.0), "methods": {"saliency": Saliency()}, "images": 8}
     found = checked(model, str(write_tar(tmp_path / "x.tar", members)), target="label", **given)
-    assert found.facts["answer"] == "box(least=0); 7 of 8 images have one"
+    assert found.facts["answer"] == "box(least=0); 7 of 8 images have an answer"
     assert "softmax" not in found.facts and "classes" not in found.facts
-    assert "answer: 1 images have none: 7: its json holds no box" in found.warnings[0]
+    assert "no answer to explain in 1 of 8 images: 7: its json holds no box" in found.warnings[0]
     p_all, p_none = found.tables[0].splitlines()[2].split()[1:3]
     assert (float(p_all) > 0.9) == (colour == 0) and p_none == "0.000"
-    assert any("(BGR) do better" in said for said in found.warnings) == (colour == 2)
+    assert any("better with other preprocessing (BGR)" in said for said in found.warnings) == (
+        colour == 2
+    )
     doubted = any(said.startswith("saliency") for said in found.warnings)
     assert "saliency" in found.tables[-1] and doubted == (colour == 2)
 
@@ -206,7 +210,7 @@ def test_chance_is_the_share_of_signs_that_do_as_well():
 @pytest.mark.thorough
 def test_a_masking_that_hides_nothing_is_noticed(resnet18, shard):
     (said,) = checked(resnet18, shard, images=3, masking=Blur(sigma=1, kernel=5)).warnings
-    assert said.startswith("blur(sigma=1, kernel=5): with everything hidden the prediction keeps")
+    assert said.startswith("blur(sigma=1, kernel=5): With the whole image masked, the prediction")
 
 
 @pytest.mark.thorough
@@ -220,18 +224,18 @@ def test_the_scale_of_prototypes_is_noticed(shard, tmp_path):
         ).warnings
         for scale in (1.0, 10.0, 10_000.0)
     }
-    assert any(said.startswith("near-uniform softmax") for said in warnings[1.0])
+    assert any(said.startswith("The softmax is nearly uniform") for said in warnings[1.0])
     assert not any("softmax" in said for said in warnings[10.0])
-    assert any(said.startswith("saturated softmax") for said in warnings[10_000.0])
+    assert any(said.startswith("The softmax is saturated") for said in warnings[10_000.0])
     for said in warnings.values():  # photographs are of ImageNet's classes
-        assert any("is none of the model's 8 classes" in one for one in said)
+        assert any("is not one of the model's 8 classes" in one for one in said)
 
 
 def test_readings_are_of_the_same_pixels(tmp_path):
     """Reversed channels are those of the image reversed, another normalisation is the other
     model's transform."""
     pixels = torch.randint(0, 256, (160, 160, 3), dtype=torch.uint8).numpy()
-    image, other = Image.fromarray(pixels), NORMALISATIONS["CLIP's"]
+    image, other = Image.fromarray(pixels), NORMALISATIONS["CLIP mean and std"]
     model = TimmModel(name="test_resnet", weights="random").load()
     changed = {"mean": other[0], "std": other[1]}
     second = TimmModel(name="test_resnet", weights="random", preprocessing=changed).load()
@@ -250,9 +254,11 @@ def test_without_labels_only_channels_are_doubted(tiny_model, photographs, tmp_p
     found = checked(tiny_model, bare)
     assert found.facts["classes"] == "10; no labels"
     assert [line.split()[0] for line in found.tables[1].splitlines()[2:]] == ["as", "BGR"]
-    assert not any("pixels read" in said for said in found.warnings)  # two images tell nothing
+    assert not any(
+        "other preprocessing" in said for said in found.warnings
+    )  # two images tell nothing
     broken = str(write_tar(tmp_path / "broken.tar", {"a.jpg": b"no image"}))
-    with pytest.raises(UsageError, match="none of the images can be read"):
+    with pytest.raises(UsageError, match="None of the images can be read"):
         checked(tiny_model, broken)
 
 
@@ -262,5 +268,11 @@ def test_the_job_prints_tables(shard, capsys):
     given += ["model.name=test_vit", "model.weights=random", "masking=token_drop"]
     main.job(main.settings([*given, "masking@curve_masking=zero"]))
     said = capsys.readouterr().out
-    for words in ("images     2,", "token_drop  ", "zero  ", "BGR", "warning: near-uniform"):
+    for words in (
+        "images     2,",
+        "token_drop  ",
+        "zero  ",
+        "BGR",
+        "warning: The softmax is nearly",
+    ):
         assert words in said

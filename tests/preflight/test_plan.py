@@ -1,4 +1,4 @@
-"""A plan says what a run will spend: forwards to the last one, methods asked and not guessed."""
+"""A plan predicts the exact number of forward passes of a run, by rehearsing each method."""
 
 import time
 from dataclasses import dataclass, replace
@@ -111,7 +111,10 @@ def test_a_plan_is_about_what_is_explained(shard):
         == engine.counters.forwards
     )
     nothing = replace(work, answer=Box(least=1.0))
-    with pytest.raises(UsageError, match=r"none of 2 images has one: the model finds 0 boxes"):
+    with pytest.raises(
+        UsageError,
+        match=r"None of the 2 timed images has an answer to explain: the model finds 0 boxes",
+    ):
         estimate_costs(nothing, refs, timed_images=2)
 
 
@@ -200,7 +203,7 @@ def test_a_plan_without_an_image_is_refused(tiny_model, tmp_path):
         fingerprints={"chance": "x"},
         order_fingerprints={"chance": "y"},
     )
-    with pytest.raises(UsageError, match="none of 1 images can be read"):
+    with pytest.raises(UsageError, match="None of the 1 images can be read"):
         estimate_costs(work, list(work.data.index()), timed_images=1)
 
 
@@ -245,4 +248,5 @@ def test_a_plan_ends_in_time_and_says_what_it_does(tiny_model, shard):
     assert found["slow"].is_upper_bound and found["slow"].forwards == len(refs) * (500 + 2 * 15)
     assert found["slow"].device_hours * 3600 > len(refs) * 500 * 0.02
     assert not found["chance"].is_upper_bound
-    assert "timing slow (1 of 2)" in said and "timing forwards under zero" in said
+    assert "Timing slow (1 of 2)" in said
+    assert "Timing forward passes with the masking zero" in said

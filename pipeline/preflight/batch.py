@@ -1,0 +1,120 @@
+"""The few images on which the checks run."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, cast
+
+import torch
+from torch import Tensor
+
+from pipeline.answers import Answer, AnswerInput, AnswerTarget
+from pipeline.data import Sample
+from pipeline.data.images import read_sample_image
+from pipeline.models import ImagePreprocessor, Model
+from pipeline.models.questions import Question, convert_value_to_logits
+
+Normalisation = tuple[tuple[float, ...], tuple[float, ...]]
+"""The mean of each channel, and the standard deviation of each channel."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckBatch:
+    """The images of a check, with the model that is checked on them.
+
+    Attributes:
+        model: The model.
+        x_BCHW: The images after the model's preprocessing, on the host.
+        labels_B: The label of each image, or -1 if it has none.
+        samples: The samples from which the images were decoded.
+        answer: The part of the output to explain, or None if a class is explained.
+        target: The target of that answer: the prediction, the label or a class index.
+    """
+
+    model: Model
+    x_BCHW: Tensor
+    labels_B: Tensor
+    samples: Sequence[Sample] = ()
+    answer: Answer | None = None
+    target: AnswerTarget = "prediction"
+
+    @cached_property
+    def questions(self) -> Sequence[Question | ValueError | None]:
+        """For each image, its question, the error that prevents one, or None for a classifier."""
+        return self._build_questions(self.x_BCHW)
+
+    @property
+    def normalisation(self) -> Normalisation:
+        """The mean and std with which the model is configured."""
+        preprocessing = self.model.preprocessing
+        return tuple(preprocessing["mean"]), tuple(preprocessing["std"])
+
+    def compute_logits(self, x_BCHW: Tensor) -> Tensor:
+        """Run the model on one image at a time, so that even a large model fits into memory.
+
+        Args:
+            x_BCHW: The images of this batch, or a modified version of them.
+
+        Returns:
+            The float32 logits (B, K) on the host. If an answer is explained, they are the logits of
+            no and yes for the question of each image. An image without a question gets even odds.
+        """
+        questions = self.questions if x_BCHW is self.x_BCHW else self._build_questions(x_BCHW)
+        network = cast(Any, self.model.module)
+        logits: list[Tensor] = []
+        with torch.no_grad():
+            for x_1CHW, question in zip(x_BCHW.split(1), questions, strict=True):
+                if isinstance(question, ValueError):
+                    logits.append(convert_value_to_logits(torch.zeros(1)))
+                    continue
+                with nullcontext() if question is None else network.use_questions([question]):
+                    x_1CHW = x_1CHW.to(self.model.device, self.model.dtype)
+                    logits.append(self.model.logits(x_1CHW).float().cpu())
+        return torch.cat(logits)
+
+    def renormalise(self, normalisation: Normalisation, *, bgr: bool = False) -> Tensor:
+        """Undo the normalisation of the images, and apply another normalisation.
+
+        Args:
+            normalisation: The new mean and std.
+            bgr: Whether to reverse the order of the channels before normalising.
+
+        Returns:
+            The images (B, C, H, W).
+        """
+        old_mean, old_std = (torch.tensor(values)[:, None, None] for values in self.normalisation)
+        new_mean, new_std = (torch.tensor(values)[:, None, None] for values in normalisation)
+        pixels_BCHW = self.x_BCHW * old_std + old_mean
+        if bgr:
+            pixels_BCHW = pixels_BCHW.flip(1)
+        return (pixels_BCHW - new_mean) / new_std
+
+    def preprocess_with(self, overrides: Mapping[str, Any]) -> Tensor:
+        """Decode the samples again, and preprocess them with some settings changed.
+
+        Args:
+            overrides: The settings that replace those of `model.preprocessing`.
+
+        Returns:
+            The images (B, C, H, W).
+        """
+        preprocessor = ImagePreprocessor({**self.model.preprocessing, **overrides})
+        channels = self.model.preprocessing["input_size"][0]
+        images = (read_sample_image(sample, channels) for sample in self.samples)
+        return torch.stack([preprocessor(image) for image in images])
+
+    def _build_questions(self, x_BCHW: Tensor) -> Sequence[Question | ValueError | None]:
+        """Let the answer choose a question for each image, and keep the error where it cannot."""
+        if self.answer is None:
+            return [None] * len(x_BCHW)
+        questions: list[Question | ValueError | None] = []
+        for image_CHW, sample in zip(x_BCHW, self.samples, strict=True):
+            image_CHW = image_CHW.to(self.model.device, self.model.dtype)
+            try:
+                with torch.no_grad():
+                    answer_input = AnswerInput(image_CHW, sample, self.target)
+                    questions.append(self.answer.question(self.model, answer_input))
+            except ValueError as error:
+                questions.append(error)
+        return questions

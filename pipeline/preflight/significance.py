@@ -1,0 +1,33 @@
+"""The significance test that decides whether a check warns."""
+
+import torch
+from torch import Tensor
+
+SIGNIFICANCE_LEVEL = 0.05
+MIN_IMAGES_FOR_SIGNIFICANCE = 5
+"""With fewer images, the p-value cannot fall below `SIGNIFICANCE_LEVEL`."""
+N_SIGN_DRAWS = 10_000
+TIE_TOLERANCE = 1e-4
+"""Mean gains that differ by less than this count as equal."""
+
+
+def compute_sign_flip_p_value(gains_B: Tensor) -> float:
+    """Test whether the mean of per-image gains is positive, by flipping their signs at random.
+
+    The null hypothesis is that the gains are symmetric around 0.
+
+    Args:
+        gains_B: The gain on each image. To test whether the best of several alternatives has a
+            positive mean, pass one row of gains for each alternative.
+
+    Returns:
+        The one-sided p-value: the fraction of random sign vectors under which the best mean gain is
+        at least as large as the observed best mean gain.
+    """
+    gains_AB = torch.atleast_2d(gains_B.double())  # A is the number of alternatives.
+    n_images = gains_AB.shape[1]
+    generator = torch.Generator().manual_seed(0)
+    signs_RB = torch.randint(0, 2, (N_SIGN_DRAWS, n_images), generator=generator).double() * 2 - 1
+    best_mean_R = (signs_RB @ gains_AB.T / n_images).amax(1)
+    observed_best_mean = gains_AB.mean(1).max()
+    return float((best_mean_R >= observed_best_mean - TIE_TOLERANCE).double().mean())

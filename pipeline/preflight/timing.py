@@ -1,0 +1,33 @@
+"""Measure the speed of a model, so that a command can predict how long a run takes."""
+
+import time
+
+import torch
+
+from pipeline.models import Model
+from pipeline.models.layers import make_example_image
+
+TIMED_BATCH_SIZE = 8
+MIN_TIMING_S = 1.0
+"""Batches are timed until this much time has passed. At least two batches are timed."""
+
+
+def measure_seconds_per_forward(model: Model) -> float:
+    """Time the model on small batches of an example image.
+
+    Args:
+        model: The model, on the device to measure.
+
+    Returns:
+        The seconds for one image in the fastest batch. The minimum is used because other programs
+        may slow down some of the batches.
+    """
+    image_1CHW = make_example_image(model.preprocessing["input_size"])[:1]
+    x_BCHW = image_1CHW.expand(TIMED_BATCH_SIZE, -1, -1, -1).to(model.device, model.dtype)
+    durations: list[float] = []
+    with torch.inference_mode():
+        while len(durations) < 2 or sum(durations) < MIN_TIMING_S:
+            start = time.monotonic()
+            model.logits(x_BCHW)
+            durations.append(time.monotonic() - start)
+    return min(durations) / TIMED_BATCH_SIZE
