@@ -1,6 +1,6 @@
 # jobs: evaluate, plan
-# Every baseline beside MoXI and SMDL on the demo photographs, in one run and one table: some 3,500
-# forwards a photograph
+# Compares every baseline with MoXI and SMDL on the demo images, in one run and one table.
+# Each image needs about 3,500 forward passes.
 defaults:
   - override /dataset: demo
   - override /model: resnet18
@@ -16,7 +16,7 @@ model:
     input_size: [3, 192, 192]
 cluster:
   threads: 1
-methods:  # a quarter to a half of what papers take
+methods:  # These budgets are a quarter to a half of the budgets in the papers.
   smoothgrad: {forwards: 20}
   integrated_gradients: {forwards: 20}
   scorecam: {forwards: 128}

@@ -1,6 +1,7 @@
 # jobs: evaluate, plan
-# Which patches carry the surest box of the released DETR? On two cores: 192 x 192 pixels, 4 x 4
-# patches; `rise` weighs random masks by the box's value, as D-RISE does
+# Finds the patches that carry the most confident box of the released DETR. To fit on two CPU
+# cores, it uses 192 x 192 pixels and 4 x 4 patches. `rise` weights its random masks by the score
+# of the box, as D-RISE does.
 defaults:
   - override /dataset: imagenet
   - override /model: transformers
@@ -8,7 +9,7 @@ defaults:
   - override /methods: [moxi_insertion, rise, gradcam, random_0]
 
 out: runs/boxes_detr
-max_failed: 0.2  # on some photographs it finds nothing
+max_failed: 0.2  # DETR detects no object in some images.
 dataset:
   limit: 68
   seed: 0

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, appendix: DeiT-T/16, 14 x 14 patches, token removal, 1,000 ImageNet images
+# The DeiT-T/16 experiment in the appendix of the MoXI paper: 1,000 ImageNet images and 14 x 14
+# patches. The tokens of hidden patches are removed.
 defaults:
   - override /dataset: imagenet
   - override /model: timm
@@ -10,7 +11,7 @@ defaults:
 out: runs/moxi_fig3_deit_tiny
 target: label
 dataset:
-  keys: data/imagenet/correct-deit_tiny.txt  # `pixel-quorum select` writes it
+  keys: data/imagenet/correct-deit_tiny.txt  # `pixel-quorum select` writes this file.
 model:
   name: deit_tiny_patch16_224.fb_in1k
-  preprocessing: {crop_pct: 1.0, crop_mode: squash}  # the checkpoint's own resize, no crop
+  preprocessing: {crop_pct: 1.0, crop_mode: squash}  # Resize without cropping, as the checkpoint's processor does.

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, appendix: ResNet-18, 14 x 14 patches, zero after normalisation, 1,000 ImageNet images
+# The ResNet-18 experiment in the appendix of the MoXI paper: 1,000 ImageNet images and 14 x 14
+# patches. Hidden pixels are set to zero after normalisation.
 defaults:
   - override /dataset: imagenet
   - override /model: timm
@@ -11,7 +12,7 @@ defaults:
 out: runs/moxi_fig3_resnet18
 target: label
 dataset:
-  keys: data/imagenet/correct-resnet18.txt  # `pixel-quorum select` writes it
+  keys: data/imagenet/correct-resnet18.txt  # `pixel-quorum select` writes this file.
 model:
   name: resnet18.a1_in1k
 table:

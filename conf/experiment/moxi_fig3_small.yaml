@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, Fig. 3 on two cores: ViT-B/16 and the paper's 14 x 14 patches, until 4 % of them are visible
+# A version of Fig. 3 of the MoXI paper that fits on two CPU cores. It uses ViT-B/16 and the
+# paper's 14 x 14 patches, and the search stops when 4% of the patches are visible.
 defaults:
   - moxi_fig3_vit_base
   - override /methods: [moxi_insertion]

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, Figs. 3 and 4 (main text): ViT-T/16, 14 x 14 patches, token removal, 1,000 ImageNet images
+# Figs. 3 and 4 in the main text of the MoXI paper: ViT-T/16, 1,000 ImageNet images and 14 x 14
+# patches. The tokens of hidden patches are removed.
 defaults:
   - override /dataset: imagenet
   - override /model: timm
@@ -11,10 +12,10 @@ defaults:
 out: runs/moxi_fig3_vit_tiny
 target: label
 dataset:
-  keys: data/imagenet/correct-vit_tiny.txt  # `pixel-quorum select` writes it
+  keys: data/imagenet/correct-vit_tiny.txt  # `pixel-quorum select` writes this file.
 model:
   name: vit_tiny_patch16_224.augreg_in21k_ft_in1k
-  preprocessing: {crop_pct: 1.0, crop_mode: squash}  # the checkpoint's own resize, no crop
+  preprocessing: {crop_pct: 1.0, crop_mode: squash}  # Resize without cropping, as the checkpoint's processor does.
 table:
   title: CVPR 2024, accuracy of Fig. 3
   source: what the paper prints

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, Fig. 4: the patches up to the flip, in the report's gallery; searches stop there
+# Fig. 4 of the MoXI paper. Each search stops when the prediction flips, and the gallery of the
+# report shows the patches that were picked until then.
 defaults:
   - moxi_fig3_vit_tiny
   - override /methods: [moxi_insertion, moxi_deletion, gradcam_moxi, rollout]

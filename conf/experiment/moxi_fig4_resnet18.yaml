@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, Figs. 3 and 4 on two cores: ResNet-18 at 112 x 112 pixels, 7 x 7 patches
+# A version of Figs. 3 and 4 of the MoXI paper that fits on two CPU cores: ResNet-18 at
+# 112 x 112 pixels, with 7 x 7 patches.
 defaults:
   - moxi_fig3_resnet18
   - override /players: patch7
@@ -7,7 +8,7 @@ defaults:
 
 out: runs/moxi_fig4_resnet18
 dataset:
-  keys: data/imagenet/correct-resnet18-112.txt  # `pixel-quorum select` writes it
+  keys: data/imagenet/correct-resnet18-112.txt  # `pixel-quorum select` writes this file.
   limit: 24
   seed: 0
 model:

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# MoXI, Figs. 3 and 4 on two cores: ViT-B/16, 7 x 7 patches of four tokens each. Its photographs:
+# A version of Figs. 3 and 4 of the MoXI paper that fits on two CPU cores: ViT-B/16, with 7 x 7
+# patches of four tokens each. These commands write the list of its images:
 #   pixel-quorum evaluate dataset=imagenet dataset.limit=16 dataset.seed=0 players.grid=1 \
 #       model=google/vit-base-patch16-224 'methods=[random_0]' out=runs/predictions_vit
 #   pixel-quorum select out=runs/predictions_vit keys=data/imagenet/correct-vit_base.txt
@@ -13,7 +14,7 @@ dataset:
   limit: 12
   seed: 0
 engine:
-  images_in_flight: 3  # else all twelve are done at once, after an hour of a core
+  images_in_flight: 3  # Otherwise all 12 images finish together, after an hour on one core.
 methods:
   kernel_shap: {forwards: 200}
 table:

@@ -1,5 +1,6 @@
 # jobs: fig5, evaluate, plan
-# MoXI, Fig. 5: explain each class of a two-object composite; `pixel-quorum fig5` runs it
+# Fig. 5 of the MoXI paper: explains each class of a composite image that shows two objects.
+# Run it with `pixel-quorum fig5`.
 defaults:
   - override /dataset: composite
   - override /model: resnet18
@@ -11,6 +12,6 @@ out: runs/moxi_fig5
 target: label
 model:
   preprocessing:
-    crop_pct: 1.0  # the composite fits the input: nothing is cropped
+    crop_pct: 1.0  # The composite has the size of the input, so nothing is cropped.
 cluster:
   threads: 1

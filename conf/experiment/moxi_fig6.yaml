@@ -1,6 +1,7 @@
 # jobs: evaluate, plan
-# MoXI, Fig. 6: in each method's deletion order, patches are replaced by their corrupted version.
-# Other corruptions: masking@curve_masking=gaussian_noise | brightness | motion_blur | fgsm | pgd
+# Fig. 6 of the MoXI paper: patches are replaced by a corrupted version, in the deletion order of
+# each method. The corruption is fog. To choose another corruption, set
+# masking@curve_masking=gaussian_noise | brightness | motion_blur | fgsm | pgd
 defaults:
   - moxi_fig3_vit_tiny
   - override /masking@curve_masking: fog

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# PhaseWin (arXiv 2606.18008): captions that Qwen2.5-VL gives to 275 photographs of COCO
+# The caption experiment of PhaseWin (arXiv 2606.18008): explains the captions that Qwen2.5-VL
+# generates for 275 COCO images.
 defaults:
   - override /dataset: images
   - override /model: transformers
@@ -11,13 +12,13 @@ defaults:
 out: runs/phasewin_captions
 dataset:
   path: data/coco/val2017
-  keys: data/coco/captions.txt  # image_path of each entry in the authors' Qwen2.5-VL-3B-coco-caption.json
+  keys: data/coco/captions.txt  # Lists the image_path of each entry in the authors' Qwen2.5-VL-3B-coco-caption.json.
 model:
   name: Qwen/Qwen2.5-VL-3B-Instruct
 answer:
   prompt: Describe the image in one factual English sentence of no more than 20 words. Do not include information that is not clearly visible.
 players:
-  region_size: 56  # 64 regions at 448 pixels
+  region_size: 56  # This gives 64 regions at 448 x 448 pixels.
 published:
   smdl_vps: {insertion: 0.6405, deletion: 0.4372, source: "the authors' docs/results.md"}
   smdl_phasewin: {insertion: 0.6251, deletion: 0.4522, source: "the authors' docs/results.md"}

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# PhaseWin (arXiv 2606.18008): ResNet-101, 5,000 images of ImageNet that it classifies correctly
+# The ImageNet experiment of PhaseWin (arXiv 2606.18008): ResNet-101 on 5,000 images that it
+# classifies correctly.
 defaults:
   - override /dataset: imagenet
   - override /model: torchvision
@@ -10,7 +11,7 @@ defaults:
 out: runs/phasewin_imagenet
 target: label
 dataset:
-  keys: data/imagenet/resnet101_true.txt  # of the authors' repository, datasets/imagenet/generated
+  keys: data/imagenet/resnet101_true.txt  # Copy it from datasets/imagenet/generated in the authors' repository.
 model:
   name: resnet101
 methods:

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# pixel-quorum quickstart: a fast search beside Grad-CAM and a random order on eight demo photographs, 7 x 7 patches
+# The evaluation that `pixel-quorum quickstart` runs. It compares a fast search with Grad-CAM and
+# a random order on the eight demo images, with 7 x 7 patches.
 defaults:
   - override /dataset: demo
   - override /model: resnet18
@@ -12,8 +13,8 @@ dataset:
   limit: 8
 model:
   preprocessing:
-    input_size: [3, 112, 112]  # instead of 224: two cores take less than a minute
+    input_size: [3, 112, 112]  # Smaller than the usual 224, so that two cores need less than a minute.
 engine:
-  images_in_flight: 1  # one image fills a batch here: the first is done early
+  images_in_flight: 1  # One image already fills a batch, and the first result arrives early.
 cluster:
-  threads: 1  # one actor per core: convolutions gain more from it than from threads
+  threads: 1  # One actor per core speeds up convolutions more than extra threads do.

@@ -1,5 +1,6 @@
 # jobs: setsum
-# MoXI, Fig. 2: a tile is a player; the game is the log-odds of the label
+# Fig. 2 of the MoXI paper. Each tile is a player, and the value of a coalition is the log-odds of
+# the label.
 defaults:
   - override /dataset: setsum
   - override /model: setsum
@@ -10,6 +11,6 @@ defaults:
 out: runs/setsum
 target: label
 engine:
-  images_in_flight: 256  # a game of four players is over in a few small batches
+  images_in_flight: 256  # A game of four players needs only a few small batches.
 cluster:
   threads: 1

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# SMDL's README: CLIP ViT-L/14, 49 superpixels, the images of ImageNet that it classifies correctly
+# The experiment in the README of SMDL: CLIP ViT-L/14 with 49 superpixels, on the ImageNet images
+# that it classifies correctly.
 defaults:
   - override /dataset: imagenet
   - override /model: dual_encoder
@@ -10,9 +11,9 @@ defaults:
 out: runs/smdl_clip
 target: label
 dataset:
-  keys: data/imagenet/correct-clip.txt  # `pixel-quorum select` writes it
+  keys: data/imagenet/correct-clip.txt  # `pixel-quorum select` writes this file.
 model:
   name: vit_large_patch14_clip_quickgelu_224.openai
-  prototypes: data/imagenet/clip-vit-l14.safetensors  # text embeddings of the 1,000 classes
+  prototypes: data/imagenet/clip-vit-l14.safetensors  # The text embeddings of the 1,000 classes.
 published:
   smdl: {insertion: 0.7550, deletion: 0.0814, source: "SMDL's README"}

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# SMDL on the demo photographs, explained for their label, so that the clock is a mistake to explain
+# Runs SMDL on the demo images. The label is explained instead of the prediction, so the clock
+# image serves as an example of a misclassification.
 defaults:
   - override /dataset: demo
   - override /model: resnet18

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# Divisions compared: players=groups_cub, slico, seeds, segment_anything, all into one out
+# Compares ways to divide an image into players. Run it once each with players=groups_cub, slico,
+# seeds and segment_anything, always with the same `out`.
 defaults:
   - override /dataset: imagenet
   - override /model: timm

@@ -1,6 +1,8 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 1, of your own data; smdl_table1_<data set> are the paper's. The run's
-# players are groups of Grad-CAM's heat, which smdl_iclr searches; other rows cut by heat of their own
+# Table 1 of the SMDL paper (ICLR 2024) on your own data. The experiments smdl_table1_<dataset>
+# use the paper's datasets. The players of the run are groups of cells, ranked by the Grad-CAM
+# heatmap, and smdl_iclr searches these groups. Each <baseline>_ours method forms its groups from
+# the heatmap of that baseline instead.
 defaults:
   - override /dataset: webdataset
   - override /players: groups_cub
@@ -8,7 +10,7 @@ defaults:
   - override /judge: smdl_iclr
   - override /methods: [saliency, gradcam, smdl_iclr, lime_slico, kernel_shap_slico, rise, hsic_grid8]
 
-out: runs/smdl_table1  # one directory for all data sets: their columns stand side by side
+out: runs/smdl_table1  # All datasets share this directory, so that one table has columns for each.
 target: label
 dataset:
   name: mine

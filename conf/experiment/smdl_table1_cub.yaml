@@ -1,5 +1,5 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 1, CUB-200-2011
+# Table 1 of the SMDL paper (ICLR 2024) on CUB-200-2011.
 defaults:
   - smdl_table1
   - override /model: timm
@@ -8,10 +8,10 @@ defaults:
 dataset:
   name: cub
   shards: data/cub/cub-test-*.tar
-  keys: data/cub/correct-resnet101.txt  # `pixel-quorum select` writes it
+  keys: data/cub/correct-resnet101.txt  # `pixel-quorum select` writes this file.
 model:
   name: resnet101
-  weights: data/cub/resnet101.safetensors  # of 200 classes, your own
+  weights: data/cub/resnet101.safetensors  # Supply your own weights, trained on the 200 classes.
   kwargs: {num_classes: 200}
 judge:
   insertion_steps: 25

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 1 as it would be of ImageNet: ResNet-50, images that it classifies correctly
+# The protocol of Table 1 of the SMDL paper (ICLR 2024), applied to ImageNet: ResNet-50 on images
+# that it classifies correctly.
 defaults:
   - smdl_table1
   - override /model: timm
@@ -8,7 +9,7 @@ dataset:
   name: imagenet
   shards: data/imagenet
   class_names: imagenet
-  keys: data/imagenet/correct-resnet50.txt  # jobs.select writes it
+  keys: data/imagenet/correct-resnet50.txt  # `pixel-quorum select` writes this file.
 model:
   name: resnet50.a1_in1k
 judge:

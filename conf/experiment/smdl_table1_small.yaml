@@ -1,13 +1,14 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 1 on two cores: ResNet-50 at 112 x 112 pixels, baselines with 300 samples.
-# `smdl` orders Grad-CAM's groups by the weights that its authors took later
+# A version of Table 1 of the SMDL paper (ICLR 2024) that fits on two CPU cores: ResNet-50 at
+# 112 x 112 pixels, and 300 samples for each sampling baseline. `smdl` ranks the Grad-CAM groups
+# with the term weights that the authors adopted later.
 defaults:
   - smdl_table1_imagenet
   - override /methods: [saliency, gradcam, smdl_iclr, smdl, lime_slico, kernel_shap_slico, rise, hsic_grid8]
 
 out: runs/smdl_table1_small
 dataset:
-  keys: data/imagenet/correct-resnet50-112.txt  # `pixel-quorum select` writes it
+  keys: data/imagenet/correct-resnet50-112.txt  # `pixel-quorum select` writes this file.
   limit: 8
   seed: 0
 model:
@@ -15,7 +16,7 @@ model:
 methods:
   lime_slico: &sampled
     method: {forwards: 300}
-    players: {region_size: 15}  # 49 superpixels
+    players: {region_size: 15}  # This gives 49 superpixels.
   kernel_shap_slico: *sampled
   rise: {forwards: 300}
   hsic_grid8:

@@ -1,5 +1,5 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 1, VGGFace2
+# Table 1 of the SMDL paper (ICLR 2024) on VGGFace2.
 defaults:
   - smdl_table1
   - override /model: timm
@@ -10,12 +10,12 @@ dataset:
   shards: data/vggface2/vggface2-test-*.tar
 model:
   name: resnet101
-  weights: data/vggface2/recogniser.safetensors  # a face recogniser of your own; the paper's is not released
+  weights: data/vggface2/recogniser.safetensors  # Supply your own face recognition model. The paper's model is not released.
   kwargs: {num_classes: 8631}
   preprocessing:
     input_size: [3, 112, 112]
     mean: [0.5, 0.5, 0.5]
-    std: [0.501960784, 0.501960784, 0.501960784]  # (x - 127.5) / 128
+    std: [0.501960784, 0.501960784, 0.501960784]  # Normalises pixel values to (x - 127.5) / 128.
     crop_pct: 1.0
 methods:
   smdl_iclr: {score: {terms: {effectiveness: {weight: 200.0}, consistency: {weight: 10.0}}}}

@@ -1,6 +1,7 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 2: CUB images that the model mistakes, explained for their label;
-# pixel-quorum aggregate out=runs/smdl_table2_cub subset=wrong
+# Table 2 of the SMDL paper (ICLR 2024): explains the label of the CUB images that the model
+# misclassifies. To restrict the table to these images, run
+#   pixel-quorum aggregate out=runs/smdl_table2_cub subset=wrong
 defaults:
   - override /dataset: webdataset
   - override /model: timm
@@ -16,7 +17,7 @@ dataset:
   shards: data/cub/cub-test-*.tar
 model:
   name: resnet101
-  weights: data/cub/resnet101.safetensors  # of 200 classes, your own
+  weights: data/cub/resnet101.safetensors  # Supply your own weights, trained on the 200 classes.
   kwargs: {num_classes: 200}
 judge:
   insertion_steps: 25

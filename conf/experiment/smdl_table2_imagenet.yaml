@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# SMDL (ICLR 2024), Table 2 as it would be of ImageNet: what ResNet-18 mistakes, explained for the label
+# The protocol of Table 2 of the SMDL paper (ICLR 2024), applied to ImageNet: explains the label
+# of the images that ResNet-18 misclassifies.
 defaults:
   - smdl_table2_cub
   - override /model: timm
@@ -9,7 +10,7 @@ dataset:
   name: imagenet
   shards: data/imagenet
   class_names: imagenet
-  keys: data/imagenet/mistakes-resnet18.txt  # jobs.select mistakes=true writes it
+  keys: data/imagenet/mistakes-resnet18.txt  # `pixel-quorum select mistakes=true` writes this file.
 model:
   name: resnet18.a1_in1k
   weights: hub

@@ -1,5 +1,6 @@
 # jobs: evaluate, plan
-# A screened search on all images, the exact one on a random half, and what the exact one would say of all:
+# Runs a screened search on all images and the exact search on a random half of them. It then
+# estimates the result that the exact search would have on all images:
 #   pixel-quorum evaluate experiment=two_phase_demo
 #   pixel-quorum evaluate experiment=two_phase_demo methods=[moxi_insertion] dataset.limit=4 dataset.seed=0
 #   pixel-quorum aggregate out=runs/two_phase_demo cheap=moxi_screened exact=moxi_insertion

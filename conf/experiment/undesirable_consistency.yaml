@@ -1,6 +1,7 @@
 # jobs: undesirable
-# F-TC / F-NTC, Figs. 3 and 4: five trials with noise; how alike are their masks?
-# Also: methods.f_tc.start=uniform and the like, with noise 0
+# Figs. 3 and 4 of the F-TC / F-NTC paper: runs five trials with noise and measures how similar
+# their masks are. To vary the initial mask instead, set the noise to 0 and use a setting such as
+# methods.f_tc.start=uniform.
 defaults:
   - override /dataset: demo
   - override /model: resnet18

@@ -1,5 +1,6 @@
 # jobs: undesirable
-# F-TC / F-NTC, Figs. 3 and 4 on two cores: the released ResNet-18 at 112 x 112 pixels, 12 photographs
+# A version of Figs. 3 and 4 of the F-TC / F-NTC paper that fits on two CPU cores: the released
+# ResNet-18 at 112 x 112 pixels, on 12 images.
 defaults:
   - undesirable_consistency
   - override /dataset: imagenet

@@ -1,6 +1,7 @@
 # jobs: undesirable
-# pixel-quorum undesirable: base, F-TC, F-NTC on the demo photographs, towards their true class.
-# By log-probability: the slope of a probability next to 0, as a mistake's true class has, vanishes
+# The default experiment of `pixel-quorum undesirable`: runs the base method, F-TC and F-NTC on the
+# demo images, with the label as the target. The score is the log-probability, because the label of
+# a misclassified image has a probability near 0, where the gradient of the probability vanishes.
 defaults:
   - override /dataset: demo
   - override /model: resnet18

@@ -1,5 +1,6 @@
 # jobs: undesirable
-# F-TC / F-NTC, Tables 1 and 2: ResNet-18, 1,000 random ImageNet validation images, the predicted class
+# Tables 1 and 2 of the F-TC / F-NTC paper with ResNet-18: 1,000 random ImageNet validation
+# images, with the prediction as the target.
 defaults:
   - override /dataset: imagenet
   - override /model: timm
@@ -13,4 +14,4 @@ dataset:
   limit: 1000
   seed: 0
 model:
-  name: resnet18.tv_in1k  # resize 256, centre crop 224
+  name: resnet18.tv_in1k  # Its images are resized to 256 pixels and centre-cropped to 224.

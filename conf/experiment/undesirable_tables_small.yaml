@@ -1,5 +1,6 @@
 # jobs: undesirable
-# F-TC / F-NTC, Tables 1 and 2 on two cores: the released ResNet-18 at 112 x 112 pixels, 300 photographs
+# A version of Tables 1 and 2 of the F-TC / F-NTC paper that fits on two CPU cores: the released
+# ResNet-18 at 112 x 112 pixels, on 300 images.
 defaults:
   - override /dataset: imagenet
   - override /model: resnet18

@@ -1,6 +1,6 @@
 # jobs: evaluate, plan
-# Which patches carry what the released SmolVLM says of a photograph? On two cores: nine
-# superpixels
+# Finds the regions that carry the reply of the released SmolVLM to a question about an image. To
+# fit on two CPU cores, it uses nine superpixels.
 defaults:
   - override /dataset: imagenet
   - override /model: transformers
