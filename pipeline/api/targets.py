@@ -14,7 +14,7 @@ from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.loading import unwrap_module
 from pipeline.models.questions import QuestionNetwork
-from pipeline.studies.work import resolve_target_setting
+from pipeline.studies.work import resolve_target
 
 MAX_SUGGESTED_NAMES = 5
 
@@ -107,7 +107,7 @@ def _parse_target(value: Any) -> int | str | None:
 def _find_class_index(name: str, class_names: Sequence[str]) -> int:
     """Look up a class name as the setting `target` does, but word the error for Python callers."""
     try:
-        return resolve_target_setting({"target": name}, class_names)
+        return resolve_target(name, class_names)
     except UsageError:
         raise UsageError(
             f"target: {name!r} does not identify a class. {_suggest_classes(name, class_names)}"

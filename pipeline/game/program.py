@@ -85,7 +85,7 @@ class CoalitionProgram:
         return self.masking.lengths(model, rows.prepared, rows.coalitions_CN)
 
     def launch(
-        self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter
+        self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter
     ) -> BatchReadout:
         """Run one forward pass for each coalition, and start to copy the readout to the host."""
         images = [ImageCoalitions(piece.prepared, piece.coalitions_CN) for piece in pieces]
@@ -102,7 +102,7 @@ class CoalitionProgram:
                 compute_readout(logits_BK, index_BT, entropy=needs_entropy, output=model.output)
             )
             features_BD = to_host(features_BD.float()) if needs_features else None
-        spent(len(classes_BT))
+        count_forwards(len(classes_BT))
         return BatchReadout(read_BR, features_BD, n_classes)
 
     def answer(

@@ -46,7 +46,7 @@ class ReducedPrecisionQuery:
 class ReducedPrecisionProgram(ProgramWrapper):
     """A wrapper that runs a coalition program on the bf16 copy of the model."""
 
-    def launch(self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter) -> Any:
+    def launch(self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter) -> Any:
         """Cast the prepared images to the dtype of the copy, and launch the wrapped program."""
         reduced_model = get_reduced_precision_model(model)
         cast_pieces = [
@@ -55,7 +55,7 @@ class ReducedPrecisionProgram(ProgramWrapper):
             )
             for prepared, coalitions_CN, readout in pieces
         ]
-        return self.program.launch(reduced_model, cast_pieces, spent)
+        return self.program.launch(reduced_model, cast_pieces, count_forwards)
 
 
 def get_reduced_precision_model(model: Model) -> Model:

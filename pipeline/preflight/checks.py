@@ -26,7 +26,7 @@ from pipeline.preflight.end_points import check_end_points
 from pipeline.preflight.localisation import check_localisation
 from pipeline.preflight.preprocessing import compare_preprocessing
 from pipeline.preflight.report import CheckReport
-from pipeline.studies.work import match_classes, preprocess_sample, resolve_target_setting
+from pipeline.studies.work import match_classes, preprocess_sample, resolve_target
 from pipeline.system.error_messages import end_sentence
 from pipeline.system.failures import format_failure_reasons
 
@@ -80,7 +80,7 @@ def check_model_and_data(
         samples=samples,
         model=model,
         answer=answer,
-        target=resolve_target_setting({"target": target}, classes.names),
+        target=resolve_target(target, classes.names),
     )
     logits_BK = batch.compute_logits(batch.x_BCHW)
 

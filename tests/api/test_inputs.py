@@ -115,7 +115,7 @@ def test_a_class_is_any_whole_number(target):
 
 @pytest.mark.parametrize("target", [-1, 2.5, "cat", torch.eye(5)[:1]], ids=repr)
 def test_what_is_no_class_is_refused(target):
-    with pytest.raises(UsageError, match="is not a class|does not identify a class"):
+    with pytest.raises(UsageError, match=r"is not a class|does not identify a class"):
         explained(network(), X_CHW, target=target)
 
 
@@ -247,7 +247,7 @@ def test_a_transform_says_how_it_normalises():
 def test_a_transform_for_training_and_a_function_of_tensors_are_refused():
     image = Image.fromarray(PIXELS)
     turning = transforms.Compose([transforms.RandomHorizontalFlip(), READ])
-    with pytest.raises(UsageError, match="each time, like a transform for training.*evaluation"):
+    with pytest.raises(UsageError, match=r"each time, like a transform for training.*evaluation"):
         explained(network(), image, transform=turning)
     with pytest.raises(UsageError, match="given a PIL image and returns a number: for a network"):
         explained(network().forward, image, transform=None)
