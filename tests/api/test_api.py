@@ -126,7 +126,7 @@ def test_a_folder_a_pattern_and_a_class_by_name(pictures, tmp_path):
         UsageError, match=r"target: 'dog' does not identify a class.*such as .*hunting dog"
     ):
         explain(model, tmp_path, target="dog")
-    with pytest.raises(UsageError, match="images: no image file matches"):
+    with pytest.raises(UsageError, match="images: No image file matches"):
         explain(model, f"{tmp_path}/*.jpg")
 
 

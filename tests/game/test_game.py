@@ -148,7 +148,7 @@ def test_a_class_that_the_model_lacks_is_a_failed_row(tiny_model):
         assert forwards == 1 and len(rows) == 4
         for row in rows.values():
             assert row["status"] == "failed"
-            assert f"class {max(10, label)} is not one of the model's 10" in row["error"]
+            assert f"Class {max(10, label)} is not one of the model's 10" in row["error"]
             assert 0 <= row["prediction"] < 10 and row["label"] == label
 
 

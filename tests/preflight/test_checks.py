@@ -188,7 +188,7 @@ def test_what_is_explained_is_looked_at(colour, tmp_path):
     found = checked(model, str(write_tar(tmp_path / "x.tar", members)), target="label", **given)
     assert found.facts["answer"] == "box(least=0); 7 of 8 images have an answer"
     assert "softmax" not in found.facts and "classes" not in found.facts
-    assert "no answer to explain in 1 of 8 images: 7: its json holds no box" in found.warnings[0]
+    assert "in 1 of 8 images: 7: The sample's JSON holds no box" in found.warnings[0]
     p_all, p_none = found.tables[0].splitlines()[2].split()[1:3]
     assert (float(p_all) > 0.9) == (colour == 0) and p_none == "0.000"
     assert any("better with other preprocessing (BGR)" in said for said in found.warnings) == (
