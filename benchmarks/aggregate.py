@@ -1,19 +1,22 @@
-"""How long jobs.aggregate takes over many rows, and in how much memory.
+"""Measure the time and memory that `pixel-quorum aggregate` needs for a large run.
 
-Writes a run of made-up rows (methods x both objectives x images, curves of --players steps), then
-aggregates it in a process of its own. Exit status 1 where that takes more than --seconds or --gib.
+The benchmark writes a run of synthetic rows, with one row for each image, method and objective. It
+then aggregates the run in a separate process. The exit status is 1 if that takes more than
+--seconds or --gib.
 
     python -m benchmarks.aggregate --rows 1000000
 """
 
 import argparse
 import json
+import math
 import resource
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -25,122 +28,156 @@ from pipeline.storage.parts import ROWS_PER_GROUP
 
 OBJECTIVES = ("insertion", "deletion")
 IMAGES_PER_PART = 200
+N_RANDOM_METHODS = 3
 
 
-def written(folder: Path, rows: int, methods: int, players: int) -> int:
-    """Parts as workers leave them, an image's rows side by side; how many rows they hold."""
-    names = [f"method{i}" for i in range(methods - 3)] + [f"random_{i}" for i in range(3)]
-    prints = {name: f"{i:016x}" for i, name in enumerate(names)}
-    config = {"dataset": {"name": "made"}, "methods": {n: {"_target_": n} for n in names}}
-    for i in range(3):
-        config["methods"][f"random_{i}"] = {"_target_": "random", "seed": i}
-    metadata = {"fingerprints": prints, "config": config, "schema_version": 3}
+def write_run(directory: Path, min_rows: int, n_methods: int, n_players: int) -> int:
+    """Write synthetic Parquet parts in the layout that workers use.
+
+    Args:
+        directory: The run directory, which must not have results yet.
+        min_rows: The number of rows, which is rounded up to whole images.
+        n_methods: The number of methods, of which three are random orders.
+        n_players: The number of players, which is also the number of steps of a curve.
+
+    Returns:
+        The number of rows that were written.
+    """
+    names = [f"method{i}" for i in range(n_methods - N_RANDOM_METHODS)]
+    methods: dict[str, Any] = {name: {"_target_": name} for name in names}
+    methods |= {f"random_{i}": {"_target_": "random", "seed": i} for i in range(N_RANDOM_METHODS)}
+    fingerprints = {name: f"{i:016x}" for i, name in enumerate(methods)}
+    config = {"dataset": {"name": "made"}, "methods": methods}
+    metadata = {"fingerprints": fingerprints, "config": config, "schema_version": 3}
     schema = SCHEMA.with_metadata({METADATA_KEY: json.dumps(metadata).encode()})
-    images = -(-rows // (2 * methods))
-    (folder / "results").mkdir(parents=True)
-    for number, first in enumerate(range(0, images, IMAGES_PER_PART)):
-        some = range(first, min(first + IMAGES_PER_PART, images))
-        table = part(some, prints, players, schema)
+    rows_per_image = len(OBJECTIVES) * n_methods
+    n_images = math.ceil(min_rows / rows_per_image)
+    (directory / "results").mkdir(parents=True)
+    for part_index, start in enumerate(range(0, n_images, IMAGES_PER_PART)):
+        images = range(start, min(start + IMAGES_PER_PART, n_images))
         pq.write_table(
-            table,
-            folder / "results" / f"made-{number:06}.parquet",
+            build_part(images, fingerprints, n_players, schema),
+            directory / "results" / f"made-{part_index:06}.parquet",
             compression="zstd",
             row_group_size=ROWS_PER_GROUP,
             write_page_checksum=True,
         )
-    return images * 2 * methods
+    return n_images * rows_per_image
 
 
-def part(images: range, prints: dict[str, str], players: int, schema: pa.Schema) -> pa.Table:
-    """Rows of some images: noisy curves that rise, or fall, the sooner the better the method."""
+def build_part(
+    images: range, fingerprints: dict[str, str], n_players: int, schema: pa.Schema
+) -> pa.Table:
+    """Build the rows of some images, with noisy curves that are steeper for later methods.
+
+    Args:
+        images: The indices of the images. The first index seeds the noise.
+        fingerprints: The fingerprint of each method, by name.
+        n_players: The number of players.
+        schema: The schema of the table. Columns without synthetic values are null.
+
+    Returns:
+        A table in which the rows of each image are adjacent.
+    """
     rng = np.random.default_rng(images.start)
-    facets = [(name, o) for name in prints for o in OBJECTIVES]
-    n, points = len(images) * len(facets), players + 1
-    image_n = np.repeat(np.array(images), len(facets))
-    place_n = np.tile(np.arange(len(facets)), len(images))
-    x_G = np.linspace(0, 1, points, dtype=np.float32)
-    pace_n = 2 + place_n // 2 / 3 + rng.random(n)
-    rise_nG = x_G ** (1 / pace_n)[:, None]
-    fall_n = place_n % 2 == 1
-    curve_nG = np.where(fall_n[:, None], 1 - rise_nG, rise_nG)
-    curve_nG = (curve_nG + rng.normal(0, 0.03, (n, points))).clip(0.001, 0.999)
-    curve_nG = curve_nG.astype(np.float32)
+    image_rows = [(method, objective) for method in fingerprints for objective in OBJECTIVES]
+    n_rows = len(images) * len(image_rows)
+    image_n = np.repeat(np.array(images), len(image_rows))
+    position_n = np.tile(np.arange(len(image_rows)), len(images))
+    fraction_G = np.linspace(0, 1, n_players + 1, dtype=np.float32)
+    curve_nG = _draw_curves(rng, position_n, fraction_G)
     label_n = (image_n % 1000).astype(np.int32)
-    order_nN = rng.random((n, players), dtype=np.float32).argsort(1).astype(np.uint16)
-    text = {
-        "dataset": ["made"] * n,
+    order_nN = rng.random((n_rows, n_players), dtype=np.float32).argsort(1).astype(np.uint16)
+    auc_n = np.trapezoid(curve_nG, fraction_G, axis=1).astype(np.float64)
+    methods = [image_rows[position][0] for position in position_n]
+    constant_columns = {
+        "dataset": "made",
+        "status": "ok",
+        "measure": "auc_probability",
+        "judge": "regions",
+        "model": "made",
+        "players": "grid14",
+        "masking": "zero",
+        "curve_masking": "zero",
+        "n_players": n_players,
+    }
+    scalar_columns = {
         "shard": [f"made-{i // 1000:06}" for i in image_n],
         "key": [f"image{i:08}" for i in image_n],
-        "method": [facets[p][0] for p in place_n],
-        "objective": [facets[p][1] for p in place_n],
-        "fingerprint": [prints[facets[p][0]] for p in place_n],
-        "status": ["ok"] * n,
-        "measure": ["auc_probability"] * n,
-        "judge": ["regions"] * n,
-        "model": ["made"] * n,
-        "players": ["grid14"] * n,
-        "masking": ["zero"] * n,
-        "curve_masking": ["zero"] * n,
-    }
-    area_n = np.trapezoid(curve_nG, x_G, axis=1).astype(np.float64)
-    numbers = {
+        "method": methods,
+        "objective": [image_rows[position][1] for position in position_n],
+        "fingerprint": [fingerprints[method] for method in methods],
         "label": label_n,
         "prediction": np.where(image_n % 5 == 0, label_n + 1, label_n),
         "target": label_n,
-        "n_players": np.full(n, players),
-        "auc_probability": area_n,
-        "auc_top1": area_n,
-        "value": area_n,
-        "flip": rng.integers(0, players, n),
-        "evaluations": rng.integers(0, 10000, n),
-        "seconds": rng.random(n),
+        "auc_probability": auc_n,
+        "auc_top1": auc_n,
+        "value": auc_n,
+        "flip": rng.integers(0, n_players, n_rows),
+        "evaluations": rng.integers(0, 10000, n_rows),
+        "seconds": rng.random(n_rows),
     }
-    lists = {
+    list_columns = {
         "order": order_nN,
-        "fraction": np.broadcast_to(x_G, curve_nG.shape),
+        "fraction": np.broadcast_to(fraction_G, curve_nG.shape),
         "probability": curve_nG,
         "log_odds": np.log(curve_nG / (1 - curve_nG)),
         "top1": curve_nG > 0.5,
     }
-    columns = {name: pa.array(values) for name, values in (text | numbers).items()}
-    for name, values in lists.items():
-        ends = np.arange(0, values.size + 1, values.shape[1], dtype=np.int32)
-        columns[name] = pa.ListArray.from_arrays(ends, pa.array(np.ravel(values)))
-    arrays = [
-        columns[field.name].cast(field.type) if field.name in columns else pa.nulls(n, field.type)
-        for field in schema
-    ]
+    columns = {name: pa.array([value] * n_rows) for name, value in constant_columns.items()}
+    columns |= {name: pa.array(values) for name, values in scalar_columns.items()}
+    columns |= {name: _to_list_array(values) for name, values in list_columns.items()}
+    arrays = [columns.get(field.name, pa.nulls(n_rows)).cast(field.type) for field in schema]
     return pa.table(arrays, schema=schema)
 
 
+def _draw_curves(
+    rng: np.random.Generator, position_n: np.ndarray, fraction_G: np.ndarray
+) -> np.ndarray:
+    """Draw a rising or falling probability curve for each row, by its position within its image."""
+    method_n, objective_n = np.divmod(position_n, len(OBJECTIVES))
+    steepness_n = 2 + method_n / 3 + rng.random(len(position_n))
+    rising_nG = fraction_G ** (1 / steepness_n)[:, None]
+    is_deletion_n = objective_n == OBJECTIVES.index("deletion")
+    curve_nG = np.where(is_deletion_n[:, None], 1 - rising_nG, rising_nG)
+    return (curve_nG + rng.normal(0, 0.03, curve_nG.shape)).clip(0.001, 0.999).astype(np.float32)
+
+
+def _to_list_array(matrix: np.ndarray) -> pa.ListArray:
+    """Convert a matrix into an Arrow column with one list for each row."""
+    offsets = np.arange(0, matrix.size + 1, matrix.shape[1], dtype=np.int32)
+    return pa.ListArray.from_arrays(offsets, pa.array(np.ravel(matrix)))
+
+
 def main() -> None:
+    """Write the run, aggregate it, and print the time and the peak memory."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rows", type=int, default=1_000_000)
-    parser.add_argument("--methods", type=int, default=10)
-    parser.add_argument("--players", type=int, default=196)
-    parser.add_argument("--seconds", type=float, default=300)
-    parser.add_argument("--gib", type=float, default=4)
-    parser.add_argument("--keep", help="write the run here, and use it again where it is there")
-    given = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        out = Path(given.keep or folder) / "run"
+    parser.add_argument("--rows", type=int, default=1_000_000, help="The number of rows.")
+    parser.add_argument("--methods", type=int, default=10, help="The number of methods.")
+    parser.add_argument("--players", type=int, default=196, help="The steps of each curve.")
+    parser.add_argument("--seconds", type=float, default=300, help="The time limit.")
+    parser.add_argument("--gib", type=float, default=4, help="The memory limit in GiB.")
+    parser.add_argument("--keep", help="A directory in which to keep the run for the next call.")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as temporary_directory:
+        out = Path(options.keep or temporary_directory) / "run"
         if not out.exists():
-            began = time.monotonic()
-            rows = written(out, given.rows, given.methods, given.players)
-            print(f"{rows:,} rows written in {time.monotonic() - began:.0f} s", flush=True)
+            start = time.monotonic()
+            n_rows = write_run(out, options.rows, options.methods, options.players)
+            print(f"Wrote {n_rows:,} rows in {time.monotonic() - start:.0f} s.", flush=True)
         size = sum(path.stat().st_size for path in (out / "results").iterdir())
-        print(f"{size / 2**30:.2f} GiB on disk", flush=True)
-        command = [sys.executable, "-m", "jobs.aggregate", f"out={out}"]
-        began = time.monotonic()
-        done = subprocess.run([*command, "tracking=disabled", "gallery=0"])
-        seconds = time.monotonic() - began
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    gib = used.ru_maxrss / 2**20
-    cpu = used.ru_utime + used.ru_stime
-    print(f"aggregated in {seconds:.0f} s ({cpu:.0f} s of CPU), {gib:.2f} GiB at most")
-    sys.exit(int(done.returncode != 0 or seconds > given.seconds or gib > given.gib))
+        print(f"The run takes {size / 2**30:.2f} GiB on disk.", flush=True)
+        overrides = [f"out={out}", "tracking=disabled", "gallery=0"]
+        start = time.monotonic()
+        process = subprocess.run([sys.executable, "-m", "jobs.aggregate", *overrides])
+        seconds = time.monotonic() - start
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    peak_gib = usage.ru_maxrss / 2**20
+    cpu_seconds = usage.ru_utime + usage.ru_stime
+    print(f"Aggregated in {seconds:.0f} s ({cpu_seconds:.0f} CPU s). Peak: {peak_gib:.2f} GiB.")
+    sys.exit(int(process.returncode != 0 or seconds > options.seconds or peak_gib > options.gib))
 
 
 if __name__ == "__main__":

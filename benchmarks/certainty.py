@@ -1,13 +1,16 @@
-"""How often equally good methods are called better, and how many images a true difference takes.
+"""Simulate the false-positive rate and the power of the statistical comparisons between methods.
 
-Each data set is made up; what every place says of it is asked of the functions that say it there.
+The datasets are synthetic. Each dataset is passed to the same functions that the commands use, so
+the tables show how often each command claims a difference between equally good methods, and how
+many images are needed to detect a real difference.
 
-    python -m benchmarks.certainty                        # the tables of docs/statistics.md
-    python -m benchmarks.certainty --only t2 --methods 8  # a part of them
+    python -m benchmarks.certainty                        # The tables of docs/statistics.md.
+    python -m benchmarks.certainty --only t2 --methods 8  # A part of these tables.
 """
 
 import argparse
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import combinations, product
 
 import numpy as np
@@ -22,7 +25,6 @@ from pipeline.evaluation.analysis.comparisons import compare_within_group
 from pipeline.reevaluation.verdicts import MIN_IMAGES, DecisionRule, Quantity, decide_quantities
 from pipeline.report import GroupName
 from pipeline.report.tables import format_text_table
-from pipeline.statistics import DEFAULTS
 from pipeline.statistics.certainty import (
     compute_difference_interval,
     draw_conclusions,
@@ -30,24 +32,25 @@ from pipeline.statistics.certainty import (
 )
 from pipeline.statistics.decision import decide_from_gains
 from pipeline.statistics.paired import compare_paired
+from pipeline.studies import AggregationOptions
 
-SIZES = (5, 8, 16, 50, 500)
-CLUSTERS = {
+Distribution = Callable[[np.random.Generator, tuple[int, ...]], np.ndarray]
+"""A function that draws an array of the given shape."""
+Simulation = Callable[[int], dict[str, bool]]
+"""A function from a seed to the result of `collect_claims` for a new dataset."""
+TextTable = tuple[Sequence[str], list[list[str]]]
+"""The headers and the rows of a table."""
+
+IMAGE_COUNTS = (5, 8, 16, 50, 500)
+CLUSTER_DESIGNS = {
     "8 clusters of 6": (8, 6, True),
     "12 unequal clusters": (12, 10, False),
     "20 unequal clusters": (20, 10, False),
 }
-"""How many clusters, of how many images on average, and whether all are of one size."""
+"""The number of clusters, their mean size, and whether all clusters have the same size."""
 DIFFERENCE_SCALE = 0.05
-"""Of differences, which have to stay between -1 and 1."""
-RULE = DecisionRule(confidence=0.95, resamples=1, seed=0, power=0.8)
-SETTINGS = {**DEFAULTS, "subset": "all", "resamples": 500, "confidence": 0.95, "seed": 0}
-PLACES = ("paired", "table", "wins", "best", "decide", "nightly", "compare")
-"""`statistics.paired`, comparisons.parquet, the report's first sentence, `standings`, jobs.decide,
-jobs.reevaluate, jobs.compare."""
-Draw = Callable[[np.random.Generator, tuple[int, ...]], np.ndarray]
-
-DISTRIBUTIONS: Mapping[str, Draw] = {
+"""The scale of the differences between methods. The differences must stay between -1 and 1."""
+DISTRIBUTIONS: Mapping[str, Distribution] = {
     "normal": lambda rng, shape: rng.normal(size=shape),
     "t3": lambda rng, shape: rng.standard_t(3, shape),
     "t2": lambda rng, shape: rng.standard_t(2, shape),
@@ -55,31 +58,221 @@ DISTRIBUTIONS: Mapping[str, Draw] = {
     "exponential": lambda rng, shape: rng.exponential(size=shape) - 1,
     "log-normal": lambda rng, shape: np.exp(rng.normal(size=shape)) - np.exp(0.5),
 }
-"""Differences of two methods that are equally good: their mean is 0. The last two are skewed, which
-those of methods that err alike are not."""
-HARDER = ("ties", "exponential", "log-normal")
-"""Of which there are but two methods."""
+"""Distributions with mean 0 for the difference between two equally good methods. The last two are
+skewed, which cannot happen if the errors of both methods have the same distribution."""
+TWO_METHOD_DISTRIBUTIONS = ("ties", "exponential", "log-normal")
+"""The harder distributions, which are simulated with two methods only."""
+PROCEDURES = ("paired", "table", "wins", "best", "decide", "nightly", "compare")
+"""The procedures that can claim a difference. In order, they are `statistics.paired`,
+comparisons.parquet, the report's first sentence, the standings, and the jobs `decide`, `reevaluate`
+and `compare`."""
+
+CONFIDENCE = 0.95
+ALPHA = 0.05
+TARGET_POWER = 0.8
+NIGHTLY_TOLERANCE = 0.02
+NIGHTLY_RULE = DecisionRule(confidence=CONFIDENCE, resamples=1, seed=0, power=TARGET_POWER)
+AGGREGATION_OPTIONS = AggregationOptions(subset="all", resamples=500, confidence=CONFIDENCE, seed=0)
 
 
-def draw_equal_methods(rng: np.random.Generator, draw: Draw, n: int, m: int = 2) -> np.ndarray:
-    """Areas (n, m) of equally good methods, the first a common level of each image."""
-    level_n1 = rng.uniform(0.2, 0.8, (n, 1))
-    return level_n1 + DIFFERENCE_SCALE * np.concatenate(
-        [np.zeros((n, 1)), draw(rng, (n, m - 1))], 1
-    )
+def draw_equal_methods(
+    rng: np.random.Generator, distribution: Distribution, n_images: int, n_methods: int = 2
+) -> np.ndarray:
+    """Draw the AUCs of methods that are equally good on average.
+
+    Args:
+        rng: The random generator.
+        distribution: The distribution of each method's difference from the first method.
+        n_images: The number of images.
+        n_methods: The number of methods.
+
+    Returns:
+        An array of shape (images, methods). The first column is the base level of each image.
+    """
+    level_n1 = rng.uniform(0.2, 0.8, (n_images, 1))
+    differences = [np.zeros((n_images, 1)), distribution(rng, (n_images, n_methods - 1))]
+    return level_n1 + DIFFERENCE_SCALE * np.concatenate(differences, 1)
 
 
 def draw_clustered_differences(
-    rng: np.random.Generator, draw: Draw, clusters: int, size: int, equal: bool = False
+    rng: np.random.Generator,
+    distribution: Distribution,
+    n_clusters: int,
+    mean_size: int,
+    equal_sizes: bool = False,
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Differences in clusters that are half of the variance, and their codes."""
-    size_c = np.full(clusters, size) if equal else 1 + rng.geometric(1 / (size - 1), clusters)
-    code_n = np.repeat(np.arange(clusters), size_c)
-    return DIFFERENCE_SCALE * (draw(rng, (clusters,))[code_n] + draw(rng, code_n.shape)), code_n
+    """Draw differences between two methods, where clusters of images cause half of the variance.
+
+    Args:
+        rng: The random generator.
+        distribution: The distribution of the cluster effects and of the image effects.
+        n_clusters: The number of clusters.
+        mean_size: The mean number of images in a cluster.
+        equal_sizes: Whether all clusters have the same size. Otherwise the sizes are geometric.
+
+    Returns:
+        The difference on each image, and the cluster index of each image.
+    """
+    if equal_sizes:
+        sizes = np.full(n_clusters, mean_size)
+    else:
+        sizes = 1 + rng.geometric(1 / (mean_size - 1), n_clusters)
+    cluster_n = np.repeat(np.arange(n_clusters), sizes)
+    cluster_effect_n = distribution(rng, (n_clusters,))[cluster_n]
+    return DIFFERENCE_SCALE * (cluster_effect_n + distribution(rng, cluster_n.shape)), cluster_n
 
 
-def cell(value_nM: np.ndarray, cluster_n: np.ndarray) -> ComparisonGroup:
-    """As if a run had judged these methods."""
+def collect_claims(value_nM: np.ndarray, cluster_n: np.ndarray | None = None) -> dict[str, bool]:
+    """Check which procedures claim that a method is better than another method, or is the best.
+
+    Args:
+        value_nM: The AUC of each of M methods on each of n images.
+        cluster_n: The cluster of each image, or None if the images are independent.
+
+    Returns:
+        Whether a claim is made, for each of `PROCEDURES` that applies to this kind of dataset.
+    """
+    n_images, n_methods = value_nM.shape
+    unit_n = np.arange(n_images) if cluster_n is None else cluster_n
+    # The bootstrap weights depend on the unit IDs, so each dataset gets its own IDs.
+    unit_n = unit_n + int(1e6 * value_nM[0, 0])
+    result = compare_within_group(_build_comparison_group(value_nM, unit_n), AGGREGATION_OPTIONS)
+    claims = {
+        "table": any(map(_claims_difference, result.comparisons)),
+        "wins": any(not rival.tied for best in find_best_methods(result) for rival in best.rivals),
+        "best": max(row["probability_best"] for row in result.standings) >= CONFIDENCE,
+    }
+    gain_nM = (value_nM[:, :1] - value_nM[:, 1:]).clip(-1, 1)
+    if n_methods == 2:
+        paired = compare_paired(gain_nM[:, 0], unit_n)
+        claims["paired"] = paired.p < ALPHA or _excludes_zero(paired.mean.low, paired.mean.high)
+    if cluster_n is not None:
+        return claims
+    if n_methods == 2:
+        decision = decide_from_gains(gain_nM[:, 0], n_images, margin=0.0, alpha=ALPHA)
+        claims["decide"] = decision.verdict is not None
+        interval = compute_difference_interval(gain_nM[:, 0], confidence=CONFIDENCE)
+        claims["compare"] = _excludes_zero(*interval)
+    if n_images >= MIN_IMAGES:
+        claims["nightly"] = _claims_regression(gain_nM)
+    return claims
+
+
+def has_false_claim_with_control(value_nM: np.ndarray, n_worse: int) -> bool:
+    """Check whether two equally good methods are called different when a control is present.
+
+    Args:
+        value_nM: The AUCs of equally good methods. The last method is treated as the control.
+        n_worse: The number of methods, counted from the end, that are made worse than the others.
+
+    Returns:
+        True if any pair of equally good methods has a significant difference.
+    """
+    n_methods = value_nM.shape[1]
+    is_worse_M = np.arange(n_methods) >= n_methods - n_worse
+    shifted_nM = value_nM - DIFFERENCE_SCALE * is_worse_M
+    best_method = shifted_nM.mean(0).argmax()
+    pairs = list(combinations(range(n_methods), 2))
+    conclusions = draw_conclusions(
+        [estimate_mean(shifted_nM[:, i] - shifted_nM[:, j]) for i, j in pairs],
+        confidence=CONFIDENCE,
+        best=[k for k, pair in enumerate(pairs) if best_method in pair],
+        controls=[k for k, pair in enumerate(pairs) if n_methods - 1 in pair],
+    )
+    return any(
+        conclusion.is_significant
+        for conclusion, (i, j) in zip(conclusions, pairs, strict=True)
+        if is_worse_M[i] == is_worse_M[j]
+    )
+
+
+def measure_claim_rates(runs: int, simulate: Simulation) -> dict[str, float]:
+    """Repeat a simulation and count how often each procedure claims a difference.
+
+    Args:
+        runs: The number of datasets. Their seeds count up from 0.
+        simulate: Draws one dataset and returns the claims about it.
+
+    Returns:
+        For each procedure, the fraction of the datasets with a claim.
+    """
+    results = [simulate(seed) for seed in range(runs)]
+    return {name: float(np.mean([claims[name] for claims in results])) for name in results[0]}
+
+
+def tabulate_false_positives(
+    runs: int, distribution_names: Sequence[str], method_counts: Sequence[int]
+) -> TextTable:
+    """Tabulate how often each procedure claims a difference between equally good methods.
+
+    Args:
+        runs: The number of datasets for each row.
+        distribution_names: The keys of `DISTRIBUTIONS` to simulate.
+        method_counts: The numbers of methods to simulate.
+
+    Returns:
+        A table of percentages. Each row is also printed as soon as it is known.
+    """
+    rows = []
+    for name in distribution_names:
+        counts = (2,) if name in TWO_METHOD_DISTRIBUTIONS else method_counts
+        for images_label, n_methods, simulate in _list_simulations(DISTRIBUTIONS[name], counts):
+            rates = measure_claim_rates(runs, simulate)
+            cells = [f"{100 * rates[key]:.1f}" if key in rates else "-" for key in PROCEDURES]
+            _append_and_print(rows, [name, images_label, str(n_methods), *cells])
+    return ("differences", "images", "methods", *PROCEDURES), rows
+
+
+def tabulate_false_positives_with_control(runs: int) -> TextTable:
+    """Tabulate how often two equal methods are called different when a control is present.
+
+    Args:
+        runs: The number of datasets for each row.
+
+    Returns:
+        A table of percentages, for zero, one and two methods that are really worse.
+    """
+    rows = []
+    for name, n_methods, n_images in product(DISTRIBUTIONS, (3, 4, 8), IMAGE_COUNTS[1:4]):
+        datasets = [
+            _draw_dataset(DISTRIBUTIONS[name], n_images, n_methods, seed) for seed in range(runs)
+        ]
+        cells = []
+        for n_worse in range(3):
+            rate = np.mean(
+                [has_false_claim_with_control(value_nM, n_worse) for value_nM in datasets]
+            )
+            cells.append(f"{100 * rate:.1f}")
+        _append_and_print(rows, [name, str(n_images), str(n_methods), *cells])
+    return (
+        "differences",
+        "images",
+        "methods",
+        "all equal",
+        "control worse",
+        "one more worse",
+    ), rows
+
+
+def tabulate_power(runs: int) -> TextTable:
+    """Tabulate the number of images with which a real difference is detected in 80% of the runs.
+
+    Args:
+        runs: The number of datasets for each number of images that is tried.
+
+    Returns:
+        A table with one row for each effect size, in units of the distribution's scale.
+    """
+    names = ("normal", "t3", "t2")
+    rows = []
+    for effect in (2.0, 1.0, 0.5, 0.2):
+        counts = [_find_required_images(DISTRIBUTIONS[name], effect, runs) for name in names]
+        _append_and_print(rows, [f"{effect:g}", *(str(count or "-") for count in counts)])
+    return ("difference / scale", *names), rows
+
+
+def _build_comparison_group(value_nM: np.ndarray, cluster_n: np.ndarray) -> ComparisonGroup:
+    """Wrap synthetic AUCs in the object that the aggregation builds from the rows of a run."""
     names = [f"m{i}" for i in range(value_nM.shape[1])]
     return ComparisonGroup(
         labels=dict.fromkeys(GROUP_LABELS, "-"),
@@ -101,177 +294,120 @@ def cell(value_nM: np.ndarray, cluster_n: np.ndarray) -> ComparisonGroup:
     )
 
 
-def collect_claims(value_nM: np.ndarray, cluster_n: np.ndarray | None = None) -> dict[str, bool]:
-    """Whether each of PLACES calls one of M methods better than another, or the best."""
-    n, m = value_nM.shape
-    unit_n = np.arange(n) if cluster_n is None else cluster_n
-    unit_n = unit_n + int(1e6 * value_nM[0, 0])  # other images, other weights
-    found = compare_within_group(cell(value_nM, unit_n), SETTINGS)
-    places = {
-        "table": any(map(_claims, found.comparisons)),
-        "wins": any(not rival.tied for one in find_best_methods(found) for rival in one.rivals),
-        "best": max(row["probability_best"] for row in found.standings) >= 0.95,
-    }
-    gain_nM = (value_nM[:, :1] - value_nM[:, 1:]).clip(-1, 1)
-    if m == 2:
-        pair = compare_paired(gain_nM[:, 0], unit_n)
-        places["paired"] = pair.p < 0.05 or _clear(pair.mean.low, pair.mean.high)
-    if cluster_n is not None:
-        return places
-    if m == 2:
-        places["decide"] = (
-            decide_from_gains(gain_nM[:, 0], n, margin=0.0, alpha=0.05).verdict is not None
-        )
-        places["compare"] = _clear(*compute_difference_interval(gain_nM[:, 0], confidence=0.95))
-    if n >= MIN_IMAGES:
-        night = [
-            Quantity(kind="auc", subject="m", tolerance=0.02, values_n=0.02 + gain_n)
-            for gain_n in gain_nM.T
-        ]
-        places["nightly"] = any(one.word == "regression" for one in decide_quantities(night, RULE))
-    return places
-
-
-def has_false_claim_with_control(value_nM: np.ndarray, worse: int) -> bool:
-    """Whether any two equals are told apart of methods of which the last is a control, and the last
-    so many are worse than the others."""
-    place_M = np.arange(value_nM.shape[1])
-    bad_M, pairs = place_M >= len(place_M) - worse, list(combinations(place_M, 2))
-    lower_nM = value_nM - DIFFERENCE_SCALE * bad_M
-    found = draw_conclusions(
-        [estimate_mean(lower_nM[:, i] - lower_nM[:, j]) for i, j in pairs],
-        confidence=0.95,
-        best=[k for k, pair in enumerate(pairs) if lower_nM.mean(0).argmax() in pair],
-        controls=[k for k, pair in enumerate(pairs) if place_M[-1] in pair],
+def _claims_difference(row: Mapping[str, float | str]) -> bool:
+    """Return whether any column of a row of comparisons.parquet indicates a difference."""
+    return (
+        abs(float(row["probability_better"]) - 0.5) >= 0.45
+        or _excludes_zero(float(row["difference_low"]), float(row["difference_high"]))
+        or float(row["p_holm"]) < ALPHA
+        or row["verdict"] in ("better", "worse")
     )
-    equal = [bad_M[i] == bad_M[j] for i, j in pairs]
-    return any(one.is_significant for one, same in zip(found, equal, strict=True) if same)
 
 
-def _claims(row: Mapping[str, float | str]) -> bool:
-    """Whether any column of a comparison says that there is a difference."""
-    sure = abs(float(row["probability_better"]) - 0.5) >= 0.45
-    clear = _clear(float(row["difference_low"]), float(row["difference_high"]))
-    return sure or clear or float(row["p_holm"]) < 0.05 or row["verdict"] in ("better", "worse")
+def _claims_regression(gain_nM: np.ndarray) -> bool:
+    """Return whether a re-evaluation reports a regression for losses exactly at its tolerance."""
+    quantities = [
+        Quantity(
+            kind="auc",
+            subject="m",
+            tolerance=NIGHTLY_TOLERANCE,
+            values_n=NIGHTLY_TOLERANCE + gain_n,
+        )
+        for gain_n in gain_nM.T
+    ]
+    verdicts = decide_quantities(quantities, NIGHTLY_RULE)
+    return any(verdict.word == "regression" for verdict in verdicts)
 
 
-def _clear(low: float, high: float) -> bool:
+def _excludes_zero(low: float, high: float) -> bool:
+    """Return whether an interval lies entirely on one side of 0."""
     return low > 0 or high < 0
 
 
-def measure_claim_rates(runs: int, make: Callable[[int], dict[str, bool]]) -> dict[str, float]:
-    """Of data sets in which each place says so."""
-    found = [make(run) for run in range(runs)]
-    return {place: float(np.mean([one[place] for one in found])) for place in found[0]}
+def _draw_dataset(
+    distribution: Distribution, n_images: int, n_methods: int, seed: int
+) -> np.ndarray:
+    """Draw the AUCs of equal methods with a generator that depends on the seed and the shape."""
+    rng = np.random.default_rng([seed, n_images, n_methods])
+    return draw_equal_methods(rng, distribution, n_images, n_methods)
 
 
-def cases(
-    draw: Draw, methods_M: Sequence[int]
-) -> Iterator[tuple[str, int, Callable[[int], dict[str, bool]]]]:
-    """Images, methods, and what is said of the data set of a number."""
-    for m, n in product(methods_M, SIZES):
-
-        def of_images(run: int, n: int = n, m: int = m) -> dict[str, bool]:
-            return collect_claims(
-                draw_equal_methods(np.random.default_rng([run, n, m]), draw, n, m)
-            )
-
-        if m == 2 or n < 500:
-            yield f"{n}", m, of_images
-    for name, shape in CLUSTERS.items() if 2 in methods_M else ():
-
-        def of_clusters(run: int, shape: tuple[int, int, bool] = shape) -> dict[str, bool]:
-            difference_n, code_n = draw_clustered_differences(
-                np.random.default_rng([run, *shape]), draw, *shape
-            )
-            return collect_claims(np.stack([difference_n, 0 * difference_n], 1), code_n)
-
-        yield name, 2, of_clusters
+def _simulate_independent_images(
+    distribution: Distribution, n_images: int, n_methods: int, seed: int
+) -> dict[str, bool]:
+    """Return the claims about one dataset of independent images."""
+    return collect_claims(_draw_dataset(distribution, n_images, n_methods, seed))
 
 
-def equal(
-    runs: int, kinds: Sequence[str], methods_M: Sequence[int]
-) -> tuple[Sequence[str], list[list[str]]]:
-    """Per cent of data sets, a line for each kind of differences, images and methods."""
-    rows = []
-    for kind in kinds:
-        for images, m, make in cases(DISTRIBUTIONS[kind], (2,) if kind in HARDER else methods_M):
-            found = measure_claim_rates(runs, make)
-            told = [f"{100 * found[place]:.1f}" if place in found else "-" for place in PLACES]
-            rows.append([kind, images, f"{m}", *told])
-            print("  ".join(rows[-1]), flush=True)
-    return ("differences", "images", "methods", *PLACES), rows
+def _simulate_clustered_images(
+    distribution: Distribution, design: tuple[int, int, bool], seed: int
+) -> dict[str, bool]:
+    """Return the claims about two methods on one dataset of clustered images."""
+    rng = np.random.default_rng([seed, *design])
+    difference_n, cluster_n = draw_clustered_differences(rng, distribution, *design)
+    return collect_claims(np.stack([difference_n, 0 * difference_n], 1), cluster_n)
 
 
-def controlled(runs: int) -> tuple[Sequence[str], list[list[str]]]:
-    """Per cent of data sets of equal methods beside a control in which any two are told apart."""
-    rows = []
-    for kind, m, n in product(DISTRIBUTIONS, (3, 4, 8), SIZES[1:4]):
-        every = [
-            draw_equal_methods(np.random.default_rng([run, n, m]), DISTRIBUTIONS[kind], n, m)
-            for run in range(runs)
-        ]
-        told = [
-            100 * np.mean([has_false_claim_with_control(one, worse) for one in every])
-            for worse in range(3)
-        ]
-        rows.append([kind, f"{n}", f"{m}", *(f"{share:.1f}" for share in told)])
-        print("  ".join(rows[-1]), flush=True)
-    return (
-        "differences",
-        "images",
-        "methods",
-        "all equal",
-        "control worse",
-        "one more worse",
-    ), rows
+def _list_simulations(
+    distribution: Distribution, method_counts: Sequence[int]
+) -> Iterator[tuple[str, int, Simulation]]:
+    """For each table row, yield the label of its images, its method count and its simulation."""
+    for n_methods, n_images in product(method_counts, IMAGE_COUNTS):
+        if n_methods == 2 or n_images < 500:
+            simulate = partial(_simulate_independent_images, distribution, n_images, n_methods)
+            yield str(n_images), n_methods, simulate
+    if 2 in method_counts:
+        for label, design in CLUSTER_DESIGNS.items():
+            yield label, 2, partial(_simulate_clustered_images, distribution, design)
 
 
-def power(runs: int) -> tuple[Sequence[str], list[list[str]]]:
-    """How many images find a difference of so many scales of its distribution in 80 % of runs."""
-    rows, kinds = [], ("normal", "t3", "t2")
-    for effect in (2.0, 1.0, 0.5, 0.2):
-        cells = []
-        for kind in kinds:
-            for n in sorted({*range(5, 40), *np.geomspace(40, 5000, 60).astype(int).tolist()}):
-                rng = np.random.default_rng(n)
-                every = (
-                    estimate_mean(effect + DISTRIBUTIONS[kind](rng, (n,))) for _ in range(runs)
-                )
-                if (
-                    np.mean(
-                        [
-                            draw_conclusions([one], confidence=0.95)[0].is_significant
-                            for one in every
-                        ]
-                    )
-                    >= 0.8
-                ):
-                    cells.append(f"{n}")
-                    break
-        rows.append([f"{effect:g}", *cells])
-        print("  ".join(rows[-1]), flush=True)
-    return ("difference / scale", *kinds), rows
+def _find_required_images(distribution: Distribution, effect: float, runs: int) -> int | None:
+    """Return the first number of images that reaches the target power, or None beyond 5,000."""
+    candidates = sorted({*range(5, 40), *np.geomspace(40, 5000, 60).astype(int).tolist()})
+    for n_images in candidates:
+        rng = np.random.default_rng(n_images)
+        n_detected = 0
+        for _ in range(runs):
+            estimate = estimate_mean(effect + distribution(rng, (n_images,)))
+            n_detected += draw_conclusions([estimate], confidence=CONFIDENCE)[0].is_significant
+        if n_detected / runs >= TARGET_POWER:
+            return n_images
+    return None
+
+
+def _append_and_print(rows: list[list[str]], row: list[str]) -> None:
+    """Add a row to a table and print it at once, because a whole table takes minutes."""
+    rows.append(row)
+    print("  ".join(row), flush=True)
+
+
+def _print_table(table: TextTable) -> None:
+    """Print a finished table between blank lines."""
+    print(f"\n{format_text_table(*table)}\n")
 
 
 def main() -> None:
-    """Print what is asked for."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runs", type=int, default=1000, help="data sets of each kind")
-    parser.add_argument(
-        "--only", choices=(*DISTRIBUTIONS, "control", "power"), help="a part of the tables"
+    """Run the selected simulations and print their tables."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--methods", type=int, nargs="+", default=(2, 3, 8), help="how many")
-    asked = parser.parse_args()
-    if asked.only not in ("power", "control"):
-        heads, rows = equal(
-            asked.runs, [asked.only] if asked.only else list(DISTRIBUTIONS), asked.methods
-        )
-        print(f"\n{format_text_table(heads, rows)}\n")
-    for name, table in (("control", controlled), ("power", power)):
-        if asked.only in (None, name):
-            heads, rows = table(asked.runs)
-            print(f"\n{format_text_table(heads, rows)}\n")
+    parser.add_argument("--runs", type=int, default=1000, help="The datasets for each table row.")
+    parser.add_argument(
+        "--only",
+        choices=(*DISTRIBUTIONS, "control", "power"),
+        help="Simulate only one distribution, or only the table with a control or of the power.",
+    )
+    parser.add_argument(
+        "--methods", type=int, nargs="+", default=(2, 3, 8), help="The numbers of methods."
+    )
+    options = parser.parse_args()
+    if options.only not in ("power", "control"):
+        names = [options.only] if options.only else list(DISTRIBUTIONS)
+        _print_table(tabulate_false_positives(options.runs, names, options.methods))
+    if options.only in (None, "control"):
+        _print_table(tabulate_false_positives_with_control(options.runs))
+    if options.only in (None, "power"):
+        _print_table(tabulate_power(options.runs))
 
 
 if __name__ == "__main__":

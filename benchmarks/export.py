@@ -1,6 +1,7 @@
-"""Time and memory of jobs.export for few and for many maps of 224 x 224 pixels.
+"""Measure the time and memory that `pixel-quorum export` needs for maps of 224 x 224 pixels.
 
-Rows are made up: for each image one of gradcam (56 x 56 cells) and one of moxi (14 x 14 patches).
+The rows are synthetic. Each image has one row of `gradcam`, with a heatmap of 56 x 56 cells, and
+one row of `moxi`, with an order of 14 x 14 patches.
 
     python -m benchmarks.export --maps 500 5000 --what heat --format npy
 """
@@ -11,18 +12,21 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import torch
 
-from pipeline import players
 from pipeline.evaluation.rows import CURVES, SCHEMA
+from pipeline.players import encode_heatmap
 from pipeline.storage import RunDir, parts
 
-PLAYERS = 14 * 14
-PART = 500
-"""Images of a part, and of a shard."""
+GRID = 14
+N_PLAYERS = GRID * GRID
+IMAGES_PER_PART = 500
+"""The number of images in each Parquet part, and also in each shard."""
 PREPROCESSING = {
     "input_size": [3, 224, 224],
     "mean": [0.5] * 3,
@@ -33,59 +37,94 @@ PREPROCESSING = {
 }
 
 
-def rows(image: int) -> list[dict]:
-    """An image's rows, as jobs.evaluate would leave them."""
-    rng = np.random.default_rng(image)
-    row = {
+def build_image_rows(image_index: int) -> list[dict[str, Any]]:
+    """Build the two rows that `pixel-quorum evaluate` would store for an image.
+
+    Args:
+        image_index: The index of the image, which also seeds its random values.
+
+    Returns:
+        A row with a heatmap and an order, and a row with only an order.
+    """
+    rng = np.random.default_rng(image_index)
+    common_columns = {
         "dataset": "made",
-        "shard": f"{image // PART:06}.tar",
-        "key": f"{image:08}",
+        "shard": f"{image_index // IMAGES_PER_PART:06}.tar",
+        "key": f"{image_index:08}",
         "objective": "insertion",
         "target": 1,
         "prediction": 1,
-        "n_players": PLAYERS,
+        "n_players": N_PLAYERS,
         "status": "ok",
     }
-    heat = players.encode_heatmap(torch.from_numpy(rng.random((56, 56), np.float32)))
-    return [
-        row | {"method": method, "fingerprint": method, "order": rng.permutation(PLAYERS)} | more
-        for method, more in (("gradcam", {"heat": heat}), ("moxi", {}))
-    ]
+    heatmap = encode_heatmap(torch.from_numpy(rng.random((56, 56), np.float32)))
+    gradcam_row, moxi_row = (
+        common_columns | {"method": name, "fingerprint": name, "order": rng.permutation(N_PLAYERS)}
+        for name in ("gradcam", "moxi")
+    )
+    return [gradcam_row | {"heat": heatmap}, moxi_row]
 
 
-def make(folder: Path, images: int) -> None:
-    """A run directory; nobody reads its photographs."""
-    data = {"_target_": "pipeline.data.shards.Shards", "name": "made", "shards": f"{folder}/*.tar"}
-    players = {"_target_": "pipeline.players.patch_grid.PatchGrid", "grid": 14}
-    made = {
+def write_run(directory: Path, n_images: int) -> None:
+    """Write a synthetic run. Its shards do not exist, because an export does not read the images.
+
+    Args:
+        directory: The run is written to the subdirectory `run`.
+        n_images: The number of images.
+    """
+    shards = f"{directory}/*.tar"
+    dataset = {"_target_": "pipeline.data.shards.Shards", "name": "made", "shards": shards}
+    players = {"_target_": "pipeline.players.patch_grid.PatchGrid", "grid": GRID}
+    provenance = {
         "fingerprints": {"gradcam": "gradcam", "moxi": "moxi"},
-        "config": {"dataset": data, "players": players},
+        "config": {"dataset": dataset, "players": players},
         "preprocessing": PREPROCESSING,
     }
-    run = RunDir(f"{folder}/run", CURVES)
-    for first in range(0, images, PART):
-        some = [row for i in range(first, min(images, first + PART)) for row in rows(i)]
-        content = parts.serialize_table(parts.build_table(some, made, SCHEMA))
-        run.write(run.path("results", f"made-{first:08}.parquet"), content)
+    run = RunDir(f"{directory}/run", CURVES)
+    for start in range(0, n_images, IMAGES_PER_PART):
+        images = range(start, min(n_images, start + IMAGES_PER_PART))
+        rows = [row for image_index in images for row in build_image_rows(image_index)]
+        content = parts.serialize_table(parts.build_table(rows, provenance, SCHEMA))
+        run.write(run.path("results", f"made-{start:08}.parquet"), content)
+
+
+def time_export(overrides: Sequence[str]) -> str:
+    """Run `pixel-quorum export` in a separate process.
+
+    Args:
+        overrides: The arguments of the command.
+
+    Returns:
+        A line with its time, its peak memory and its wait status.
+    """
+    start = time.perf_counter()
+    process = subprocess.Popen([sys.executable, "-m", "jobs.export", *overrides])
+    _, status, usage = os.wait4(process.pid, 0)
+    seconds = time.perf_counter() - start
+    cpu_seconds = usage.ru_utime + usage.ru_stime
+    peak_mb = usage.ru_maxrss / 1024
+    return f"{seconds:.1f} s, {cpu_seconds:.1f} CPU s, {peak_mb:.0f} MB, status {status}"
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--maps", type=int, nargs="+", default=[500, 5000])
-    parser.add_argument("--what", default="heat", choices=("heat", "order"))
-    parser.add_argument("--format", default="npy")
-    given = parser.parse_args()
-    for wanted in given.maps:
-        with tempfile.TemporaryDirectory() as folder:
-            make(Path(folder), wanted // 2)
-            asked = [f"out={folder}/run", f"what={given.what}", f"format={given.format}"]
-            for _ in range(2):  # the second finds everything there
-                began = time.perf_counter()
-                job = subprocess.Popen([sys.executable, "-m", "jobs.export", *asked])
-                _, status, usage = os.wait4(job.pid, 0)
-                seconds, cpu = time.perf_counter() - began, usage.ru_utime + usage.ru_stime
-                peak = usage.ru_maxrss / 1024
-                print(f"{seconds:.1f} s, {cpu:.1f} CPU s, {peak:.0f} MB, status {status}")
+    """Export each run twice. The second export shows the cost when all files already exist."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--maps", type=int, nargs="+", default=[500, 5000], help="The numbers of maps to export."
+    )
+    parser.add_argument(
+        "--what", default="heat", choices=("heat", "order"), help="The kind of map to export."
+    )
+    parser.add_argument("--format", default="npy", help="The file format of the export.")
+    options = parser.parse_args()
+    for n_maps in options.maps:
+        with tempfile.TemporaryDirectory() as directory:
+            write_run(Path(directory), n_maps // 2)
+            overrides = [f"out={directory}/run", f"what={options.what}", f"format={options.format}"]
+            for _ in range(2):
+                print(time_export(overrides))
 
 
 if __name__ == "__main__":

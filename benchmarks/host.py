@@ -1,11 +1,12 @@
-"""Host work of full searches, both objectives, when the model costs nothing.
+"""Measure the host's work for complete insertion and deletion searches, with a free model.
 
-    python -m benchmarks.host                      # one core, 14 x 14 players, 8 images in flight
+    python -m benchmarks.host  # One core, 14 x 14 players, 8 images in flight.
 
-A null model answers every batch at once with random features, two classes to keep the read-out
-small, and rows weigh what token drop makes them weigh. What is left is what the host does for each
-image: coalitions, batches, answers, picks, curves, rows. On a GPU it hides behind the device only
-while it is the shorter of the two. Needs torch, timm and numpy only.
+A null model answers every batch at once with random logits. It has only two classes, which keeps
+the readout small, and its rows count as many tokens as under token dropping. The remaining time is
+what the host spends on each image: building coalitions and batches, distributing answers, picking
+players, and computing curves and rows. A GPU hides this work only while the GPU's own work takes
+longer. The benchmark needs only torch, timm and numpy.
 """
 
 import argparse
@@ -13,7 +14,7 @@ import time
 from collections import defaultdict
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 
 import numpy as np
 import torch
@@ -23,7 +24,7 @@ from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine, Task
 from pipeline.evaluation.work import CurvesWork, PreparedImage
-from pipeline.game import OBJECTIVES, Game, Objective
+from pipeline.game import Game, Objective
 from pipeline.masking import ImageCoalitions
 from pipeline.masking.token_drop import count_row_tokens
 from pipeline.methods import Attribution, MethodCoroutine
@@ -35,156 +36,204 @@ from pipeline.players.patch_grid import PatchGrid
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
 
-ANSWERS_BK = torch.randn(1 << 16, 2, generator=torch.Generator().manual_seed(0))
-SPENT: defaultdict[str, float] = defaultdict(float)
-"""Seconds of each stage."""
+PATCH_PIXELS = 16
+RANDOM_LOGITS_BK = torch.randn(1 << 16, 2, generator=torch.Generator().manual_seed(0))
+SEARCH_STAGE = "search"
+METRIC_STAGE = "metric and row"
+
+
+class _StageTimer:
+    """A stopwatch for nested coroutines, which counts each moment towards the innermost stage."""
+
+    def __init__(self):
+        self.seconds: defaultdict[str, float] = defaultdict(float)
+        self._counted_seconds = 0.0
+
+    def wrap(self, coroutine: Generator, stage: str) -> Generator:
+        """Run a coroutine, and add its time to a stage, except for nested wrapped coroutines."""
+        reply = None
+        while True:
+            start = time.perf_counter()
+            counted_before = self._counted_seconds
+            try:
+                query = coroutine.send(reply)
+            except StopIteration as stop:
+                return stop.value
+            finally:
+                elapsed = time.perf_counter() - start
+                nested_seconds = self._counted_seconds - counted_before
+                self.seconds[stage] += elapsed - nested_seconds
+                self._counted_seconds = counted_before + elapsed
+            reply = yield query
+
+
+_TIMER = _StageTimer()
 
 
 @dataclass(frozen=True, kw_only=True)
-class Null:
-    """Token drop's lengths on a 16 x 16 pixel patch a player, and no model behind them."""
+class _NullMasking:
+    """A masking with the row lengths of token dropping, which never runs the model."""
 
     def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> np.ndarray:
-        """Tokens that each player holds."""
+        """Return the number of tokens of each player, which is 1."""
         return np.ones(int(regions_HW.max()) + 1, dtype=np.float32)
 
-    def prepare(self, model: Model, begun: np.ndarray) -> Generator[Any, Any, Any]:
-        """Asks nothing."""
+    def prepare(self, model: Model, tokens_N: np.ndarray) -> Generator[Any, Any, Any]:
+        """Return the token counts unchanged, without a request to the engine."""
         yield from ()
-        return begun
+        return tokens_N
 
     def lengths(self, model: Model, prepared: Any, coalitions_CN: Tensor) -> int | np.ndarray:
-        """Those of token drop with one prefix token."""
+        """Return the number of visible tokens of each row, plus one class token."""
         return count_row_tokens(prepared, coalitions_CN, prefix=1)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Any features."""
-        return ANSWERS_BK[: sum(map(len, parts))]
+        """Return precomputed random features for each row."""
+        return RANDOM_LOGITS_BK[: sum(map(len, parts))]
 
 
-class _Bare(torch.nn.Module):
-    """Features are logits."""
+class _NullNetwork(torch.nn.Module):
+    """A network without a classifier layer, so that its features are used as its logits."""
 
     def __init__(self):
         super().__init__()
         self.weight = torch.nn.Parameter(torch.zeros(1))
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
+        """Return the first two values of each image as its logits."""
         return x_BCHW.flatten(1)[:, :2]
 
 
-def timed(coroutine: Generator, stage: str) -> Generator:
-    """A coroutine whose own seconds go to `stage`, and to no stage around it."""
-    reply = None
-    while True:
-        start, inner = time.perf_counter(), SPENT["inner"]
-        try:
-            ask = coroutine.send(reply)
-        except StopIteration as stop:
-            return stop.value
-        finally:
-            seconds = time.perf_counter() - start
-            SPENT[stage] += seconds - (SPENT["inner"] - inner)
-            SPENT["inner"] = inner + seconds
-        reply = yield ask
-
-
 @dataclass(frozen=True, kw_only=True)
-class Searching(Subset):
-    """Its search is a stage."""
+class _TimedSearch(Subset):
+    """A search method whose host time is recorded."""
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Timed."""
-        return timed(super().explain(game), "search")
+        """Run the search, and count its time towards the search stage."""
+        return _TIMER.wrap(super().explain(game), SEARCH_STAGE)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Judging(Regions):
-    """Its judgement is a stage."""
+class _TimedMetric(Regions):
+    """The default metric, whose host time is recorded."""
 
     def judge(
-        self, found: Attribution, objective: Objective, game: Game
+        self, attribution: Attribution, objective: Objective, game: Game
     ) -> Generator[Any, Any, dict[str, Any]]:
-        """Timed."""
-        return timed(super().judge(found, objective, game), "judge and row")
+        """Compute the curve, and count its time towards the metric stage."""
+        return _TIMER.wrap(super().judge(attribution, objective, game), METRIC_STAGE)
 
 
-def both() -> dict[str, Searching]:
-    """MoXI's two searches."""
-    insertion, deletion = Target(visible="picked"), Target(visible="others", sign=-1)
-    scores = dict(zip(OBJECTIVES, (insertion, deletion), strict=True))
-    return {f"moxi_{o}": Searching(score=scores[o], search=Greedy()) for o in OBJECTIVES}
+def build_null_work(grid: int) -> CurvesWork:
+    """Build the evaluation that a worker runs, with MoXI's two searches but no model or data.
 
+    Args:
+        grid: The number of patches along each side.
 
-def work(grid: int) -> CurvesWork:
-    """The work that workers do, on no data."""
-    size, methods = (3, 16 * grid, 16 * grid), both()
-    preprocessing = {"input_size": size, "mean": (0.5,) * 3, "std": (0.5,) * 3}
-    addresses = dict.fromkeys(methods, "")
+    Returns:
+        The evaluation, with timers around its methods and its metric.
+    """
+    methods = {
+        "moxi_insertion": _TimedSearch(score=Target(visible="picked"), search=Greedy()),
+        "moxi_deletion": _TimedSearch(score=Target(visible="others", sign=-1), search=Greedy()),
+    }
+    side = PATCH_PIXELS * grid
+    preprocessing = {"input_size": (3, side, side), "mean": (0.5,) * 3, "std": (0.5,) * 3}
+    fingerprints = dict.fromkeys(methods, "")
+    masking: Any = _NullMasking()
     return CurvesWork(
         data=Shards(name="null", shards=[]),
-        model=Model(module=_Bare(), preprocessing=preprocessing),
-        fingerprints=addresses,
-        order_fingerprints=addresses,
+        model=Model(module=_NullNetwork(), preprocessing=preprocessing),
+        fingerprints=fingerprints,
+        order_fingerprints=fingerprints,
         players=PatchGrid(grid=grid),
-        masking=Null(),
-        curve_masking=Null(),
-        judge=Judging(),
+        masking=masking,
+        curve_masking=masking,
+        judge=_TimedMetric(),
         methods=methods,
         names={},
     )
 
 
-def task(job: CurvesWork, number: int) -> Task:
-    """One image, decoded and cut beforehand: decode threads do that."""
-    sample = Sample(shard="null", key=str(number), encoded=b"", label=0)
-    image_CHW = torch.zeros(job.model.preprocessing["input_size"])
-    view = View(image_CHW, job.model.preprocessing, sample)
-    regions_HW = job.players(view)
-    begun = {job.masking: job.masking.begin(job.model, image_CHW, regions_HW)}
-    ready = PreparedImage(sample, view, regions_HW, cast(dict, begun))
-    return timed(job.compute_rows(ready, job.expected_rows, {}), "judge and row")
+def create_image_task(work: CurvesWork, image_index: int) -> Task:
+    """Create the engine task for one blank image.
+
+    The image is divided into players here, outside the timing, because a worker does that on its
+    decoding threads.
+
+    Args:
+        work: The result of `build_null_work`.
+        image_index: A number that serves as the key of the image.
+
+    Returns:
+        A task that returns the rows of the image.
+    """
+    sample = Sample(shard="null", key=str(image_index), encoded=b"", label=0)
+    image_CHW = torch.zeros(work.model.preprocessing["input_size"])
+    view = View(image_CHW, work.model.preprocessing, sample)
+    regions_HW = work.players(view)
+    masking_inputs = {work.masking: work.masking.begin(work.model, image_CHW, regions_HW)}
+    image = PreparedImage(sample, view, regions_HW, masking_inputs)
+    return _TIMER.wrap(work.compute_rows(image, work.expected_rows, {}), METRIC_STAGE)
+
+
+def measure_stages(
+    work: CurvesWork, engine: Engine, n_images: int, in_flight: int
+) -> dict[str, float]:
+    """Evaluate blank images once, and split the time into stages.
+
+    Args:
+        work: The result of `build_null_work`.
+        engine: A new engine for the work's model.
+        n_images: The number of images.
+        in_flight: The number of images that are searched at the same time.
+
+    Returns:
+        The total seconds under `host`, the CPU seconds, and the seconds of each stage.
+    """
+    tasks = [create_image_task(work, image_index) for image_index in range(n_images)]
+    _TIMER.seconds.clear()
+    wall_start = time.perf_counter()
+    cpu_start = time.process_time()
+    rows = [row for image_rows in engine.run(tasks, in_flight=in_flight) for row in image_rows]
+    seconds = time.perf_counter() - wall_start
+    cpu_seconds = time.process_time() - cpu_start
+    assert len(rows) == 2 * n_images and all(row["status"] == "ok" for row in rows)
+    stages = {stage: _TIMER.seconds[stage] for stage in (SEARCH_STAGE, METRIC_STAGE)}
+    stages["launch"] = engine.counters.seconds
+    stages["engine"] = seconds - sum(stages.values())
+    return {"host": seconds, "host CPU": cpu_seconds} | stages
 
 
 def main() -> None:
+    """Print the time of each stage for one image, in the fastest of several repeats."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--images", type=int, default=16)
-    parser.add_argument("--in-flight", type=int, default=8)
-    parser.add_argument("--grid", type=int, default=14)
-    parser.add_argument("--tokens", type=int, default=32768, help="of a batch: a GPU's default")
-    parser.add_argument("--repeats", type=int, default=3, help="the best of so many counts")
-    given = parser.parse_args()
-    torch.set_num_threads(1)
-    job = work(given.grid)
-    best: dict[str, float] = {"host": float("inf")}
-    for _ in range(given.repeats):
-        tasks = [task(job, number) for number in range(given.images)]
-        engine = Engine(job.model, tokens_per_batch=given.tokens)
-        SPENT.clear()
-        start, cpu = time.perf_counter(), time.process_time()
-        rows = [row for found in engine.run(tasks, in_flight=given.in_flight) for row in found]
-        seconds, cpu = time.perf_counter() - start, time.process_time() - cpu
-        assert len(rows) == 2 * given.images and all(row["status"] == "ok" for row in rows)
-        stages = {
-            "search": SPENT["search"],
-            "judge and row": SPENT["judge and row"],
-            "launch": engine.counters.seconds,
-        }
-        stages["engine"] = seconds - sum(stages.values())
-        if seconds < best["host"]:
-            best = {"host": seconds, "of it CPU": cpu} | stages
-    each = {stage: 1e3 * seconds / given.images for stage, seconds in best.items()}
-    counters = engine.counters
-    print(
-        f"{given.grid} x {given.grid} players, both objectives, {given.in_flight} in flight, "
-        f"batches of {given.tokens} tokens, torch {torch.__version__}, one thread"
+    parser.add_argument("--images", type=int, default=16, help="The images in each repeat.")
+    parser.add_argument("--in-flight", type=int, default=8, help="The images searched at once.")
+    parser.add_argument("--grid", type=int, default=14, help="The patches along each side.")
+    parser.add_argument(
+        "--tokens", type=int, default=32768, help="The tokens of a batch (default: as on a GPU)."
     )
-    print(f"forwards/image {counters.forwards / given.images:.0f}")
-    print(f"batches/image {counters.batches / given.images:.1f}")
-    for stage, milliseconds in each.items():
-        print(f"{stage:14} {milliseconds:7.1f} ms/image")
+    parser.add_argument("--repeats", type=int, default=3, help="The number of measurements.")
+    options = parser.parse_args()
+    torch.set_num_threads(1)
+    work = build_null_work(options.grid)
+    repeats = []
+    for _ in range(options.repeats):
+        engine = Engine(work.model, tokens_per_batch=options.tokens)
+        stages = measure_stages(work, engine, options.images, options.in_flight)
+        repeats.append((stages, engine.counters))
+    stages, counters = min(repeats, key=lambda repeat: repeat[0]["host"])
+    print(
+        f"{options.grid} x {options.grid} players, both objectives, {options.in_flight} in flight, "
+        f"batches of {options.tokens} tokens, torch {torch.__version__}, one thread"
+    )
+    print(f"forwards/image {counters.forwards / options.images:.0f}")
+    print(f"batches/image {counters.batches / options.images:.1f}")
+    for stage, seconds in stages.items():
+        print(f"{stage:14} {1e3 * seconds / options.images:7.1f} ms/image")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,9 @@
-"""Seconds to know where the samples of many shards lie: cold, from the cache, to the first shard.
+"""Measure how long it takes to index many shards, with an empty cache and with a filled cache.
 
-`python -m benchmarks.index --shards 1000 --samples 100`
+The benchmark prints the time until the first shard is indexed, which is when a run can start, and
+the time until all shards are indexed.
+
+    python -m benchmarks.index --shards 1000 --samples 100
 """
 
 import argparse
@@ -14,40 +17,62 @@ from pathlib import Path
 from pipeline.data.shards import Shards
 
 
-def write(folder: Path, shards: int, samples: int, image_bytes: int = 1000) -> None:
-    """Shards of `jpg` and `cls` members; the images are noise, since none is decoded."""
+def write_shards(directory: Path, n_shards: int, n_samples: int, image_bytes: int = 1000) -> None:
+    """Write tar shards whose samples have a `jpg` and a `cls` member.
+
+    Args:
+        directory: An existing directory.
+        n_shards: The number of shards.
+        n_samples: The number of samples in each shard.
+        image_bytes: The size of each image. Its bytes are random, because indexing decodes nothing.
+    """
     image = os.urandom(image_bytes)
-    for number in range(shards):
-        with tarfile.open(folder / f"{number:06d}.tar", "w") as tar:
-            for key in range(samples):
+    for shard_index in range(n_shards):
+        with tarfile.open(directory / f"{shard_index:06d}.tar", "w") as tar:
+            for sample_index in range(n_samples):
                 for extension, content in (("jpg", image), ("cls", b"7")):
-                    info = tarfile.TarInfo(f"{number:06d}{key:06d}.{extension}")
+                    info = tarfile.TarInfo(f"{shard_index:06d}{sample_index:06d}.{extension}")
                     info.size = len(content)
                     tar.addfile(info, io.BytesIO(content))
 
 
-def timed(data: Shards) -> tuple[float, float, int]:
-    """Seconds to the first shard and to the last, and the number of samples."""
-    begun, first, total = time.perf_counter(), 0.0, 0
-    for index, places in data.select_samples():
-        first = first or time.perf_counter() - begun
-        total += len(places)
-        del index
-    return first, time.perf_counter() - begun, total
+def time_indexing(data: Shards) -> tuple[float, float, int]:
+    """Index a dataset.
+
+    Args:
+        data: The dataset.
+
+    Returns:
+        The seconds until the first shard is indexed, the seconds until the last shard is indexed,
+        and the number of samples.
+    """
+    start = time.perf_counter()
+    first_shard_s = 0.0
+    n_samples = 0
+    for _, sample_indices in data.select_samples():
+        first_shard_s = first_shard_s or time.perf_counter() - start
+        n_samples += len(sample_indices)
+    return first_shard_s, time.perf_counter() - start, n_samples
 
 
 def main() -> None:
-    """Print a line for the cold and one for the warm index."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--shards", type=int, default=1000)
-    parser.add_argument("--samples", type=int, default=100)
+    """Print one line for the cold cache and one line for the warm cache."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--shards", type=int, default=1000, help="The number of shards.")
+    parser.add_argument("--samples", type=int, default=100, help="The samples in each shard.")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        os.environ["PIXEL_QUORUM_CACHE"] = f"{folder}/cache"
-        write(Path(folder), options.shards, options.samples)
-        for state in ("cold", "warm"):
-            first, last, total = timed(Shards(name="x", shards=f"{folder}/*.tar"))
-            print(f"{state}: first shard {first:.3f} s, all {total} samples {last:.2f} s")
+    with tempfile.TemporaryDirectory() as directory:
+        os.environ["PIXEL_QUORUM_CACHE"] = f"{directory}/cache"
+        write_shards(Path(directory), options.shards, options.samples)
+        for cache_state in ("cold", "warm"):
+            data = Shards(name="x", shards=f"{directory}/*.tar")
+            first_shard_s, total_s, n_samples = time_indexing(data)
+            print(
+                f"{cache_state}: first shard {first_shard_s:.3f} s, "
+                f"all {n_samples} samples {total_s:.2f} s"
+            )
 
 
 if __name__ == "__main__":

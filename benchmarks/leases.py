@@ -1,15 +1,18 @@
-"""What the driver costs: real Ray, real shards in number, actors that do nothing.
+"""Measure the cost of the driver, with real Ray, a realistic number of shards, and idle actors.
 
-Prints images and leases a second, the driver's CPU and its highest memory; `--alone` gives images
-one by one, as at the tail of a run.
+The actors report each leased image as done at once. The benchmark prints the images per second, the
+number of leases, and the driver's CPU time and peak memory. With --alone, images are leased one at
+a time, as they are at the end of a run.
 
     python -m benchmarks.leases --images 100000
 """
 
 import argparse
+import math
 import resource
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -21,8 +24,7 @@ import ray
 from pipeline.counters import Counters
 from pipeline.data.tar_index import ShardIndex
 from pipeline.evaluation.rows import CURVES
-from pipeline.run import actors as ray_actors
-from pipeline.run import schedule
+from pipeline.run import actors, schedule
 from pipeline.run.cluster import connect_to_ray, plan_actor_layout
 from pipeline.run.driver import Driver
 from pipeline.run.lock import StopSignal
@@ -30,91 +32,145 @@ from pipeline.run.schedule import ActorReport
 from pipeline.run.worklist import Worklist
 from pipeline.storage import CommittedIndex
 
-SHARD = 1000
+IMAGES_PER_SHARD = 1000
 
 
-class Null:
-    """Does nothing, at once."""
+class _NullWorker:
+    """A replacement for `Worker` that computes nothing. It counts its leases as forward passes."""
 
-    def __init__(self, *_):
-        self.calls = 0
+    def __init__(self, *_: Any):
+        self._n_leases = 0
 
-    async def begin(self, study, settings, writer):
+    async def begin(self, *_: Any) -> tuple[int, str, str]:
+        """Report that the actor is ready, with one image in flight, its node and a host name."""
         return 1, ray.get_runtime_context().get_node_id(), "here"
 
-    async def exchange(self, leases, low, patience_s):
-        self.calls += 1
-        return self._report([lease.image for lease in leases])
+    async def exchange(self, leases: Sequence[Any], *_: Any) -> ActorReport:
+        """Report all leased images as done."""
+        self._n_leases += 1
+        return self._build_report([lease.image for lease in leases])
 
-    async def drain(self):
+    async def drain(self) -> list[Any]:
+        """Return the images that were not started, of which there are none."""
         return []
 
-    async def close(self):
-        return self._report([])
+    async def close(self) -> ActorReport:
+        """Return the final report, which has no new images."""
+        return self._build_report([])
 
-    def _report(self, done):
-        counters = Counters(forwards=self.calls)
+    def _build_report(self, done: list[Any]) -> ActorReport:
+        """Return a report of finished images and of the number of leases so far."""
+        counters = Counters(forwards=self._n_leases)
         return ActorReport(done=done, failures={}, counters=counters, seconds=1.0)
 
 
-def shards(images: int):
-    """Indexes of shards that nobody reads."""
-    for shard in range(-(-images // SHARD)):
-        keys = [f"n{shard:08d}/{i:08d}" for i in range(min(SHARD, images - shard * SHARD))]
+def generate_shard_indexes(n_images: int) -> Iterator[tuple[ShardIndex, np.ndarray]]:
+    """Generate the indexes of shards that do not exist, because no actor reads them.
+
+    Args:
+        n_images: The total number of images.
+
+    Yields:
+        The index of a shard, and the positions of all its samples.
+    """
+    for shard in range(math.ceil(n_images / IMAGES_PER_SHARD)):
+        n_samples = min(IMAGES_PER_SHARD, n_images - shard * IMAGES_PER_SHARD)
         columns = {
-            "key": pa.array(keys),
-            "error": pa.nulls(len(keys), pa.string()),
-            "label": pa.nulls(len(keys), pa.int32()),
-            "extensions": pa.array([[0, 1]] * len(keys), pa.list_(pa.int32())),
-            "offsets": pa.array([[512, 120_000]] * len(keys), pa.list_(pa.int64())),
-            "sizes": pa.array([[110_000, 3]] * len(keys), pa.list_(pa.int64())),
+            "key": pa.array([f"n{shard:08d}/{i:08d}" for i in range(n_samples)]),
+            "error": pa.nulls(n_samples, pa.string()),
+            "label": pa.nulls(n_samples, pa.int32()),
+            "extensions": pa.array([[0, 1]] * n_samples, pa.list_(pa.int32())),
+            "offsets": pa.array([[512, 120_000]] * n_samples, pa.list_(pa.int64())),
+            "sizes": pa.array([[110_000, 3]] * n_samples, pa.list_(pa.int64())),
         }
-        batch = pa.RecordBatch.from_pydict(columns)
-        index = ShardIndex(f"{shard:05}.tar", f"/{shard:05}.tar", "", (), batch, ("jpg", "cls"))
-        yield index, np.arange(len(keys))
+        samples = pa.RecordBatch.from_pydict(columns)
+        index = ShardIndex(f"{shard:05}.tar", f"/{shard:05}.tar", "", (), samples, ("jpg", "cls"))
+        yield index, np.arange(n_samples)
 
 
-def measure(images: int, actors: int) -> str:
-    """A line of figures."""
-    wanted = [("moxi", o) for o in ("insertion", "deletion")] * 4
-    work: Any = SimpleNamespace(kind=CURVES, wanted=wanted, forwards=lambda *_: 1)
-    work.fingerprints, work.order_fingerprints = {"moxi": "f"}, {}
-    worklist = Worklist(work, CommittedIndex(len(wanted), {}), shards(images))
+def build_worklist(n_images: int) -> Worklist:
+    """Build the worklist of a new run that needs eight rows for each image.
+
+    Args:
+        n_images: The number of images.
+
+    Returns:
+        A worklist that has scanned all shards.
+    """
+    expected_rows = [("moxi", "insertion"), ("moxi", "deletion")] * 4
+    work: Any = SimpleNamespace(
+        kind=CURVES,
+        expected_rows=expected_rows,
+        estimate_forwards=lambda *_: 1,
+        fingerprints={"moxi": "f"},
+        order_fingerprints={},
+    )
+    worklist = Worklist(
+        work, CommittedIndex(len(expected_rows), {}), generate_shard_indexes(n_images)
+    )
     worklist.scan()
-    cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
-    cluster |= {"actors": actors, "threads": 1, "gpus_per_actor": 1.0, "cpu_actors": 0}
-    with tempfile.TemporaryDirectory() as folder:
-        settings = {"out": str(Path(folder) / "run"), "cluster": cluster}
-        up: list[float] = []
+    return worklist
 
-        def progress(status):
-            if status.done and not up:
-                up.append(time.perf_counter())
 
-        pool = ray_actors.ActorPool(settings, plan_actor_layout(settings["cluster"]))
-        driver = Driver(settings, worklist, pool, progress, lambda: None, StopSignal())
-        before = time.process_time()
+def measure_driver(n_images: int, n_actors: int) -> str:
+    """Let the driver lease all images to the actors. Ray must be connected.
+
+    Args:
+        n_images: The number of images.
+        n_actors: The number of actors.
+
+    Returns:
+        A line with the measurements. The rate of images excludes the start-up of the actors.
+    """
+    worklist = build_worklist(n_images)
+    cluster = {
+        "tries": 3,
+        "image_deadline_s": 60,
+        "grace_s": 5,
+        "placement_timeout_s": 60,
+        "actors": n_actors,
+        "threads": 1,
+        "gpus_per_actor": 1.0,
+        "cpu_actors": 0,
+    }
+    first_result_times: list[float] = []
+
+    def record_first_result(status: Any) -> None:
+        """Note the time at which the first image is done."""
+        if status.done and not first_result_times:
+            first_result_times.append(time.perf_counter())
+
+    with tempfile.TemporaryDirectory() as directory:
+        settings = {"out": str(Path(directory) / "run"), "cluster": cluster}
+        pool = actors.ActorPool(settings, plan_actor_layout(cluster))
+        driver = Driver(settings, worklist, pool, record_first_result, lambda: None, StopSignal())
+        cpu_start = time.process_time()
         driver.evaluate()
-        seconds, cpu = time.perf_counter() - up[0], time.process_time() - before
-    leases = driver.pool.job.counters.forwards
-    highest = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+        seconds = time.perf_counter() - first_result_times[0]
+        cpu_seconds = time.process_time() - cpu_start
+    n_leases = pool.job.counters.forwards
+    peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return (
-        f"{images:,} images in {leases:,} leases: {images / seconds:,.0f} images/s, driver "
-        f"{cpu:.1f} CPU s, {1000 * cpu / leases:.2f} ms a lease, {highest:.0f} MB"
+        f"{n_images:,} images in {n_leases:,} leases: {n_images / seconds:,.0f} images/s. The "
+        f"driver used {cpu_seconds:.1f} CPU s ({1000 * cpu_seconds / n_leases:.2f} ms per lease) "
+        f"and {peak_mb:.0f} MB."
     )
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--images", type=int, default=100_000)
-    parser.add_argument("--actors", type=int, default=2)
-    parser.add_argument("--alone", action="store_true")
+    """Start an embedded Ray with null workers, and print the measurements."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--images", type=int, default=100_000, help="The number of images.")
+    parser.add_argument("--actors", type=int, default=2, help="The number of actors.")
+    parser.add_argument("--alone", action="store_true", help="Lease the images one at a time.")
     options = parser.parse_args()
     if options.alone:
         schedule.PREFETCH_S = 0.0
-    ray_actors.Worker = Null
+    actors.Worker = _NullWorker
     with connect_to_ray({"address": None}):
-        print(measure(options.images, options.actors))
+        print(measure_driver(options.images, options.actors))
 
 
 if __name__ == "__main__":

@@ -1,33 +1,49 @@
-"""MoXI's greedy search on a ViT with token drop: this engine against the naive schedule.
+"""Compare the engine with the naive schedule for MoXI's greedy search on a ViT with token dropping.
 
-    python -m benchmarks.moxi                                      # two cores: every 14th step
-    python -m benchmarks.moxi --device cuda --every 1 --images 64  # a GPU: all steps
+    python -m benchmarks.moxi                                      # Two cores: every 14th step.
+    python -m benchmarks.moxi --device cuda --every 1 --images 64  # A GPU: all steps.
 
-The naive schedule scores all n candidates at every step and embeds the image again for every row,
-as the authors' code does, one image at a time. Same weights, same images, same steps, one process.
-A turn is one step of one schedule; a large matrix product, the ceiling, takes its turns as well, so
-that a busy machine wrongs nobody (`benchmarks.turns`); ratios have 95 % intervals over --rounds.
-What is done once an image or a model is done before: embedding (ours), counting FLOPs, finding the
-size of a batch. OpenMP's threads wait as they do in workers. Needs torch, timm and numpy only.
-Weights are random (speed does not depend on them) unless --weights names a checkpoint. With
---every k only every k-th step is run, from a given prefix; sums over steps scale by k.
+The naive schedule works like the authors' code: it processes one image at a time, scores all N
+players at every step, and embeds the image again for every row. Both schedules run in one process,
+with the same weights, images and steps.
+
+The schedules take turns, one step at a time, so that a busy machine slows both equally (see
+`benchmarks.turns`). A large matrix product, the ceiling, also takes its turns. Ratios have 95%
+intervals over --rounds. Work that is done once for an image or a model is not timed: our embedding
+of the image, counting FLOPs, and finding the batch size. OpenMP is configured as it is in workers.
+
+The weights are random unless --weights names a checkpoint; the speed does not depend on them. With
+--every k, only every k-th step is run, from a fixed set of picked players, so sums over the steps
+must be multiplied by k. The benchmark needs only torch, timm and numpy.
 """
 
 import argparse
 import json
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Generator
+from pathlib import Path
+from typing import Any, NamedTuple
 
 import timm
+import timm.data
 import torch
 from torch import Tensor
 from torch.utils.flop_counter import FlopCounterMode
 
-from benchmarks.turns import Ceiling, as_workers, in_turns, machine, ratio, seconds, switch
+from benchmarks.turns import (
+    MatmulCeiling,
+    Timing,
+    collect_seconds,
+    configure_tf32,
+    describe_machine,
+    estimate_ratio,
+    restart_in_worker_environment,
+    run_in_turns,
+)
 from pipeline.engine import Engine
 from pipeline.engine.device import interpolate_flops, keep_freed_memory
-from pipeline.game import Coalitions, Objective
-from pipeline.game.session import ImageSession, compute_readout
+from pipeline.game import Coalitions, Objective, Outputs
+from pipeline.game.program import compute_readout
+from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.models import PRECISION_DTYPES, Model
 from pipeline.players import View
@@ -36,224 +52,349 @@ from pipeline.scores.target import TIE_TOLERANCES
 from pipeline.searches import argmax_with_ties, build_candidate_sets
 
 GRID = 14
-N = GRID * GRID
-TIE = TIE_TOLERANCES["log_odds"]
+N_PLAYERS = GRID * GRID
+TIE_TOLERANCE = TIE_TOLERANCES["log_odds"]
 
 
-def load(name: str, weights: str | None, device: torch.device, precision: str) -> Model:
+class StepResult(NamedTuple):
+    """The result of one search step of a schedule.
+
+    Attributes:
+        picks: The player that was picked for each image.
+        counts: The work of the step, with at least the keys `forwards`, `tokens` and `flops`.
+    """
+
+    picks: list[int]
+    counts: dict[str, int]
+
+
+class EngineSchedule:
+    """Runs one search step with our engine, for several images in shared batches.
+
+    Args:
+        model: The Vision Transformer.
+        images: The images (C, H, W). They are embedded here, once.
+        objective: Insertion or deletion.
+        precision: `fp32`, `tf32` or `bf16`.
+    """
+
+    def __init__(self, model: Model, images: list[Tensor], objective: Objective, precision: str):
+        self.n_images = len(images)
+        self._objective = objective
+        self._precision = precision
+        self._engine = Engine(model)
+        regions_HW = PatchGrid(grid=GRID).cut(*model.input_hw)
+        views = [View(image_CHW, model.preprocessing) for image_CHW in images]
+        self._sessions = [ImageSession(model, view, regions_HW, "") for view in views]
+        for session in self._sessions:
+            session.classes = (0,)
+        tasks = (session.prepare(TokenDrop()) for session in self._sessions)
+        list(self._engine.run(tasks, in_flight=256))
+
+    def __call__(self, step: int) -> StepResult:
+        """Pick the next player of every image, when `step` players are already picked."""
+        configure_tf32(self._precision)
+        before = vars(self._engine.counters).copy()
+        tasks = (self._pick_for_image(i, step) for i in range(self.n_images))
+        picks = dict(self._engine.run(tasks, in_flight=self.n_images))
+        counts = {name: value - before[name] for name, value in vars(self._engine.counters).items()}
+        return StepResult([picks[i] for i in range(self.n_images)], counts)
+
+    def _pick_for_image(self, index: int, step: int) -> EngineCoroutine[tuple[int, int]]:
+        """Run the step for one image, and return the image's index with the picked player."""
+        pick, _ = yield from self._sessions[index].play(self._pick_player(step), TokenDrop())
+        return index, pick
+
+    def _pick_player(self, step: int) -> Generator[Coalitions, Outputs, int]:
+        """Evaluate every player that is not picked yet, and return the best of them."""
+        picked_N = draw_picked_players(step)
+        candidates = (~picked_N).nonzero().flatten()
+        sets_CN = build_candidate_sets(picked_N.numpy(), candidates.numpy())
+        is_insertion = self._objective == "insertion"
+        outputs = yield Coalitions(sets_CN if is_insertion else ~sets_CN)
+        value_C = outputs.value_C if is_insertion else -outputs.value_C
+        return int(candidates[argmax_with_ties(value_C, TIE_TOLERANCE)])
+
+
+class NaiveSchedule:
+    """Runs one search step as the authors' code does, for a single image.
+
+    It evaluates all players, including the picked players, and embeds the image for every row.
+
+    Args:
+        model: The Vision Transformer.
+        image_CHW: The image.
+        objective: Insertion or deletion.
+        precision: `fp32`, `tf32` or `bf16`.
+    """
+
+    n_images = 1
+
+    def __init__(self, model: Model, image_CHW: Tensor, objective: Objective, precision: str):
+        self._model = model
+        self._objective = objective
+        self._precision = precision
+        self._image_CHW = image_CHW.to(model.device, model.dtype)
+        # FLOPs are counted here and interpolated later, so that counting is not timed.
+        self._flops_by_length: dict[int, float] = {}
+        for length in (8, 64, N_PLAYERS - 1):
+            with FlopCounterMode(display=False) as counter:
+                self._compute_log_odds(torch.arange(length)[None])
+            self._flops_by_length[length] = counter.get_total_flops()
+
+    def __call__(self, step: int) -> StepResult:
+        """Pick the next player, when `step` players are already picked."""
+        configure_tf32(self._precision)
+        picked_N = draw_picked_players(step)
+        visible_CL = self._list_visible_patches(picked_N)
+        value_C = self._compute_log_odds(visible_CL)
+        if self._objective != "insertion":
+            value_C = -value_C
+        pick = argmax_with_ties(value_C.masked_fill(picked_N, -torch.inf), TIE_TOLERANCE)
+        length = visible_CL.shape[1]
+        counts = {
+            "forwards": N_PLAYERS,
+            "tokens": N_PLAYERS * (length + 1),
+            "flops": round(N_PLAYERS * interpolate_flops(self._flops_by_length, length)),
+        }
+        return StepResult([pick], counts)
+
+    def _list_visible_patches(self, picked_N: Tensor) -> Tensor:
+        """Return, for each candidate player, the indices of the patches that the model sees."""
+        players_N = torch.arange(N_PLAYERS)
+        if self._objective == "insertion":
+            inserted = picked_N.nonzero().flatten()
+            return torch.cat([inserted.expand(N_PLAYERS, -1), players_N[:, None]], 1)
+        remaining = (~picked_N).nonzero().flatten()
+        # A candidate that is already deleted drops another patch, so all rows have one length.
+        dropped_C = torch.searchsorted(remaining, players_N).clamp(max=len(remaining) - 1)
+        remaining_CL = remaining.expand(N_PLAYERS, -1)
+        is_visible_CL = torch.ones_like(remaining_CL, dtype=torch.bool)
+        is_visible_CL[players_N, dropped_C] = False
+        return remaining_CL[is_visible_CL].view(N_PLAYERS, -1)
+
+    def _compute_log_odds(self, visible_CL: Tensor) -> Tensor:
+        """Embed the image for each row, keep the listed patches, and return class 0's log-odds."""
+        vit: Any = self._model.module
+        first_C1 = torch.zeros(
+            len(visible_CL), 1, dtype=torch.long
+        )  # The class token, and class 0.
+        with torch.inference_mode():
+            x_BCHW = self._image_CHW.expand(len(visible_CL), -1, -1, -1)
+            x_BLD = vit._pos_embed(vit.patch_embed(x_BCHW))
+            tokens_BL = torch.cat([first_C1, visible_CL + 1], 1).to(x_BLD.device)
+            x_BLD = x_BLD.gather(1, tokens_BL[:, :, None].expand(-1, -1, x_BLD.shape[2]))
+            logits_BK = vit.forward_head(vit.norm(vit.blocks(x_BLD))).float()
+        return compute_readout(logits_BK, first_C1)[:, 1].cpu()
+
+
+def load_vit(name: str, weights: str | None, device: torch.device, precision: str) -> Model:
+    """Build a Vision Transformer from timm.
+
+    Args:
+        name: The model's name in timm.
+        weights: The path of a checkpoint, or None for random weights.
+        device: The device to put it on.
+        precision: `fp32`, `tf32` or `bf16`.
+
+    Returns:
+        The model, ready for both schedules.
+    """
     torch.manual_seed(0)
     module = timm.create_model(name, pretrained=False, checkpoint_path=weights or "").eval()
     for parameter in module.parameters():
         if parameter.ndim > 1 and not weights:
-            torch.nn.init.trunc_normal_(parameter, std=0.05)  # so that patches differ
+            # With the default initialisation, all patches would have almost the same effect.
+            torch.nn.init.trunc_normal_(parameter, std=0.05)
     config = timm.data.resolve_model_data_config(module)
     model = Model(
         module=module.requires_grad_(False).to(device, PRECISION_DTYPES[precision]),
-        preprocessing={k: config[k] for k in ("input_size", "mean", "std")},
+        preprocessing={key: config[key] for key in ("input_size", "mean", "std")},
         device=device,
     )
-    _ = model.has_features  # finding out takes a forward
+    _ = model.has_features  # This cached property runs a forward pass, which must not be timed.
     return model
 
 
-def images(count: int, model: Model) -> list[Tensor]:
-    """Smooth random images: noise at 14 x 14, enlarged."""
-    generator = torch.Generator().manual_seed(1)
-    noise = torch.randn(count, 3, 14, 14, generator=generator)
+def draw_smooth_images(n_images: int, model: Model) -> list[Tensor]:
+    """Draw reproducible random images, by enlarging noise of 14 x 14 pixels.
+
+    Args:
+        n_images: The number of images.
+        model: The model whose input size the images get.
+
+    Returns:
+        The images (C, H, W) on the CPU.
+    """
+    noise = torch.randn(n_images, 3, 14, 14, generator=torch.Generator().manual_seed(1))
     return list(torch.nn.functional.interpolate(noise, model.input_hw, mode="bicubic"))
 
 
-def prefix_of(step: int) -> Tensor:
-    """The players picked before a step: the same for every schedule."""
-    picked_N = torch.zeros(N, dtype=torch.bool)
-    picked_N[torch.randperm(N, generator=torch.Generator().manual_seed(2))[:step]] = True
+def draw_picked_players(step: int) -> Tensor:
+    """Return the players that count as picked before a step. They are equal for all schedules.
+
+    Args:
+        step: The number of picked players.
+
+    Returns:
+        A boolean mask over the players, which selects a prefix of a fixed random order.
+    """
+    order = torch.randperm(N_PLAYERS, generator=torch.Generator().manual_seed(2))
+    picked_N = torch.zeros(N_PLAYERS, dtype=torch.bool)
+    picked_N[order[:step]] = True
     return picked_N
 
 
-class Ours:
-    """A step of some images in flight together; `forwards`, `tokens`, `flops` of them."""
-
-    def __init__(self, model: Model, pictures: list[Tensor], objective: Objective, precision: str):
-        self.images, self._objective, self._precision = len(pictures), objective, precision
-        self._engine = Engine(model)
-        regions_HW = PatchGrid(grid=GRID).cut(*model.input_hw)
-        self._arenas = [
-            ImageSession(model, View(x, model.preprocessing), regions_HW, "") for x in pictures
-        ]
-        for session in self._arenas:
-            session.classes = (0,)
-        list(self._engine.run((a.prepare(TokenDrop()) for a in self._arenas), in_flight=256))
-
-    def __call__(self, step: int) -> tuple[list[int], dict[str, int]]:
-        """The picks, and what they took."""
-        switch(self._precision)
-        found, before = {}, vars(self._engine.counters).copy()
-
-        def named(i: int, session: ImageSession):
-            found[i], _ = yield from session.play(self._pick(step), TokenDrop())
-
-        tasks = (named(i, session) for i, session in enumerate(self._arenas))
-        list(self._engine.run(tasks, in_flight=self.images))
-        spent = {name: value - before[name] for name, value in vars(self._engine.counters).items()}
-        return [found[i] for i in range(self.images)], spent
-
-    def _pick(self, step: int):
-        picked_N = prefix_of(step)
-        candidates = (~picked_N).nonzero().flatten()
-        sets_CN = build_candidate_sets(picked_N.numpy(), candidates.numpy())
-        insertion = self._objective == "insertion"
-        outputs = yield Coalitions(sets_CN if insertion else ~sets_CN)
-        value_C = outputs.value_C if insertion else -outputs.value_C
-        return int(candidates[argmax_with_ties(value_C, TIE)])
-
-
-class Naive:
-    """All n candidates a step, picked ones too; every row embeds its image; one image."""
-
-    images = 1
-
-    def __init__(self, model: Model, picture: Tensor, objective: Objective, precision: str):
-        self._model, self._objective, self._precision = model, objective, precision
-        self._image_CHW = picture.to(model.device, model.dtype)
-        self._flops: dict[int, float] = {}
-        for length in (8, 64, N - 1):  # counting is no part of a turn
-            with FlopCounterMode(display=False) as count:
-                self._values(torch.arange(length)[None])
-            self._flops[length] = count.get_total_flops()
-
-    def __call__(self, step: int) -> tuple[list[int], dict[str, int]]:
-        """The pick, and what it took."""
-        switch(self._precision)
-        picked_N = prefix_of(step)
-        if self._objective == "insertion":
-            kept = picked_N.nonzero().flatten()
-            keep_CL = torch.cat([kept.expand(N, -1), torch.arange(N)[:, None]], 1)
-        else:
-            kept = (~picked_N).nonzero().flatten()
-            keep_CL = kept.expand(N, -1)
-            drop_C = torch.searchsorted(kept, torch.arange(N)).clamp(max=len(kept) - 1)
-            mask_CL = torch.ones_like(keep_CL, dtype=torch.bool)
-            mask_CL[torch.arange(N), drop_C] = False  # a picked one drops some other
-            keep_CL = keep_CL[mask_CL].view(N, -1)
-        value_C = self._values(keep_CL)
-        value_C = value_C if self._objective == "insertion" else -value_C
-        pick = argmax_with_ties(value_C.masked_fill(picked_N, -torch.inf), TIE)
-        length = keep_CL.shape[1]
-        flops = round(N * interpolate_flops(self._flops, length))
-        return [pick], {"forwards": N, "tokens": N * (length + 1), "flops": flops}
-
-    def _values(self, keep_CL: Tensor) -> Tensor:
-        vit: Any = self._model.module
-        with torch.inference_mode():
-            x_BLD = vit._pos_embed(
-                vit.patch_embed(self._image_CHW.expand(len(keep_CL), -1, -1, -1))
-            )
-            places_BL = torch.cat([torch.zeros(len(keep_CL), 1).long(), keep_CL + 1], 1)
-            index = places_BL.to(x_BLD.device)[:, :, None].expand(-1, -1, x_BLD.shape[2])
-            logits_BK = vit.forward_head(vit.norm(vit.blocks(x_BLD.gather(1, index)))).float()
-        target_B1 = torch.zeros(len(keep_CL), 1, dtype=torch.long)
-        return compute_readout(logits_BK, target_B1)[:, 1].cpu()
-
-
-def compared(
-    model: Model, pictures: list[Tensor], objective: Objective, precision: str, given: Any
+def compare_schedules(
+    model: Model,
+    images: list[Tensor],
+    objective: Objective,
+    precision: str,
+    step_stride: int,
+    rounds: int,
 ) -> tuple[list[dict[str, Any]], dict[str, list[list[int]]]]:
-    """A line of figures for each schedule, and its picks at each step."""
-    schedules: dict[str, Any] = {
-        "naive": Naive(model, pictures[0], objective, precision),
-        "ours, 1 in flight": Ours(model, pictures[:1], objective, precision),
+    """Time the naive schedule and the engine on the same search steps.
+
+    Args:
+        model: The Vision Transformer.
+        images: The images. With more than one, the engine is also timed on all of them together.
+        objective: Insertion or deletion.
+        precision: `fp32`, `tf32` or `bf16`.
+        step_stride: The distance between the timed steps.
+        rounds: How often each step is timed.
+
+    Returns:
+        A record of measurements for each schedule, and each schedule's picks by step and image.
+    """
+    schedules: dict[str, NaiveSchedule | EngineSchedule] = {
+        "naive": NaiveSchedule(model, images[0], objective, precision),
+        "ours, 1 in flight": EngineSchedule(model, images[:1], objective, precision),
     }
-    if given.images > 1:
-        many = Ours(model, pictures, objective, precision)
-        schedules[f"ours, {given.images} in flight"] = many
-    ceiling = Ceiling(model.device, precision)
-    steps = list(range(given.every // 2, N, given.every))
-    for schedule in schedules.values():  # counts FLOPs, finds sizes of batches
+    if len(images) > 1:
+        schedules[f"ours, {len(images)} in flight"] = EngineSchedule(
+            model, images, objective, precision
+        )
+    ceiling = MatmulCeiling(model.device, precision)
+    steps = list(range(step_stride // 2, N_PLAYERS, step_stride))
+    for schedule in schedules.values():  # The warm-up counts FLOPs and finds the batch sizes.
         for step in steps:
             schedule(step)
-    calls: dict[str, Callable[[Any], Any]] = {**schedules, "ceiling": ceiling}
-    spent = in_turns(calls, steps, given.rounds, model.device)
-    lines, picks = [], {}
+    implementations: dict[str, Callable[[Any], Any]] = {**schedules, "ceiling": ceiling}
+    timings = run_in_turns(implementations, steps, rounds, model.device)
+    records = []
+    picks = {}
     for name, schedule in schedules.items():
-        firsts = [turns[0].result for turns in spent[name]]
-        picks[name] = [picked for picked, _ in firsts]
-        lines.append({"precision": precision, "objective": objective, "schedule": name})
-        lines[-1] |= figures(spent, name, schedule.images, ceiling.flops)
-    return lines, picks
+        picks[name] = [step_timings[0].result.picks for step_timings in timings[name]]
+        labels = {"precision": precision, "objective": objective, "schedule": name}
+        records.append(labels | _summarise_timings(timings, name, schedule.n_images, ceiling.flops))
+    return records, picks
 
 
-def figures(spent: dict, name: str, images: int, ceiling: int) -> dict[str, Any]:
-    """What a schedule took for an image, beside the naive one and the ceiling (FLOPs a turn)."""
+def _summarise_timings(
+    timings: dict[str, list[list[Timing]]], name: str, n_images: int, ceiling_flops: int
+) -> dict[str, Any]:
+    """Return a schedule's cost per image, and compare its speed with naive and the ceiling."""
 
-    def took(of: str, quantity: str) -> float:
-        return sum(turns[0].result[1][quantity] for turns in spent[of])
+    def sum_counts(schedule: str, quantity: str) -> float:
+        """Add up one quantity over the steps, in the first round."""
+        return sum(step_timings[0].result.counts[quantity] for step_timings in timings[schedule])
 
-    wall, cpu = (seconds(spent[name], clock) for clock in ("wall", "cpu"))
-    top = seconds(spent["ceiling"])
-    rate = took(name, "flops") / ceiling / wall.shape[0]
-    found = {
-        "seconds/image": round(wall.mean(1).sum() / images, 3),
-        "CPU seconds/image": round(cpu.mean(1).sum() / images, 3),
-        "forwards/image": round(took(name, "forwards") / images),
-        "token-forwards/image": round(took(name, "tokens") / images),
-        "GFLOP/image": round(took(name, "flops") / images / 1e9, 1),
-        "GFLOP/s": round(took(name, "flops") / wall.mean(1).sum() / 1e9, 1),
-        "matmul GFLOP/s": round(ceiling / top.mean() / 1e9, 1),
-        "matmul GFLOP/s at best": round(ceiling / top.min() / 1e9, 1),
-        "share of ceiling": str(ratio(rate * top, wall)),
-        "share of ceiling, CPU": str(ratio(rate * seconds(spent["ceiling"], "cpu"), cpu)),
+    wall_PR = collect_seconds(timings[name], "wall")
+    cpu_PR = collect_seconds(timings[name], "cpu")
+    ceiling_wall_PR = collect_seconds(timings["ceiling"], "wall")
+    ceiling_cpu_PR = collect_seconds(timings["ceiling"], "cpu")
+    flops = sum_counts(name, "flops")
+    matmuls_per_step = flops / ceiling_flops / len(wall_PR)
+    summary = {
+        "seconds/image": round(wall_PR.mean(1).sum() / n_images, 3),
+        "CPU seconds/image": round(cpu_PR.mean(1).sum() / n_images, 3),
+        "forwards/image": round(sum_counts(name, "forwards") / n_images),
+        "token-forwards/image": round(sum_counts(name, "tokens") / n_images),
+        "GFLOP/image": round(flops / n_images / 1e9, 1),
+        "GFLOP/s": round(flops / wall_PR.mean(1).sum() / 1e9, 1),
+        "matmul GFLOP/s": round(ceiling_flops / ceiling_wall_PR.mean() / 1e9, 1),
+        "matmul GFLOP/s at best": round(ceiling_flops / ceiling_wall_PR.min() / 1e9, 1),
+        "share of ceiling": str(estimate_ratio(matmuls_per_step * ceiling_wall_PR, wall_PR)),
+        "share of ceiling, CPU": str(estimate_ratio(matmuls_per_step * ceiling_cpu_PR, cpu_PR)),
     }
     if name != "naive":
-        base_wall, base_cpu = (seconds(spent["naive"], clock) for clock in ("wall", "cpu"))
-        found["speed-up"] = str(ratio(base_wall * images, wall))
-        found["speed-up, CPU"] = str(ratio(base_cpu * images, cpu))
-        found["FLOP ratio"] = round(took("naive", "flops") / (took(name, "flops") / images), 2)
-    return found
+        naive_wall_PR = collect_seconds(timings["naive"], "wall")
+        naive_cpu_PR = collect_seconds(timings["naive"], "cpu")
+        summary["speed-up"] = str(estimate_ratio(naive_wall_PR * n_images, wall_PR))
+        summary["speed-up, CPU"] = str(estimate_ratio(naive_cpu_PR * n_images, cpu_PR))
+        summary["FLOP ratio"] = round(sum_counts("naive", "flops") / (flops / n_images), 2)
+    return summary
 
 
-def agreement(mine: list[list[int]], first: list[list[int]]) -> float:
-    """Share of picks that are those of the first schedule, over the images that both have."""
-    pairs = [(a, b) for m, f in zip(mine, first, strict=True) for a, b in zip(m, f, strict=False)]
-    return sum(a == b for a, b in pairs) / len(pairs)
+def _compute_agreement(picks: list[list[int]], reference_picks: list[list[int]]) -> float:
+    """Return the fraction of equal picks, over all steps and the images that both schedules ran."""
+    matches = [
+        pick == reference_pick
+        for step_picks, step_reference in zip(picks, reference_picks, strict=True)
+        for pick, reference_pick in zip(step_picks, step_reference, strict=False)
+    ]
+    return sum(matches) / len(matches)
 
 
-def main() -> None:
+def _parse_options() -> argparse.Namespace:
+    """Parse the command line."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--model", default="vit_tiny_patch16_224")
-    parser.add_argument("--weights", help="checkpoint for --model; default: random weights")
-    parser.add_argument("--device", default="cuda" if torch.cuda.is_available() else "cpu")
+    default_device = "cuda" if torch.cuda.is_available() else "cpu"
+    parser.add_argument("--model", default="vit_tiny_patch16_224", help="The ViT's name in timm.")
+    parser.add_argument("--weights", help="A checkpoint for --model (default: random weights).")
+    parser.add_argument("--device", default=default_device, help="The device to measure.")
     parser.add_argument(
-        "--precision", nargs="+", default=["fp32"], choices=["fp32", "tf32", "bf16"]
+        "--precision",
+        nargs="+",
+        default=["fp32"],
+        choices=["fp32", "tf32", "bf16"],
+        help="The precisions. Picks are compared with the naive schedule in the first of them.",
     )
-    parser.add_argument("--images", type=int, default=1, help="in flight together")
-    parser.add_argument("--every", type=int, default=14, help="run every so many steps; 1 runs all")
-    parser.add_argument("--rounds", type=int, default=3, help="turns of each schedule at each step")
-    parser.add_argument("--objective", nargs="+", default=["insertion", "deletion"])
-    parser.add_argument("--json", help="write the figures to this file too")
-    given = parser.parse_args()
-    device = torch.device(given.device)
+    parser.add_argument("--images", type=int, default=1, help="The images searched at once.")
+    parser.add_argument("--every", type=int, default=14, help="Run every k-th step; 1 runs all.")
+    parser.add_argument("--rounds", type=int, default=3, help="How often each step is timed.")
+    parser.add_argument(
+        "--objective", nargs="+", default=["insertion", "deletion"], help="The objectives."
+    )
+    parser.add_argument("--json", help="A file to which the measurements are also written.")
+    return parser.parse_args()
+
+
+def main() -> None:
+    """Compare the schedules for each precision and objective, and print the measurements."""
+    options = _parse_options()
+    device = torch.device(options.device)
     if device.type == "cpu":
         keep_freed_memory()
-    print(f"{given.model}, every {given.every}th step, {given.rounds} rounds; {machine(device)}")
-    lines, first = [], {}
-    for precision in given.precision:
-        model = load(given.model, given.weights, device, precision)
-        pictures = images(given.images, model)
-        for objective in given.objective:
-            found, picks = compared(model, pictures, objective, precision, given)
-            reference = first.setdefault(objective, picks["naive"])
-            for line in found:
-                same = agreement(picks[line["schedule"]], reference)
-                line["picks equal to the first"] = round(same, 5)
-                print("\n".join(f"{k:26} {v}" for k, v in line.items()), end="\n\n", flush=True)
-            lines += found
-    if given.json:
-        with open(given.json, "w", encoding="utf-8") as file:
-            json.dump({"machine": machine(device), "lines": lines}, file, indent=1)
+    print(
+        f"{options.model}, one step in {options.every}, {options.rounds} rounds; "
+        f"{describe_machine(device)}"
+    )
+    all_records = []
+    reference_picks = {}
+    for precision in options.precision:
+        model = load_vit(options.model, options.weights, device, precision)
+        images = draw_smooth_images(options.images, model)
+        for objective in options.objective:
+            records, picks = compare_schedules(
+                model, images, objective, precision, options.every, options.rounds
+            )
+            reference_picks.setdefault(objective, picks["naive"])
+            for record in records:
+                agreement = _compute_agreement(
+                    picks[record["schedule"]], reference_picks[objective]
+                )
+                record["picks equal to the first"] = round(agreement, 5)
+                lines = [f"{key:26} {value}" for key, value in record.items()]
+                print("\n".join(lines), end="\n\n", flush=True)
+            all_records += records
+    if options.json:
+        content = {"machine": describe_machine(device), "lines": all_records}
+        Path(options.json).write_text(json.dumps(content, indent=1), encoding="utf-8")
 
 
 if __name__ == "__main__":
-    as_workers()
+    restart_in_worker_environment()
     main()

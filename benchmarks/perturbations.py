@@ -1,18 +1,20 @@
-"""LIME, KernelSHAP and RISE: images together on this engine, against captum's image by image.
+"""Compare our batched LIME, KernelSHAP and RISE with captum, which explains one image at a time.
 
-    python -m benchmarks.perturbations                                # 8 photographs, 1,000 samples
-    python -m benchmarks.perturbations --images 2 --samples 100       # a first look
+    python -m benchmarks.perturbations                           # 8 images, 1,000 samples.
+    python -m benchmarks.perturbations --images 2 --samples 100  # A quick first look.
     python -m benchmarks.perturbations --model vit_tiny_patch16_224 --masking token_drop
 
-Same weights, photographs, players, samples, threads; the probability of the predicted class. captum
-runs the plain module in a process of its own, with its defaults (a sample a forward; --per-eval);
-captum has no RISE, so the loop of its definition stands for it. Its turn comes between two of ours,
-of different seeds: their mean counts, and how well their scores agree says what sampling allows.
-Weights are random for models that are not in conf/model. CPU seconds are those of all threads.
+Both sides use the same weights, images, players, samples and threads, and explain the probability
+of the predicted class. captum runs the plain module in a separate process. By default it evaluates
+one sample in each forward pass; --per-eval changes that. captum has no RISE, so our own loop over
+the definition of RISE takes its place.
+
+captum runs between two of our runs, which have different seeds. Our time is the mean of these two
+runs. The Spearman correlation between their scores shows the agreement that sampling noise allows.
+Models that are not in conf/model get random weights. CPU seconds include all threads.
 """
 
 import argparse
-import time
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
 from importlib.metadata import version
@@ -29,7 +31,7 @@ from captum.attr import Lime as CaptumLime
 from scipy.stats import spearmanr
 from torch import Tensor, nn
 
-from benchmarks.turns import as_workers
+from benchmarks.turns import Timing, restart_in_worker_environment, time_call
 from pipeline.api.presets import build_preset, resolve_component
 from pipeline.data.images import decode_image
 from pipeline.data.packers.demo import Demo
@@ -46,199 +48,288 @@ from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 
 METHODS = ("lime", "kernel_shap", "rise")
+CPU = torch.device("cpu")
+
+_captum_module: nn.Module
+"""The plain module. It exists only in the process that runs captum."""
 
 
-class Spent(NamedTuple):
-    """Seconds since a `now`, by the clock and of this process's threads."""
+class ImageScores(NamedTuple):
+    """Our explanation of one image.
 
-    wall: float
-    cpu: float
+    Attributes:
+        scores_N: The importance of each player.
+        target: The predicted class, which was explained.
+    """
+
+    scores_N: np.ndarray
+    target: int
 
 
-@dataclass(frozen=True)
-class Explaining:
-    """What captum is asked for: an image, its class and the player of each pixel."""
+@dataclass(frozen=True, kw_only=True)
+class CaptumRequest:
+    """The explanation of one image that captum's process should compute.
+
+    Attributes:
+        method: One of `METHODS`.
+        image_CHW: The normalised image.
+        regions_HW: The player of each pixel.
+        target: The class to explain.
+        n_samples: The number of random coalitions.
+        batch_size: The number of coalitions in each forward pass.
+        seed: The seed of PyTorch's global generator.
+    """
 
     method: str
     image_CHW: np.ndarray
     regions_HW: np.ndarray
     target: int
-    samples: int
-    per_eval: int
+    n_samples: int
+    batch_size: int
     seed: int
 
 
-def method(name: str, samples: int, seed: int) -> Method:
-    """Ours. captum weighs LIME's samples by the cosine distance of pixels with width 1: where
-    hidden pixels are 0, about the distance of coalitions."""
+def build_method(name: str, n_samples: int, seed: int) -> Method:
+    """Build our version of a method, with the settings that match captum's defaults.
+
+    Args:
+        name: One of `METHODS`.
+        n_samples: The number of random coalitions.
+        seed: The seed for drawing them.
+
+    Returns:
+        The method.
+    """
     if name == "lime":
-        return Lime(forwards=samples, width=1.0, seed=seed)
-    kind = KernelShap if name == "kernel_shap" else RisePlayers
-    return kind(forwards=samples, seed=seed)
+        # captum weights samples by the cosine distance of the pixels, with a kernel width of 1. If
+        # hidden pixels are 0, this is close to the cosine distance of the coalitions.
+        return Lime(forwards=n_samples, width=1.0, seed=seed)
+    method_class = KernelShap if name == "kernel_shap" else RisePlayers
+    return method_class(forwards=n_samples, seed=seed)
 
 
-def source(name: str, size: int | None) -> TimmModel:
-    """Where the model's weights come from; `size`: of the input, pixels, None for its own."""
-    found = build_preset("model", name) or TimmModel(name=name, weights="random")
-    if size is None:
-        return found
-    if name.startswith("vit"):  # its positions are learnt for one size
-        found = replace(found, kwargs=dict(found.kwargs) | {"img_size": size})
-    given = {"input_size": [3, size, size], "crop_pct": 1.0}
-    return replace(found, preprocessing=dict(found.preprocessing) | given)
+def select_model(name: str, input_side: int | None) -> TimmModel:
+    """Choose the model component from which both sides load their weights.
+
+    Args:
+        name: A preset of conf/model, or a timm name for random weights.
+        input_side: The height and width of the input, or None for the model's own size.
+
+    Returns:
+        The component, which is not loaded yet.
+    """
+    component = build_preset("model", name) or TimmModel(name=name, weights="random")
+    if input_side is None:
+        return component
+    if name.startswith("vit"):  # A ViT's position embeddings depend on the input size.
+        component = replace(component, kwargs=dict(component.kwargs) | {"img_size": input_side})
+    overrides = {"input_size": [3, input_side, input_side], "crop_pct": 1.0}
+    return replace(component, preprocessing=dict(component.preprocessing) | overrides)
 
 
-def explained(
-    model: Model, image_CHW: Tensor, regions_HW: Tensor, key: str, asked: Method, masking: Masking
-) -> EngineCoroutine[tuple[str, Any]]:
-    """An image's place, and its scores and class."""
-    session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, key)
-    target, _ = yield from session.evaluate_full_image(masking, None)
-    game = yield from session.open_game(masking)
-    found, _ = yield from session.play(asked.explain(game), masking)
-    return key, (found["insertion"].scores_N.numpy(), target)
+def explain_with_engine(
+    model: Model, images: list[Tensor], regions_HW: Tensor, method: Method, masking: Masking
+) -> list[ImageScores]:
+    """Explain all images at the same time with our engine.
+
+    Args:
+        model: The model.
+        images: The normalised images.
+        regions_HW: The player of each pixel.
+        method: The method.
+        masking: The masking of the hidden players.
+
+    Returns:
+        The explanation of each image, in the order of `images`.
+    """
+
+    def explain_image(index: int) -> EngineCoroutine[tuple[int, ImageScores]]:
+        """Explain the prediction for one image, and return the result with the image's index."""
+        session = ImageSession(
+            model, View(images[index], model.preprocessing), regions_HW, str(index)
+        )
+        target, _ = yield from session.evaluate_full_image(masking, None)
+        game = yield from session.open_game(masking)
+        explanation, _ = yield from session.play(method.explain(game), masking)
+        scores_N = explanation["insertion"].scores_N
+        assert scores_N is not None
+        return index, ImageScores(scores_N.numpy(), target)
+
+    indices = range(len(images))
+    results = dict(Engine(model).run(map(explain_image, indices), in_flight=len(images)))
+    return [results[index] for index in indices]
 
 
-def ours(
-    model: Model, images: list[Tensor], regions_HW: Tensor, asked: Method, masking: Masking
-) -> tuple[list[Any], Spent]:
-    """Scores and class of each image, all of them under way together."""
-    start = now()
-    engine = Engine(model)
-    tasks = (
-        explained(model, image_CHW, regions_HW, str(i), asked, masking)
-        for i, image_CHW in enumerate(images)
-    )
-    found = dict(engine.run(tasks, in_flight=len(images)))
-    return [found[str(i)] for i in range(len(images))], since(start)
+def initialise_captum_process(component: TimmModel, threads: int) -> None:
+    """Load the plain module into captum's process, and run it once as a warm-up.
 
-
-_plain: nn.Module
-
-
-def start(model: TimmModel, threads: int) -> None:
-    """Load the plain module into the process that captum has to itself."""
-    global _plain
+    Args:
+        component: The description of the model.
+        threads: The number of threads for PyTorch.
+    """
+    global _captum_module
     torch.set_num_threads(threads)
-    _plain = create_network(
-        model.name, model.weights, match=model.match, kwargs=model.kwargs
-    ).eval()
-    size = dict(model.preprocessing).get("input_size") or _plain.pretrained_cfg["input_size"]  # type: ignore[index]
+    module: Any = create_network(
+        component.name, component.weights, match=component.match, kwargs=component.kwargs
+    )
+    input_size = (
+        dict(component.preprocessing).get("input_size") or module.pretrained_cfg["input_size"]
+    )
+    _captum_module = module.eval()
     with torch.no_grad():
-        _plain(torch.zeros(1, *size))
+        _captum_module(torch.zeros(1, *input_size))
 
 
-def probability(x_BCHW: Tensor) -> Tensor:
-    return _plain(x_BCHW).softmax(1)
+def time_captum(request: CaptumRequest) -> Timing:
+    """Explain one image with captum. This runs in captum's process.
+
+    Args:
+        request: The image and the settings.
+
+    Returns:
+        The timing, whose result is the score of each player as an array.
+    """
+    torch.manual_seed(request.seed)
+    explain = _run_rise_loop if request.method == "rise" else _run_captum
+    return time_call(lambda: explain(request).flatten().double().numpy(), CPU)
 
 
-def theirs(one: Explaining) -> tuple[np.ndarray, Spent]:
-    """Scores (N,) of one image."""
-    x_BCHW = torch.from_numpy(one.image_CHW)[None]
-    regions_HW = torch.from_numpy(one.regions_HW)
-    torch.manual_seed(one.seed)
-    begun = now()
-    if one.method == "rise":
-        scores_N = loop(x_BCHW, regions_HW, one)
+def compare_method(
+    name: str,
+    captum_pool: ProcessPoolExecutor,
+    model: Model,
+    images: list[Tensor],
+    options: argparse.Namespace,
+) -> str:
+    """Time one method with our engine, then with captum, then with our engine again.
+
+    Args:
+        name: One of `METHODS`.
+        captum_pool: The process that runs captum.
+        model: The model for our engine.
+        images: The normalised images.
+        options: The command line.
+
+    Returns:
+        The method's line of the table.
+    """
+    regions_HW = PatchGrid(grid=isqrt(options.players)).cut(*model.input_hw)
+    masking = resolve_component("masking", options.masking)
+
+    def time_engine(seed: int) -> Timing:
+        """Explain all images with our engine and one seed."""
+        method = build_method(name, options.samples, seed)
+        return time_call(
+            lambda: explain_with_engine(model, images, regions_HW, method, masking), CPU
+        )
+
+    first_run = time_engine(seed=0)
+    captum_runs = []
+    for index in range(len(images))[: options.captum_images or None]:
+        request = CaptumRequest(
+            method=name,
+            image_CHW=images[index].numpy(),
+            regions_HW=regions_HW.numpy(),
+            target=first_run.result[index].target,
+            n_samples=options.samples,
+            batch_size=options.per_eval,
+            seed=2,
+        )
+        captum_runs.append(captum_pool.submit(time_captum, request).result())
+    second_run = time_engine(seed=1)
+
+    our_wall = np.mean([first_run.wall, second_run.wall]) / len(images)
+    our_cpu = np.mean([first_run.cpu, second_run.cpu]) / len(images)
+    captum_wall = np.mean([run.wall for run in captum_runs])
+    captum_cpu = np.mean([run.cpu for run in captum_runs])
+    first_scores = [result.scores_N for result in first_run.result]
+    second_scores = [result.scores_N for result in second_run.result]
+    captum_agreement = _compute_mean_spearman(first_scores, [run.result for run in captum_runs])
+    seed_agreement = _compute_mean_spearman(first_scores, second_scores)
+    return (
+        f"{name:12}{our_wall:9.2f}{our_cpu:9.2f}{captum_wall:9.2f}{captum_cpu:9.2f}"
+        f"{captum_wall / our_wall:8.2f}{captum_cpu / our_cpu:8.2f}"
+        f"{captum_agreement:10.3f}{seed_agreement:12.3f}"
+    )
+
+
+def _compute_probabilities(x_BCHW: Tensor) -> Tensor:
+    """Return the softmax of the plain module."""
+    return _captum_module(x_BCHW).softmax(1)
+
+
+def _run_captum(request: CaptumRequest) -> Tensor:
+    """Return the score of each player from captum's LIME or KernelSHAP."""
+    if request.method == "lime":
+        explainer = CaptumLime(_compute_probabilities, interpretable_model=SkLearnRidge(alpha=1.0))
     else:
-        explainer = (
-            CaptumLime(probability, interpretable_model=SkLearnRidge(alpha=1.0))
-            if one.method == "lime"
-            else CaptumKernelShap(probability)
-        )
-        scores_N = explainer.attribute(
-            x_BCHW,
-            target=one.target,
-            feature_mask=regions_HW[None, None],
-            n_samples=one.samples,
-            perturbations_per_eval=one.per_eval,
-            return_input_shape=False,
-        )
-    return scores_N.flatten().double().numpy(), since(begun)
+        explainer = CaptumKernelShap(_compute_probabilities)
+    return explainer.attribute(
+        torch.from_numpy(request.image_CHW)[None],
+        target=request.target,
+        feature_mask=torch.from_numpy(request.regions_HW)[None, None],
+        n_samples=request.n_samples,
+        perturbations_per_eval=request.batch_size,
+        return_input_shape=False,
+    )
 
 
 @torch.no_grad()
-def loop(x_BCHW: Tensor, regions_HW: Tensor, one: Explaining) -> Tensor:
-    """RISE as it is defined: the mean of f over the random masks that keep a player."""
+def _run_rise_loop(request: CaptumRequest) -> Tensor:
+    """Return RISE's score of each player: the mean output over the masks that show the player."""
+    x_BCHW = torch.from_numpy(request.image_CHW)[None]
+    regions_HW = torch.from_numpy(request.regions_HW)
     n_players = int(regions_HW.max()) + 1
-    total_N, count_N = torch.zeros(n_players), torch.zeros(n_players)
-    for first in range(0, one.samples, one.per_eval):
-        rows = min(one.per_eval, one.samples - first)
-        kept_CN = torch.rand(rows, n_players) < 0.5
-        value_C = probability(x_BCHW * kept_CN[:, regions_HW][:, None])[:, one.target]
-        total_N += value_C @ kept_CN.float()
-        count_N += kept_CN.sum(0)
+    total_N = torch.zeros(n_players)
+    count_N = torch.zeros(n_players)
+    for start in range(0, request.n_samples, request.batch_size):
+        n_rows = min(request.batch_size, request.n_samples - start)
+        visible_CN = torch.rand(n_rows, n_players) < 0.5
+        masked_BCHW = x_BCHW * visible_CN[:, regions_HW][:, None]
+        value_C = _compute_probabilities(masked_BCHW)[:, request.target]
+        total_N += value_C @ visible_CN.float()
+        count_N += visible_CN.sum(0)
     return total_N / count_N
 
 
-def now() -> Spent:
-    return Spent(time.perf_counter(), time.process_time())
+def _compute_mean_spearman(first: list[np.ndarray], second: list[np.ndarray]) -> float:
+    """Return the mean rank correlation of two lists of scores, over the images that both have."""
+    return float(np.mean([spearmanr(a, b).statistic for a, b in zip(first, second, strict=False)]))
 
 
-def since(begun: Spent) -> Spent:
-    return Spent(*(b - a for a, b in zip(begun, now(), strict=True)))
-
-
-def row(name: str, pool: ProcessPoolExecutor, model: Model, images: list[Tensor], options) -> str:
-    """A method's line of the table."""
-    regions_HW = PatchGrid(grid=isqrt(options.players)).cut(*model.input_hw)
-    masking, theirs_of = (
-        resolve_component("masking", options.masking),
-        options.captum_images or len(images),
-    )
-    turns = []
-    turns.append(ours(model, images, regions_HW, method(name, options.samples, 0), masking))
-    captum = []
-    for image_CHW, (_, target) in zip(images[:theirs_of], turns[0][0], strict=False):
-        one = Explaining(
-            name,
-            image_CHW.numpy(),
-            regions_HW.numpy(),
-            target,
-            options.samples,
-            options.per_eval,
-            2,
-        )
-        captum.append(pool.submit(theirs, one).result())
-    turns.append(ours(model, images, regions_HW, method(name, options.samples, 1), masking))
-    mine = [np.mean([spent[k] for _, spent in turns]) / len(images) for k in (0, 1)]
-    its = [np.mean([spent[k] for _, spent in captum]) for k in (0, 1)]
-    first, second = ([scores_N for scores_N, _ in found] for found, _ in turns)
-    alike = np.mean([spearmanr(a, b).statistic for a, (b, _) in zip(first, captum, strict=False)])
-    allowed = np.mean([spearmanr(a, b).statistic for a, b in zip(first, second, strict=True)])
-    return (
-        f"{name:12}{mine[0]:9.2f}{mine[1]:9.2f}{its[0]:9.2f}{its[1]:9.2f}"
-        f"{its[0] / mine[0]:8.2f}{its[1] / mine[1]:8.2f}{alike:10.3f}{allowed:12.3f}"
-    )
-
-
-def main() -> None:
+def _parse_options() -> argparse.Namespace:
+    """Parse the command line."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--images", type=int, default=8)
-    parser.add_argument("--captum-images", type=int, help="captum's turn takes so many of them")
-    parser.add_argument("--samples", type=int, default=1000)
-    parser.add_argument("--size", type=int, help="of the model's input, pixels")
-    parser.add_argument("--players", type=int, default=49, help="a square: of a grid of patches")
-    parser.add_argument("--methods", nargs="*", default=list(METHODS), choices=METHODS)
-    parser.add_argument("--threads", type=int, default=2)
-    parser.add_argument("--per-eval", type=int, default=1, help="samples of a forward of captum's")
-    parser.add_argument("--model", default="resnet18", help="of conf/model, or timm's")
-    parser.add_argument("--masking", default="zero", help="of ours; captum sets pixels to 0")
-    options = parser.parse_args()
+    parser.add_argument("--images", type=int, default=8, help="The number of demo images.")
+    parser.add_argument("--captum-images", type=int, help="The images for captum (default: all).")
+    parser.add_argument("--samples", type=int, default=1000, help="The coalitions for each image.")
+    parser.add_argument("--size", type=int, help="The height and width of the input in pixels.")
+    parser.add_argument("--players", type=int, default=49, help="The patches, a square number.")
+    parser.add_argument(
+        "--methods", nargs="*", default=list(METHODS), choices=METHODS, help="The methods."
+    )
+    parser.add_argument("--threads", type=int, default=2, help="The threads for each side.")
+    parser.add_argument("--per-eval", type=int, default=1, help="The batch size of captum.")
+    parser.add_argument("--model", default="resnet18", help="A name from conf/model or timm.")
+    parser.add_argument("--masking", default="zero", help="Our masking. captum sets pixels to 0.")
+    return parser.parse_args()
+
+
+def main() -> None:
+    """Print a table with the times and the agreement for each method."""
+    options = _parse_options()
     torch.set_num_threads(options.threads)
-    given = source(options.model, options.size)
-    model = given.load()
-    files = [Path(str(entry.image)) for entry in Demo().entries()]
-    encoded = [file.read_bytes() for file in files[: options.images]]
-    images = [model.transform(decode_image(one)) for one in encoded]
-    shared = options.captum_images or len(images)
+    component = select_model(options.model, options.size)
+    model = component.load()
+    paths = [Path(str(entry.image)) for entry in Demo().entries()][: options.images]
+    images = [model.transform(decode_image(path.read_bytes())) for path in paths]
     print(
-        f"{options.model}, {model.input_hw[0]} px, {options.players} players, {options.masking}; "
-        f"{len(images)} images of ours, {shared} of captum {version('captum')}'s "
-        f"({options.per_eval} a forward), {options.samples} samples, {options.threads} threads; "
-        "seconds an image"
+        f"{options.model}, {model.input_hw[0]} px, {options.players} players, {options.masking}, "
+        f"{options.samples} samples, {options.threads} threads. We explain {len(images)} images. "
+        f"captum {version('captum')} explains {options.captum_images or len(images)}, in batches "
+        f"of {options.per_eval}. Times are seconds per image."
     )
     print(
         f"{'method':12}{'ours':>9}{'CPU':>9}{'captum':>9}{'CPU':>9}{'wall x':>8}{'CPU x':>8}"
@@ -246,12 +337,15 @@ def main() -> None:
         flush=True,
     )
     with ProcessPoolExecutor(
-        1, get_context("spawn"), initializer=start, initargs=(given, options.threads)
-    ) as pool:
+        max_workers=1,
+        mp_context=get_context("spawn"),
+        initializer=initialise_captum_process,
+        initargs=(component, options.threads),
+    ) as captum_pool:
         for name in options.methods:
-            print(row(name, pool, model, images, options), flush=True)
+            print(compare_method(name, captum_pool, model, images, options), flush=True)
 
 
 if __name__ == "__main__":
-    as_workers()
+    restart_in_worker_environment()
     main()

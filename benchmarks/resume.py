@@ -1,12 +1,16 @@
-"""How long a run takes to find out what is missing: synthetic parts of many images.
+"""Measure how long a resumed run needs to find out which rows are missing.
 
-python -m benchmarks.resume 100000 /tmp/resume
+The benchmark writes synthetic parts with 8 rows for each image, unless the directory already has
+parts. It then builds the index of committed rows and looks up every image.
+
+    python -m benchmarks.resume 100000 /tmp/resume
 """
 
+import argparse
 import json
 import resource
-import sys
 import time
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -15,63 +19,99 @@ import pyarrow as pa
 from pipeline.evaluation.rows import CURVES, SCHEMA
 from pipeline.storage import METADATA_KEY, CommittedIndex, RunDir, parts
 
-SHARD, PART = 1_000, 6_250
-"""Images of each."""
+IMAGES_PER_SHARD = 1_000
+IMAGES_PER_PART = 6_250
 OBJECTIVES = ("insertion", "deletion")
 METHODS = ("a", "b", "c", "d")
 
 
-def main(images: int, out: str) -> None:
-    """Make parts of `images` x 8 rows of short curves where there are none, then resume."""
-    run = RunDir(out, CURVES)
-    if not run.list_parts():
-        for first in range(0, images, PART):
-            run.write(run.path("results", f"d-{first:08d}.parquet"), made(first, images))
-    wanted = [(f"f-{m}", o) for m in METHODS for o in OBJECTIVES]
-    before, started = peak_mb(), time.perf_counter()
-    committed = CommittedIndex.read(run, wanted, [f"o-{m}" for m in METHODS for _ in OBJECTIVES])
-    done = 0
-    for first in range(0, images, SHARD):
-        shard, keys = name(first), [key(i) for i in range(first, min(first + SHARD, images))]
-        done += int(committed.get_shard_status(shard, keys).row_counts_nW.sum())
-    seconds = time.perf_counter() - started
-    print(
-        f"{images:,} images, {done:,} of {images * len(wanted):,} rows in {len(run.list_parts())} "
-        f"parts: {seconds:.2f} s, {peak_mb() - before:.0f} MB more at the peak"
-    )
+def build_part(images: range) -> bytes:
+    """Build a Parquet part that has only the columns that resuming reads.
 
+    Args:
+        images: The indices of the images.
 
-def made(first: int, images: int) -> bytes:
-    """One part."""
-    places = range(first, min(first + PART, images))
-    each = [(i, m, o) for i in places for m in METHODS for o in OBJECTIVES]
+    Returns:
+        The bytes of the file, with one row for each image, method and objective.
+    """
+    rows = list(product(images, METHODS, OBJECTIVES))
     columns = {
-        "dataset": ["d"] * len(each),
-        "shard": [name(i) for i, _, _ in each],
-        "key": [key(i) for i, _, _ in each],
-        "method": [m for _, m, _ in each],
-        "objective": [o for _, _, o in each],
-        "fingerprint": [f"f-{m}" for _, m, _ in each],
-        "order_fingerprint": [f"o-{m}" for _, m, _ in each],
-        "order": [np.arange(8, dtype=np.uint16)] * len(each),
-        "status": ["ok"] * len(each),
+        "dataset": ["d"] * len(rows),
+        "shard": [_format_shard_name(image) for image, _, _ in rows],
+        "key": [_format_key(image) for image, _, _ in rows],
+        "method": [method for _, method, _ in rows],
+        "objective": [objective for _, _, objective in rows],
+        "fingerprint": [f"f-{method}" for _, method, _ in rows],
+        "order_fingerprint": [f"o-{method}" for _, method, _ in rows],
+        "order": [np.arange(8, dtype=np.uint16)] * len(rows),
+        "status": ["ok"] * len(rows),
     }
-    full = {n: columns.get(n, pa.nulls(len(each), SCHEMA.field(n).type)) for n in SCHEMA.names}
+    null_columns = {field.name: pa.nulls(len(rows), field.type) for field in SCHEMA}
     schema = SCHEMA.with_metadata({METADATA_KEY: json.dumps({}).encode()})
-    return parts.serialize_table(pa.Table.from_pydict(full, schema=schema))
+    return parts.serialize_table(pa.Table.from_pydict(null_columns | columns, schema=schema))
 
 
-def name(i: int) -> str:
-    return f"train-{i // SHARD:06d}.tar"
+def count_committed_rows(run: RunDir, n_images: int) -> int:
+    """Do the work of a resuming run: index the parts, and look up the images shard by shard.
+
+    Args:
+        run: The run directory.
+        n_images: The number of images to look up.
+
+    Returns:
+        The number of expected rows that exist.
+    """
+    pairs = list(product(METHODS, OBJECTIVES))
+    expected_rows = [(f"f-{method}", objective) for method, objective in pairs]
+    committed = CommittedIndex.read(run, expected_rows, [f"o-{method}" for method, _ in pairs])
+    n_rows = 0
+    for start in range(0, n_images, IMAGES_PER_SHARD):
+        keys = [_format_key(i) for i in range(start, min(start + IMAGES_PER_SHARD, n_images))]
+        status = committed.get_shard_status(_format_shard_name(start), keys)
+        n_rows += int(status.row_counts_nW.sum())
+    return n_rows
 
 
-def key(i: int) -> str:
-    return f"n{i % 997:08d}_{i:08d}"
+def _format_shard_name(image_index: int) -> str:
+    """Return the name of the shard that holds an image."""
+    return f"train-{image_index // IMAGES_PER_SHARD:06d}.tar"
 
 
-def peak_mb() -> float:
+def _format_key(image_index: int) -> str:
+    """Return a sample key that resembles an ImageNet file name."""
+    return f"n{image_index % 997:08d}_{image_index:08d}"
+
+
+def _read_peak_memory_mb() -> float:
+    """Return the largest resident size that this process has had so far."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
+def main() -> None:
+    """Write the parts if there are none, and print the time and memory needed to resume."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("images", type=int, help="The number of images.")
+    parser.add_argument("out", type=Path, help="The run directory.")
+    options = parser.parse_args()
+    n_images = options.images
+    run = RunDir(str(options.out), CURVES)
+    if not run.list_parts():
+        for start in range(0, n_images, IMAGES_PER_PART):
+            content = build_part(range(start, min(start + IMAGES_PER_PART, n_images)))
+            run.write(run.path("results", f"d-{start:08d}.parquet"), content)
+    peak_before_mb = _read_peak_memory_mb()
+    start_time = time.perf_counter()
+    n_rows = count_committed_rows(run, n_images)
+    seconds = time.perf_counter() - start_time
+    extra_mb = _read_peak_memory_mb() - peak_before_mb
+    n_expected = n_images * len(METHODS) * len(OBJECTIVES)
+    print(
+        f"{n_images:,} images, {n_rows:,} of {n_expected:,} rows in {len(run.list_parts())} parts: "
+        f"{seconds:.2f} s, and the peak memory rose by {extra_mb:.0f} MB"
+    )
+
+
 if __name__ == "__main__":
-    main(int(sys.argv[1]), str(Path(sys.argv[2])))
+    main()

@@ -1,33 +1,35 @@
-"""Every search side by side: areas under the curves and what they cost, on the same photographs.
+"""Compare the AUCs and the cost of all searches on the same images.
 
-SLICO superpixels, ResNet-18, hidden pixels black; MoXI's score or SMDL's. Prints a table
-(means, bootstrap intervals of paired differences from greedy search) and writes it beside the rows.
-What a search has asked of a photograph costs the next ones nothing. What is in `out` already is not
-computed again, so that a longer run goes on where a shorter one ended; the table has the
-photographs that all searches have done.
+By default, the benchmark uses SLICO superpixels, ResNet-18, black masking and SMDL's score. It
+prints a table of means, with bootstrap intervals for the paired differences from greedy search, and
+writes the table next to the rows. The searches share a cache for each image, so a coalition is
+evaluated only once. Results are stored in --out, so a longer run continues where a shorter run
+ended. The table covers the images that all searches have finished.
 
     python -m benchmarks.searches --shards 'data/imagenet-*.tar' --images 100 --score sides
-    python -m benchmarks.searches   # the demo's eight photographs
+    python -m benchmarks.searches   # The eight demo images.
     python -m benchmarks.searches --model vit.json --grid 7 --masking token_drop --score sides
 
-`--model`: a JSON file as `benchmarks.screened` takes it. `--grid`: patches a side, in place of
-superpixels. `--methods`: some of SEARCHES, "greedy" among them.
+--model is a JSON file as in `benchmarks.screened`. --grid selects patches instead of superpixels.
+--methods takes keys of SEARCHES in this file, and must include "greedy".
 """
 
+import argparse
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import torch
+from torch import Tensor
 
-from benchmarks.screened import asked, network
+from benchmarks.screened import Results, build_search_parser, read_model_component
 from pipeline.api.presets import build_preset
 from pipeline.data.images import decode_image
 from pipeline.data.shards import Shards
-from pipeline.engine import Engine
+from pipeline.engine import Engine, Task
 from pipeline.game import OBJECTIVES, Game, GameCoroutine
 from pipeline.game.cache import cache_coalitions
 from pipeline.game.session import EngineCoroutine, ImageSession
@@ -36,7 +38,7 @@ from pipeline.methods import Method
 from pipeline.methods.subset import Subset
 from pipeline.metrics.regions import Regions
 from pipeline.models import Model
-from pipeline.players import View
+from pipeline.players import Players, View
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.players.slico import Slico
 from pipeline.scores.submodular import Submodular
@@ -74,131 +76,193 @@ SEARCHES = {
 SCORES = {
     "moxi": Target(),
     "smdl": Submodular(),
-    "smdl_superpixels": build_preset("methods", "smdl").score,  # the weights of that preset
-    "sides": build_preset("methods", "smdl_vps").score,  # v(S) + 1 - v(N - S)
+    # This score has the term weights of the preset `smdl` instead of the class's defaults.
+    "smdl_superpixels": build_preset("methods", "smdl").score,
+    # This score is v(S) + 1 - v(N - S), so it rewards both insertion and deletion.
+    "sides": build_preset("methods", "smdl_vps").score,
 }
 COLUMNS = ("insertion", "deletion", "forwards")
 
 
-def main() -> None:
-    parser = asked(__doc__, images=50, masking="black", grid=None, methods=list(SEARCHES))
-    parser.add_argument("--skip", type=int, default=0, help="photographs of the random order")
-    parser.add_argument("--score", choices=list(SCORES), default="smdl")
-    parser.add_argument("--out", default="runs/searches")
-    parser.add_argument("--size", type=int, help="of the model's input, pixels")
-    parser.add_argument("--region", type=int, default=30, help="superpixels' side, pixels")
-    parser.add_argument("--threads", type=int, default=2)
-    parser.add_argument("--in-flight", type=int, default=2)
-    options = parser.parse_args()
-    torch.set_num_threads(options.threads)
-    out = Path(options.out)
-    out.mkdir(parents=True, exist_ok=True)
-    model = loaded(options.model, options.size)
-    cut = PatchGrid(grid=options.grid) if options.grid else Slico(region_size=options.region)
-    parts = [options.score, model.input_hw[0], options.grid or options.region]
-    title = "-".join(map(str, [*parts, *([Path(options.model).stem] if options.model else [])]))
-    kept = out / f"{title}.json"
-    rows = json.loads(kept.read_text()) if kept.exists() else {}
-    data = Shards(name="images", shards=options.shards)
-    every = list(data.index())
-    drawn = np.random.default_rng(0).permutation(len(every))[options.skip :][: options.images]
-    masking = build_preset("masking", options.masking)
-    score = SCORES[options.score]
+def load_model(path: str | None, input_side: int | None) -> Model:
+    """Load the model that the options select.
 
-    def tasks():
-        for place in drawn:
-            ref = every[place]
-            key = f"{ref.shard}/{ref.key}"
-            left = [name for name in options.methods if key not in rows.get(name, {})]
-            if left:
-                methods = {name: Subset(score=score, search=SEARCHES[name]) for name in left}
-                image_CHW = model.transform(decode_image(data.read(ref).encoded))
-                yield explained(model, image_CHW, key, cut, masking, methods)
+    Args:
+        path: The value of `--model`.
+        input_side: The height and width of the input, or None for the model's own size.
 
-    engine = Engine(model)
-    for key, found in engine.run(tasks(), in_flight=options.in_flight):
-        for name, row in found.items():
-            rows.setdefault(name, {})[key] = row
-        whole = kept.with_suffix(".part")
-        whole.write_text(json.dumps(rows))
-        whole.replace(kept)
-        print(key, *(f"{name} {row['forwards']}" for name, row in found.items()), flush=True)
-    table({name: rows[name] for name in options.methods}, out, title)
+    Returns:
+        The model on the CPU.
+    """
+    component = read_model_component(path)
+    if input_side is not None:
+        overrides = {"input_size": [3, input_side, input_side]}
+        component = replace(component, preprocessing=dict(component.preprocessing) | overrides)
+    return component.load()
 
 
-def loaded(path: str | None, size: int | None) -> Model:
-    """The network, its input of another size where one is given."""
-    node = network(path)
-    if size is not None:
-        changed = {"input_size": [3, size, size]}
-        node = replace(node, preprocessing=dict(node.preprocessing) | changed)
-    return node.load()
-
-
-def explained(
+def search_image(
     model: Model,
-    image_CHW: Any,
+    image_CHW: Tensor,
     key: str,
-    cut: Any,
+    players: Players,
     masking: Masking,
     methods: Mapping[str, Method],
 ) -> EngineCoroutine[tuple[str, dict[str, Any]]]:
-    """An image's place, and the numbers of COLUMNS of each method."""
+    """Run several methods on one image, with one cache of coalitions for all of them.
+
+    Args:
+        model: The model, whose prediction is explained.
+        image_CHW: The normalised image.
+        key: The identifier of the image.
+        players: The way to divide the image.
+        masking: The masking of the hidden players.
+        methods: The methods, by name.
+
+    Yields:
+        Engine requests.
+
+    Returns:
+        The key, and for each method a dictionary with the values of `COLUMNS`.
+    """
     view = View(image_CHW, model.preprocessing)
-    session = ImageSession(model, view, cut(view), key)
+    session = ImageSession(model, view, players(view), key)
     yield from session.evaluate_full_image(masking, None)
     game = yield from session.open_game(masking)
-    asking = cache_coalitions(rows_of(methods, game), game.n_players, game.ends)
-    found, _ = yield from session.play(asking, masking)
-    return key, found
+    coroutine = cache_coalitions(_run_and_score_methods(methods, game), game.n_players, game.ends)
+    rows, _ = yield from session.play(coroutine, masking)
+    return key, rows
 
 
-def rows_of(methods: Mapping[str, Method], game: Game) -> GameCoroutine:
-    """Coroutine: a row a method, judged on both sides even where its score sees one."""
+def format_table(results: Results, title: str) -> str:
+    """Format the mean AUCs and forward passes of each search.
+
+    Args:
+        results: The stored rows of the searches to show, including `greedy`.
+        title: The name of the run.
+
+    Returns:
+        A text table over the images that all these searches have finished.
+    """
+    keys = sorted(set.intersection(*(set(rows) for rows in results.values())))
+    values = {
+        name: {column: np.array([rows[key][column] for key in keys]) for column in COLUMNS}
+        for name, rows in results.items()
+    }
+    lines = [
+        f"{title}, {len(keys)} images. Differences from greedy search have 95% intervals.",
+        f"{'search':24}{'insertion':>10}{'':24}{'deletion':>10}{'':24}{'forwards':>9}",
+    ]
+    for name, columns in values.items():
+        line = f"{name:24}"
+        for objective in OBJECTIVES:
+            difference_n = columns[objective] - values["greedy"][objective]
+            difference_text = "" if name == "greedy" else _format_mean_with_interval(difference_n)
+            line += f"{columns[objective].mean():>10.4f} {difference_text:23}"
+        marker = " *" if _is_pareto_optimal(name, values) else ""
+        lines.append(f"{line}{columns['forwards'].mean():>9,.0f}{marker}")
+    lines.append("* No other search reaches this insertion AUC with as few forward passes.")
+    return "\n".join(lines)
+
+
+def _run_and_score_methods(methods: Mapping[str, Method], game: Game) -> GameCoroutine:
+    """Return a row for each method with both AUCs, even if the method optimises only one."""
     rows = {}
     for name, method in methods.items():
-        found = yield from method.explain(game)
-        first = next(iter(found.values()))
-        row = {"forwards": first.evaluations, "players": game.n_players}
+        explanation = yield from method.explain(game)
+        first = next(iter(explanation.values()))
+        row: dict[str, float] = {"forwards": first.evaluations, "players": game.n_players}
         for objective in OBJECTIVES:
-            along = found.get(objective) or replace(first, path=None)
-            judged = yield from Regions().judge(along, objective, game)
-            row[objective] = judged["auc_probability"]
+            # The outputs along a search belong to its own objective, so the other cannot use them.
+            attribution = explanation.get(objective) or replace(first, path=None)
+            columns = yield from Regions().judge(attribution, objective, game)
+            row[objective] = columns["auc_probability"]
         rows[name] = row
     return rows
 
 
-def table(rows: dict, out: Path, title: str) -> None:
-    keys = sorted(set.intersection(*(set(found) for found in rows.values())))
-    values = {
-        name: np.array([[found[key][c] for c in COLUMNS] for key in keys])
-        for name, found in rows.items()
-    }
-    lines = [
-        f"{title}, {len(keys)} images; differences from greedy search with 95 % intervals",
-        f"{'search':24}{'insertion':>10}{'':24}{'deletion':>10}{'':24}{'forwards':>9}",
-    ]
-    for name, found_nC in values.items():
-        mean_C = found_nC.mean(0)
-        line = f"{name:24}"
-        for column in (0, 1):
-            difference_n1 = found_nC[:, column : column + 1] - values["greedy"][:, column, None]
-            (low,), (high,) = compute_bootstrap_intervals(
-                difference_n1, resamples=2000, seed=0, confidence=0.95
-            )
-            said = f"{difference_n1.mean():+.4f} [{low:+.4f}, {high:+.4f}]"
-            line += f"{mean_C[column]:>10.4f} {said if name != 'greedy' else '':23}"
-        lines.append(f"{line}{mean_C[2]:>9,.0f}{_front(name, values)}")
-    text = "\n".join(lines) + "\n* nothing is better for less (insertion)"
-    print(text)
-    (out / f"{title}.txt").write_text(text + "\n")
+def _format_mean_with_interval(difference_n: np.ndarray) -> str:
+    """Format the mean of paired differences with its 95% bootstrap interval."""
+    (low,), (high,) = compute_bootstrap_intervals(
+        difference_n[:, None], resamples=2000, seed=0, confidence=0.95
+    )
+    return f"{difference_n.mean():+.4f} [{low:+.4f}, {high:+.4f}]"
 
 
-def _front(name: str, values: dict) -> str:
-    """A star where no other search is at least as good for less."""
-    area, price = values[name].mean(0)[[0, 2]]
-    others = [found.mean(0)[[0, 2]] for other, found in values.items() if other != name]
-    return "" if any(a >= area and p <= price for a, p in others) else " *"
+def _is_pareto_optimal(name: str, values: Mapping[str, Mapping[str, np.ndarray]]) -> bool:
+    """Return whether no other search is at least as good at insertion and at least as cheap."""
+    auc = values[name]["insertion"].mean()
+    forwards = values[name]["forwards"].mean()
+    return not any(
+        columns["insertion"].mean() >= auc and columns["forwards"].mean() <= forwards
+        for other_name, columns in values.items()
+        if other_name != name
+    )
+
+
+def _create_missing_tasks(
+    model: Model, results: Results, options: argparse.Namespace
+) -> Iterator[Task]:
+    """Yield a task for each selected image that lacks the result of a selected search."""
+    players = PatchGrid(grid=options.grid) if options.grid else Slico(region_size=options.region)
+    masking = build_preset("masking", options.masking)
+    score = SCORES[options.score]
+    data = Shards(name="images", shards=options.shards)
+    refs = list(data.index())
+    random_order = np.random.default_rng(0).permutation(len(refs))
+    for index in random_order[options.skip :][: options.images]:
+        ref = refs[index]
+        key = f"{ref.shard}/{ref.key}"
+        missing = [name for name in options.methods if key not in results.get(name, {})]
+        if missing:
+            methods = {name: Subset(score=score, search=SEARCHES[name]) for name in missing}
+            image_CHW = model.transform(decode_image(data.read(ref).encoded))
+            yield search_image(model, image_CHW, key, players, masking, methods)
+
+
+def _parse_options() -> argparse.Namespace:
+    """Parse the command line."""
+    parser = build_search_parser(
+        __doc__, images=50, masking="black", grid=None, methods=list(SEARCHES)
+    )
+    parser.add_argument("--skip", type=int, default=0, help="Skip the first images of the draw.")
+    parser.add_argument(
+        "--score", choices=list(SCORES), default="smdl", help="The score to maximise."
+    )
+    parser.add_argument("--out", default="runs/searches", help="The directory for the results.")
+    parser.add_argument("--size", type=int, help="The height and width of the input in pixels.")
+    parser.add_argument(
+        "--region", type=int, default=30, help="The side of a superpixel in pixels."
+    )
+    parser.add_argument("--threads", type=int, default=2, help="The threads for PyTorch.")
+    parser.add_argument("--in-flight", type=int, default=2, help="The images searched at once.")
+    return parser.parse_args()
+
+
+def main() -> None:
+    """Run the missing searches, and print and save the table."""
+    options = _parse_options()
+    torch.set_num_threads(options.threads)
+    out = Path(options.out)
+    out.mkdir(parents=True, exist_ok=True)
+    model = load_model(options.model, options.size)
+    title = f"{options.score}-{model.input_hw[0]}-{options.grid or options.region}"
+    if options.model:
+        title += f"-{Path(options.model).stem}"
+    path = out / f"{title}.json"
+    results: Results = json.loads(path.read_text()) if path.exists() else {}
+    tasks = _create_missing_tasks(model, results, options)
+    for key, rows in Engine(model).run(tasks, in_flight=options.in_flight):
+        for name, row in rows.items():
+            results.setdefault(name, {})[key] = row
+        # The file is replaced atomically, so that an interruption cannot destroy earlier results.
+        temporary_path = path.with_suffix(".part")
+        temporary_path.write_text(json.dumps(results))
+        temporary_path.replace(path)
+        print(key, *(f"{name} {row['forwards']}" for name, row in rows.items()), flush=True)
+    table = format_table({name: results[name] for name in options.methods}, title)
+    print(table)
+    (out / f"{title}.txt").write_text(table + "\n")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,9 @@
-"""Schedules in short turns: what a busy machine cannot make look better or worse than it is.
+"""Timing helpers that compare implementations fairly on a busy machine.
 
-Everything compared does the same small piece of work in turns, every second time in reverse order
-(A B B A), so that whatever else runs meets all of them alike. Ratios are of sums over pieces; their
-intervals come from drawing the rounds of each piece again, what was measured together together.
+The implementations take turns on the same small pieces of work, and every second turn runs in
+reverse order (A B B A). Any background load therefore affects all of them equally. A ratio compares
+sums over the pieces. Its interval comes from resampling the rounds of each piece, and measurements
+from the same round stay together.
 """
 
 import os
@@ -10,6 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,8 +22,14 @@ from pipeline.models import PRECISION_DTYPES
 from pipeline.run.settings import WORKER_ENVIRONMENT
 
 
-class Spent(NamedTuple):
-    """Seconds by the clock and of all threads of this process; what came of it."""
+class Timing(NamedTuple):
+    """The duration and the result of one call.
+
+    Attributes:
+        wall: The elapsed seconds.
+        cpu: The CPU seconds of all threads of this process.
+        result: The return value of the call.
+    """
 
     wall: float
     cpu: float
@@ -29,7 +37,13 @@ class Spent(NamedTuple):
 
 
 class Ratio(NamedTuple):
-    """With a 95 % interval."""
+    """A ratio with its 95% bootstrap interval.
+
+    Attributes:
+        value: The measured ratio.
+        low: The lower bound of the interval.
+        high: The upper bound of the interval.
+    """
 
     value: float
     low: float
@@ -39,90 +53,166 @@ class Ratio(NamedTuple):
         return f"{self.value:.2f} [{self.low:.2f}, {self.high:.2f}]"
 
 
-def as_workers() -> None:
-    """Start this program again in the environment that workers run in, where it lacks any of it:
-    how OpenMP's threads wait is read once, when a process starts. What is set already stays."""
+class MatmulCeiling:
+    """A large square matrix product, whose speed is the upper limit for a model on the device.
+
+    Args:
+        device: The device to measure.
+        precision: `fp32`, `tf32` or `bf16`.
+        size: The side of the matrix. None chooses a size that suits the device.
+
+    Attributes:
+        flops: The floating-point operations of one call.
+    """
+
+    def __init__(self, device: torch.device, precision: str, size: int | None = None):
+        size = size or (2048 if device.type == "cpu" else 8192)
+        self.flops = 2 * size**3
+        self._precision = precision
+        self._matrix = torch.randn(size, size, device=device, dtype=PRECISION_DTYPES[precision])
+        self._product = torch.empty_like(self._matrix)
+        self()  # The first call is slower than all later calls.
+
+    def __call__(self, piece: Any = None) -> None:
+        """Multiply the matrix by itself. The piece of work from `run_in_turns` is ignored."""
+        configure_tf32(self._precision)
+        torch.mm(self._matrix, self._matrix, out=self._product)
+
+
+def restart_in_worker_environment() -> None:
+    """Restart this program with the environment variables of a worker, if any of them is missing.
+
+    A restart is needed because OpenMP reads its waiting policy only when a process starts.
+    Variables that are already set keep their values.
+    """
     if WORKER_ENVIRONMENT.keys() - os.environ.keys():
         command = [sys.executable, *sys.orig_argv[1:]]
         os.execve(sys.executable, command, WORKER_ENVIRONMENT | os.environ)
 
 
-def timed(run: Callable[[], Any], device: torch.device) -> Spent:
-    """One turn; a GPU has finished before and after."""
-    sync(device)
-    wall, cpu = time.perf_counter(), time.process_time()
-    result = run()
-    sync(device)
-    return Spent(time.perf_counter() - wall, time.process_time() - cpu, result)
+def time_call(function: Callable[[], Any], device: torch.device) -> Timing:
+    """Time one call, including all the work that it queues on a GPU.
+
+    Args:
+        function: The function to call without arguments.
+        device: The device on which the function computes.
+
+    Returns:
+        The duration and the return value.
+    """
+    _synchronise(device)
+    wall_start = time.perf_counter()
+    cpu_start = time.process_time()
+    result = function()
+    _synchronise(device)
+    return Timing(time.perf_counter() - wall_start, time.process_time() - cpu_start, result)
 
 
-def in_turns(
-    schedules: Mapping[str, Callable[[Any], Any]],
+def run_in_turns(
+    implementations: Mapping[str, Callable[[Any], Any]],
     pieces: Sequence[Any],
     rounds: int,
     device: torch.device,
-) -> dict[str, list[list[Spent]]]:
-    """Turns of each schedule, a list of rounds for each piece."""
-    spent: dict[str, list[list[Spent]]] = {name: [[] for _ in pieces] for name in schedules}
-    for number in range(rounds):
-        for place, piece in enumerate(pieces):
-            names = list(schedules)
-            for name in names[:: -1 if (number + place) % 2 else 1]:
-                run = schedules[name]
-                spent[name][place].append(timed(lambda r=run, p=piece: r(p), device))
-    return spent
+) -> dict[str, list[list[Timing]]]:
+    """Time every implementation on every piece of work, in alternating order.
+
+    Args:
+        implementations: The functions to compare, by name. Each is called with one piece.
+        pieces: The pieces of work.
+        rounds: How often each implementation runs on each piece.
+        device: The device on which the implementations compute.
+
+    Returns:
+        For each name, the timings indexed by piece and then by round.
+    """
+    names = list(implementations)
+    timings: dict[str, list[list[Timing]]] = {name: [[] for _ in pieces] for name in names}
+    for round_index in range(rounds):
+        for piece_index, piece in enumerate(pieces):
+            is_reversed = (round_index + piece_index) % 2
+            for name in reversed(names) if is_reversed else names:
+                timing = time_call(partial(implementations[name], piece), device)
+                timings[name][piece_index].append(timing)
+    return timings
 
 
-def seconds(turns: list[list[Spent]], clock: str = "wall") -> np.ndarray:
-    """Of each piece and round (P, R)."""
-    return np.array([[getattr(turn, clock) for turn in piece] for piece in turns])
+def collect_seconds(timings: list[list[Timing]], clock: str = "wall") -> np.ndarray:
+    """Convert the timings of one implementation into an array.
+
+    Args:
+        timings: One value of the result of `run_in_turns`.
+        clock: `wall` or `cpu`.
+
+    Returns:
+        The seconds, with the shape (pieces, rounds).
+    """
+    return np.array([[getattr(timing, clock) for timing in rounds] for rounds in timings])
 
 
-def ratio(a_PR: np.ndarray, b_PR: np.ndarray, draws: int = 2000) -> Ratio:
-    """Sum of a over sum of b, which took turns. One round has no interval."""
-    (P, R), rng = a_PR.shape, np.random.default_rng(0)
-    rows_P1, drawn_DPR = np.arange(P)[:, None], rng.integers(0, R, (draws, P, R))
-    sums = [(a_PR[rows_P1, d].sum(), b_PR[rows_P1, d].sum()) for d in drawn_DPR]
-    low, high = np.quantile([a / b for a, b in sums], [0.025, 0.975])
-    return Ratio(float(a_PR.sum() / b_PR.sum()), float(low), float(high))
+def estimate_ratio(
+    numerator_PR: np.ndarray, denominator_PR: np.ndarray, draws: int = 2000
+) -> Ratio:
+    """Estimate the ratio of two sums of measurements that were taken in turns.
+
+    Args:
+        numerator_PR: One measurement for each of P pieces and R rounds.
+        denominator_PR: The matching measurements of the other implementation.
+        draws: The number of bootstrap resamples.
+
+    Returns:
+        The ratio of the sums. With a single round, its interval has zero width.
+    """
+    n_pieces, n_rounds = numerator_PR.shape
+    pieces_P1 = np.arange(n_pieces)[:, None]
+    resamples = np.random.default_rng(0).integers(0, n_rounds, (draws, n_pieces, n_rounds))
+    ratios = [
+        numerator_PR[pieces_P1, rounds_PR].sum() / denominator_PR[pieces_P1, rounds_PR].sum()
+        for rounds_PR in resamples
+    ]
+    low, high = np.quantile(ratios, [0.025, 0.975])
+    return Ratio(float(numerator_PR.sum() / denominator_PR.sum()), float(low), float(high))
 
 
-class Ceiling:
-    """A large square matrix product as a schedule; `flops` of a turn."""
+def configure_tf32(precision: str) -> None:
+    """Turn TF32 on or off for the whole process.
 
-    def __init__(self, device: torch.device, precision: str, size: int | None = None):
-        self.size = size or (2048 if device.type == "cpu" else 8192)
-        self.flops = 2 * self.size**3
-        self._precision = precision
-        self._a = torch.randn(
-            self.size, self.size, device=device, dtype=PRECISION_DTYPES[precision]
-        )
-        self._b = torch.empty_like(self._a)
-        self()
-
-    def __call__(self, piece: Any = None) -> None:
-        switch(self._precision)
-        torch.mm(self._a, self._a, out=self._b)
-
-
-def switch(precision: str) -> None:
-    """TF32 is a switch of the whole process."""
+    Args:
+        precision: `tf32` turns it on, and any other value turns it off.
+    """
     torch.backends.cuda.matmul.allow_tf32 = precision == "tf32"
     torch.backends.cudnn.allow_tf32 = precision == "tf32"
 
 
-def sync(device: torch.device) -> None:
+def describe_machine(device: torch.device) -> str:
+    """Describe the hardware on which a benchmark runs.
+
+    Args:
+        device: The device that is measured.
+
+    Returns:
+        One line with the processor, the threads, the current load, the PyTorch version and, if the
+        device is a GPU, its name.
+    """
+    description = (
+        f"{_read_processor_name()} ({torch.backends.cpu.get_cpu_capability()}), "
+        f"{torch.get_num_threads()} threads on {os.cpu_count()} processors, "
+        f"load {os.getloadavg()[0]:.1f}, torch {torch.__version__}"
+    )
+    if device.type == "cuda":
+        return f"{torch.cuda.get_device_name()}; {description}"
+    return description
+
+
+def _read_processor_name() -> str:
+    """Return the CPU model that Linux reports, or a placeholder on other systems."""
+    with suppress(OSError):
+        for line in Path("/proc/cpuinfo").read_text(encoding="utf-8").splitlines():
+            if line.startswith("model name"):
+                return line.split(": ")[1]
+    return "unknown processor"
+
+
+def _synchronise(device: torch.device) -> None:
+    """Wait until a GPU has finished all queued work."""
     if device.type == "cuda":
         torch.cuda.synchronize()
-
-
-def machine(device: torch.device) -> str:
-    """Processor, threads, what else it is busy with, and the GPU where that is what computes."""
-    name = "unknown processor"
-    with suppress(OSError):
-        lines = Path("/proc/cpuinfo").read_text(encoding="utf-8").splitlines()
-        name = next((s.split(": ")[1] for s in lines if s.startswith("model name")), name)
-    level = torch.backends.cpu.get_cpu_capability()
-    told = f"{name} ({level}), {torch.get_num_threads()} threads of {os.cpu_count()} processors"
-    told += f", load {os.getloadavg()[0]:.1f}, torch {torch.__version__}"
-    return f"{torch.cuda.get_device_name()}; {told}" if device.type == "cuda" else told

@@ -1,19 +1,23 @@
-"""For how many images is M = 1, blur nothing, already a local minimum of base, F-TC, F-NTC?
+"""Count the images for which blurring nothing is a local minimum of the base, F-TC or F-NTC loss.
 
     python -m benchmarks.undesirable_minimum
     python -m benchmarks.undesirable_minimum --shards '/data/val-{000000..000049}.tar'
 
-Near M = 1 the loss grows along U = 1 - M >= 0, to first order, by the convex function
+The mask M = 1 blurs nothing. Near this mask, and to first order in U = 1 - M >= 0, the loss changes
+by the convex function
 
     -<df, U> + gamma |<da, U>| + l1_weight mean(U) + tv_weight mean |grad U|
 
-with df and da the derivatives by U of the target's probability and of what is held. It is nowhere
-negative if numbers l in [-gamma, gamma] and vectors q, at most tv_weight / cells long, exist with
+Here df is the derivative of the target's probability with respect to U, and da is the derivative of
+the anchor, which is the output that the method tries to keep constant. The function is never
+negative if there are a number l in [-gamma, gamma] and vectors q, no longer than tv_weight / cells,
+such that
 
-    -df + l da + l1_weight / cells + div* q >= 0   in every cell,
+    -df + l da + l1_weight / cells + div* q >= 0   in every cell.
 
-so such l and q, found by accelerated projected gradients, prove that no small step can pay. Images
-for which none are found are undecided, and a far mask may yet be better.
+The benchmark searches for l and q by accelerated projected gradient descent. If it finds them, they
+prove that no small change of the mask lowers the loss. Otherwise the image is undecided. In both
+cases, a very different mask may still have a lower loss.
 """
 
 import argparse
@@ -33,89 +37,125 @@ VARIANTS = {
     "F-TC": Undesirable(anchor="others"),
     "F-NTC": Undesirable(anchor="target"),
 }
-MARGIN = 0.01
-"""Every cell is aimed so far above 0, in units of 1 / cells."""
+TARGET_SLACK = 0.01
+"""The search aims for this value of the inequality's left side, in units of 1 / cells."""
 
 
-def slopes(
-    model: Model, images: list[Tensor], how: Undesirable
+def compute_derivatives(
+    model: Model, images: list[Tensor], method: Undesirable
 ) -> tuple[Tensor, dict[Anchor, Tensor]]:
-    """What blurring does near M = 1: probabilities of the predictions, (B,), and the derivatives of
-    these (`none`) and of what anchors hold, (B, cells, cells), times the number of cells."""
-    chances: list[float] = []
-    changes: dict[Anchor, list[Tensor]] = {"none": [], "others": [], "target": []}
+    """Compute how the model's outputs change when each cell starts to be blurred.
+
+    Args:
+        model: The model, whose prediction is the target.
+        images: The normalised images.
+        method: The method that defines the blur and the number of cells.
+
+    Returns:
+        The probability of each prediction (B,), and derivatives of shape (B, cells, cells) that are
+        multiplied by the number of cells. The key `none` holds df, and the other keys hold da for
+        that anchor.
+    """
+    probabilities: list[float] = []
+    derivatives: dict[Anchor, list[Tensor]] = {"none": [], "others": [], "target": []}
     for image_CHW in images:
         image_1CHW = image_CHW[None]
-        ones_1cc = torch.ones(1, how.cells, how.cells, requires_grad=True)
-        logits_K = model.module(how.perturb(image_1CHW, how.blur(image_1CHW), ones_1cc))[0]
-        own, target = logits_K.max(0)
-        values: dict[Anchor, Tensor] = {
+        mask_1cc = torch.ones(1, method.cells, method.cells, requires_grad=True)
+        logits_K = model.module(method.perturb(image_1CHW, method.blur(image_1CHW), mask_1cc))[0]
+        target_logit, target = logits_K.max(0)
+        outputs: dict[Anchor, Tensor] = {
             "none": logits_K.softmax(0)[target],
-            "others": (logits_K.sum() - own) / (len(logits_K) - 1),
-            "target": own,
+            "others": (logits_K.sum() - target_logit) / (len(logits_K) - 1),
+            "target": target_logit,
         }
-        chances.append(values["none"].item())
-        for name, value in values.items():
-            (slope_1cc,) = torch.autograd.grad(value, ones_1cc, retain_graph=True)
-            changes[name].append(-slope_1cc[0] * how.cells**2)
-    return torch.tensor(chances), {name: torch.stack(rows) for name, rows in changes.items()}
+        probabilities.append(outputs["none"].item())
+        for anchor, output in outputs.items():
+            (gradient_1cc,) = torch.autograd.grad(output, mask_1cc, retain_graph=True)
+            derivatives[anchor].append(-gradient_1cc[0] * method.cells**2)
+    stacked: dict[Anchor, Tensor] = {key: torch.stack(rows) for key, rows in derivatives.items()}
+    return torch.tensor(probabilities), stacked
 
 
-def proven(df_Bcc: Tensor, da_Bcc: Tensor, how: Undesirable, steps: int) -> Tensor:
-    """For which images l and q were found, (B,)."""
+def prove_local_minima(df_Bcc: Tensor, da_Bcc: Tensor, method: Undesirable, steps: int) -> Tensor:
+    """Search with FISTA for the l and q that satisfy the inequality in the module's docstring.
 
-    def room(l_B: Tensor, q_2Bcc: Tensor) -> Tensor:
+    Both variables are scaled so that their length is at most 1.
+
+    Args:
+        df_Bcc: The derivative of the target's probability, for each image.
+        da_Bcc: The derivative of the anchor, or zeros if the method has no anchor.
+        method: The method that defines the weights of the loss.
+        steps: The number of gradient steps.
+
+    Returns:
+        For each image, whether l and q were found.
+    """
+
+    def compute_slack(l_B: Tensor, q_2Bcc: Tensor) -> Tensor:
+        """Return the left side of the inequality in each cell."""
         qx_Bcc = pad(q_2Bcc[0, :, :, :-1], (1, 1))
         qy_Bcc = pad(q_2Bcc[1, :, :-1], (0, 0, 1, 1))
-        outflow_Bcc = -qx_Bcc.diff(dim=2) - qy_Bcc.diff(dim=1)
-        held_Bcc = how.gamma * l_B[:, None, None] * da_Bcc
-        return held_Bcc - df_Bcc + how.l1_weight + how.tv_weight * outflow_Bcc
+        divergence_Bcc = -qx_Bcc.diff(dim=2) - qy_Bcc.diff(dim=1)
+        anchor_term_Bcc = method.gamma * l_B[:, None, None] * da_Bcc
+        return anchor_term_Bcc - df_Bcc + method.l1_weight + method.tv_weight * divergence_Bcc
 
-    rows = len(df_Bcc)
-    at = torch.zeros(rows), torch.zeros(2, rows, how.cells, how.cells)
-    # one over a bound on the squared norm of the linear map above
-    rate_B = 1 / (8 * how.tv_weight**2 + how.gamma**2 * (da_Bcc**2).sum((1, 2)))
-    found_B, ahead, pace = torch.zeros(rows, dtype=torch.bool), at, 1.0
+    n_images = len(df_Bcc)
+    # The step size is 1 over a bound on the squared norm of the linear map in `compute_slack`.
+    step_size_B = 1 / (8 * method.tv_weight**2 + method.gamma**2 * (da_Bcc**2).sum((1, 2)))
+    l_B = lookahead_l_B = torch.zeros(n_images)
+    q_2Bcc = lookahead_q_2Bcc = torch.zeros(2, n_images, method.cells, method.cells)
+    fista_t = 1.0
+    is_proven_B = torch.zeros(n_images, dtype=torch.bool)
     for _ in range(steps):
-        l_B, q_2Bcc = (part.clone().requires_grad_(True) for part in ahead)
-        short_Bcc = torch.relu(MARGIN - room(l_B, q_2Bcc))
-        up_B, up_2Bcc = torch.autograd.grad((short_Bcc**2).sum() / 2, (l_B, q_2Bcc))
-        with torch.no_grad():
-            next_B = (l_B - rate_B * up_B).clamp(-1, 1)
-            next_2Bcc = q_2Bcc - rate_B[:, None, None] * up_2Bcc
-            next_2Bcc = next_2Bcc / next_2Bcc.norm(dim=0).clamp(min=1)
-            found_B |= room(next_B, next_2Bcc).amin((1, 2)) > MARGIN / 10
-            faster = (1 + (1 + 4 * pace**2) ** 0.5) / 2
-            push, pace = (pace - 1) / faster, faster
-            ahead = next_B + push * (next_B - at[0]), next_2Bcc + push * (next_2Bcc - at[1])
-            at = next_B, next_2Bcc
-    return found_B
+        variables = [
+            value.clone().requires_grad_(True) for value in (lookahead_l_B, lookahead_q_2Bcc)
+        ]
+        violation_Bcc = torch.relu(TARGET_SLACK - compute_slack(*variables))
+        gradient_B, gradient_2Bcc = torch.autograd.grad((violation_Bcc**2).sum() / 2, variables)
+
+        next_l_B = (lookahead_l_B - step_size_B * gradient_B).clamp(-1, 1)
+        next_q_2Bcc = lookahead_q_2Bcc - step_size_B[:, None, None] * gradient_2Bcc
+        next_q_2Bcc = next_q_2Bcc / next_q_2Bcc.norm(dim=0).clamp(min=1)
+        is_proven_B |= compute_slack(next_l_B, next_q_2Bcc).amin((1, 2)) > TARGET_SLACK / 10
+
+        next_t = (1 + (1 + 4 * fista_t**2) ** 0.5) / 2
+        momentum = (fista_t - 1) / next_t
+        lookahead_l_B = next_l_B + momentum * (next_l_B - l_B)
+        lookahead_q_2Bcc = next_q_2Bcc + momentum * (next_q_2Bcc - q_2Bcc)
+        l_B = next_l_B
+        q_2Bcc = next_q_2Bcc
+        fista_t = next_t
+    return is_proven_B
 
 
 def main() -> None:
+    """Print, for each variant, the number of proven images and their predicted probabilities."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--shards", nargs="+", default=["data/demo/demo-*.tar"])
-    parser.add_argument("--keys", help="a list of '<shard> <key>' lines: only these images")
-    parser.add_argument("--model", default="resnet18", help="a timm name")
-    parser.add_argument("--weights", default="hub")
-    parser.add_argument("--match", default="name")
-    parser.add_argument("--steps", type=int, default=5000)
-    given = parser.parse_args()
-    model = TimmModel(name=given.model, weights=given.weights, match=given.match).load()
-    dataset = Shards(name="images", shards=given.shards, keys=given.keys)
+    parser.add_argument(
+        "--shards", nargs="+", default=["data/demo/demo-*.tar"], help="The WebDataset shards."
+    )
+    parser.add_argument("--keys", help="A file of '<shard> <key>' lines that selects the images.")
+    parser.add_argument("--model", default="resnet18", help="The model's name in timm.")
+    parser.add_argument("--weights", default="hub", help="The setting model.weights.")
+    parser.add_argument("--match", default="name", help="The setting model.match.")
+    parser.add_argument("--steps", type=int, default=5000, help="The steps of the search.")
+    options = parser.parse_args()
+    model = TimmModel(name=options.model, weights=options.weights, match=options.match).load()
+    data = Shards(name="images", shards=options.shards, keys=options.keys)
     images = [
-        model.transform(decode_image(dataset.read(ref).encoded, exif=False))
-        for ref in dataset.index()
+        model.transform(decode_image(data.read(ref).encoded, exif=False)) for ref in data.index()
     ]
-    probability_B, changes = slopes(model, images, VARIANTS["base"])
-    for name, how in VARIANTS.items():
-        held_Bcc = changes[how.anchor] * (how.anchor != "none")
-        proven_B = proven(changes["none"], held_Bcc, how, given.steps)
-        chosen = sorted(f"{p:.3f}" for p in probability_B[proven_B].tolist())
+    probability_B, derivatives = compute_derivatives(model, images, VARIANTS["base"])
+    df_Bcc = derivatives["none"]
+    for name, method in VARIANTS.items():
+        da_Bcc = torch.zeros_like(df_Bcc) if method.anchor == "none" else derivatives[method.anchor]
+        is_proven_B = prove_local_minima(df_Bcc, da_Bcc, method, options.steps)
+        probabilities = sorted(f"{value:.3f}" for value in probability_B[is_proven_B].tolist())
         print(
-            f"{name:6} {int(proven_B.sum()):4} of {len(images)}: probabilities {', '.join(chosen)}"
+            f"{name:6} {len(probabilities):4} of {len(images)}: "
+            f"probabilities {', '.join(probabilities)}"
         )
 
 

@@ -1,71 +1,106 @@
-"""Verified precision beside fp32: whether whole orders are equal, and what is computed again.
+"""Check that verified precision finds the same orders as fp32, and how much it recomputes in fp32.
 
-    python -m benchmarks.verified --shards 'data/imagenet-*.tar' --images 8 --model model.json \
+    python -m benchmarks.verified --shards 'data/imagenet-*.tar' --images 8 --model model.json \\
         --grid 7 --masking zero
 
-Images and `--model` as in `benchmarks.screened`; on a CPU reduced precision is simulated (weights
-and layers' outputs rounded to bf16), so forwards tell what it would take, and seconds nothing.
+The images and --model are chosen as in `benchmarks.screened`. On a CPU, reduced precision is only
+simulated, by rounding the weights and the layers' outputs to bf16. The numbers of forward passes
+are then meaningful, but the running time is not.
 """
 
 import numpy as np
 import torch
-from torch import Tensor
 
-from benchmarks.screened import asked, labelled, named, network
+from benchmarks.screened import (
+    TargetImage,
+    build_search_parser,
+    draw_correct_images,
+    parse_method,
+    read_model_component,
+)
 from pipeline.api.presets import build_preset
 from pipeline.engine import Engine
-from pipeline.game.session import ImageSession
+from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
-from pipeline.methods import Attribution
+from pipeline.methods import Attribution, Method
 from pipeline.models import Model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 
 
-def main() -> None:
-    methods = ["moxi_insertion", "moxi_deletion"]
-    parser = asked(__doc__, images=4, masking="zero", methods=methods)
-    parser.add_argument("--device", default="cuda" if torch.cuda.is_available() else "cpu")
-    options = parser.parse_args()
-    made = network(options.model)
-    models = [made.load(options.device, precision) for precision in ("fp32", "verified")]
-    masking, equal, again, values = build_preset("masking", options.masking), [], [], []
-    for key, image_CHW, target in labelled(models[0], options.shards, options.images):
-        for name in options.methods:
-            exact, found = (
-                searched(model, image_CHW, target, name, masking, options.grid) for model in models
-            )
-            if found.details is None or "recomputed" not in found.details:
-                raise SystemExit(f"--methods {name}: verified precision serves greedy search alone")
-            assert exact.path is not None and found.path is not None
-            off = (exact.path.value_C - found.path.value_C).abs().max()
-            equal.append(exact.order == found.order)
-            again.append(found.details["recomputed"])
-            values.append(float(off))
-            same = "equal" if equal[-1] else "DIFFERS"
-            price = f"{found.evaluations:,} forwards for {exact.evaluations:,}"
-            print(f"{key} {name}: {same}, {found.details}, {price}", flush=True)
-    low, middle, high = np.quantile(again, [0, 0.5, 1])
-    worst = max((off for off, same in zip(values, equal, strict=True) if same), default=np.nan)
-    print(f"{sum(equal)} of {len(equal)} orders equal, values along them within {worst:.1g}")
-    print(f"share computed again: {middle:.2f} ({low:.2f} to {high:.2f})")
-
-
-def searched(
-    model: Model, image_CHW: Tensor, target: int, name: str, masking: Masking, grid: int
+def search_image(
+    model: Model, image: TargetImage, method: Method, masking: Masking, grid: int
 ) -> Attribution:
-    """A method's search of one image."""
+    """Run a search on one image.
 
-    def task():
+    Args:
+        model: The model, in the precision to test.
+        image: The image and its target class.
+        method: A method with a single objective.
+        masking: The masking of the hidden players.
+        grid: The number of patches along each side.
+
+    Returns:
+        The result of the search.
+    """
+
+    def run_method() -> EngineCoroutine[Attribution]:
+        """Open the image's game, and return the method's only attribution."""
         regions_HW = PatchGrid(grid=grid).cut(*model.input_hw)
-        session = ImageSession(model, View(image_CHW, model.preprocessing), regions_HW, "")
-        yield from session.evaluate_full_image(masking, target)
+        session = ImageSession(model, View(image.image_CHW, model.preprocessing), regions_HW, "")
+        yield from session.evaluate_full_image(masking, image.target)
         game = yield from session.open_game(masking)
-        return (yield from session.play(named(name).explain(game), masking))[0]
+        explanation, _ = yield from session.play(method.explain(game), masking)
+        (attribution,) = explanation.values()
+        return attribution
 
-    (found,) = Engine(model).run([task()], in_flight=1)
-    (one,) = found.values()
-    return one
+    (result,) = Engine(model).run([run_method()], in_flight=1)
+    return result
+
+
+def main() -> None:
+    """Search each image in both precisions, and print a line for each search and a summary.
+
+    Raises:
+        SystemExit: If a method does not support verified precision.
+    """
+    default_methods = ["moxi_insertion", "moxi_deletion"]
+    parser = build_search_parser(__doc__, images=4, masking="zero", methods=default_methods)
+    default_device = "cuda" if torch.cuda.is_available() else "cpu"
+    parser.add_argument("--device", default=default_device, help="The device of the model.")
+    options = parser.parse_args()
+    component = read_model_component(options.model)
+    exact_model = component.load(options.device, "fp32")
+    verified_model = component.load(options.device, "verified")
+    masking = build_preset("masking", options.masking)
+    recomputed_fractions = []
+    value_errors = []  # The largest difference of the values along each order that is equal.
+    for image in draw_correct_images(exact_model, options.shards, options.images):
+        for name in options.methods:
+            method = parse_method(name)
+            exact = search_image(exact_model, image, method, masking, options.grid)
+            verified = search_image(verified_model, image, method, masking, options.grid)
+            if verified.details is None or "recomputed" not in verified.details:
+                raise SystemExit(
+                    f"--methods {name}: Verified precision works only with greedy search. Use a "
+                    "method such as moxi_insertion."
+                )
+            assert exact.path is not None and verified.path is not None
+            recomputed_fractions.append(verified.details["recomputed"])
+            is_equal = exact.order == verified.order
+            if is_equal:
+                value_errors.append(float((exact.path.value_C - verified.path.value_C).abs().max()))
+            print(
+                f"{image.key} {name}: {'equal' if is_equal else 'DIFFERS'}, {verified.details}, "
+                f"{verified.evaluations:,} forward passes instead of {exact.evaluations:,}",
+                flush=True,
+            )
+    print(
+        f"{len(value_errors)} of {len(recomputed_fractions)} orders are equal, and the values "
+        f"along them differ by at most {max(value_errors, default=np.nan):.1g}."
+    )
+    low, median, high = np.quantile(recomputed_fractions, [0, 0.5, 1])
+    print(f"The median fraction recomputed in fp32 is {median:.2f} (from {low:.2f} to {high:.2f}).")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,7 @@
-"""ImageNet photographs, some of them under three lines of half-transparent Chinese characters,
-which ImageNet models take for a carton's. Their keys begin with `marked`.
+"""Write a shard of ImageNet images, some of which get a watermark that models mistake for a carton.
+
+The watermark is three lines of semi-transparent Chinese text. ImageNet models associate such text
+with the class "carton". The keys of the watermarked images start with `marked`.
 
     python -m benchmarks.watermark 'data/imagenet/val/*.tar' wqy-zenhei.ttc data/marked.tar
 """
@@ -12,31 +14,49 @@ import numpy as np
 import webdataset
 from PIL import Image, ImageDraw, ImageFont, ImageOps
 
-SIDE = 236
-"""Of which ResNet-18 sees the middle 224."""
+IMAGE_SIDE = 236
+"""The side of the stored images. ResNet-18's preprocessing keeps the central 224 pixels."""
+WATERMARK_TEXT = "纸箱包装厂家"
+"""The text means "carton packaging manufacturer"."""
+
+
+def render_watermark(font_path: str) -> Image.Image:
+    """Render the watermark as a mask.
+
+    Args:
+        font_path: A font file that has Chinese characters.
+
+    Returns:
+        A grey image that holds the opacity of the text, which is 50%.
+    """
+    mask = Image.new("L", (IMAGE_SIDE, IMAGE_SIDE))
+    font = ImageFont.truetype(font_path, 36)
+    for top in (40, 98, 156):
+        ImageDraw.Draw(mask).text((10, top), WATERMARK_TEXT, fill=128, font=font)
+    return mask
 
 
 def main() -> None:
+    """Copy the first images into a new shard, and watermark a random subset of them."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    for name in ("shards", "font", "to"):
-        parser.add_argument(name)
-    parser.add_argument("--images", type=int, default=502)
-    parser.add_argument("--marked", type=int, default=100)
+    parser.add_argument("shards", help="A glob pattern of ImageNet shards.")
+    parser.add_argument("font", help="A font file that has Chinese characters.")
+    parser.add_argument("to", help="The tar file to write.")
+    parser.add_argument("--images", type=int, default=502, help="The total number of images.")
+    parser.add_argument("--marked", type=int, default=100, help="The images with a watermark.")
     options = parser.parse_args()
-    text, font = Image.new("L", (SIDE, SIDE)), ImageFont.truetype(options.font, 36)
-    for top in (40, 98, 156):
-        ImageDraw.Draw(text).text((10, top), "纸箱包装厂家", 128, font)
-    marked = np.random.default_rng(0).permutation(options.images) < options.marked
+    watermark = render_watermark(options.font)
+    is_marked_n = np.random.default_rng(0).permutation(options.images) < options.marked
     samples = webdataset.WebDataset(sorted(glob(options.shards)), shardshuffle=False).decode("pil")
     with webdataset.TarWriter(options.to) as tar:
-        for number, sample in enumerate(islice(samples, options.images)):
-            image = ImageOps.fit(sample["jpg"], (SIDE, SIDE))
-            if marked[number]:
-                image.paste("white", mask=text)
-            key = f"{'marked' if marked[number] else 'plain'}{number:03}"
-            tar.write({"__key__": key, "png": image, "cls": sample["cls"]})
+        for index, sample in enumerate(islice(samples, options.images)):
+            image = ImageOps.fit(sample["jpg"], (IMAGE_SIDE, IMAGE_SIDE))
+            if is_marked_n[index]:
+                image.paste("white", mask=watermark)
+            prefix = "marked" if is_marked_n[index] else "plain"
+            tar.write({"__key__": f"{prefix}{index:03}", "png": image, "cls": sample["cls"]})
 
 
 if __name__ == "__main__":
