@@ -27,8 +27,7 @@ def run_of(tmp_path, areas: dict[str, list[float | None]], objective: str = "ins
 
 
 def found_in(run, **more) -> list[best_method.BestMethod]:
-    settings = SETTINGS | {"out": run.out} | more
-    found = aggregate_curves(run, settings)
+    found = aggregate_curves(run, studies.AggregationOptions(**SETTINGS | more))
     return best_method.find_best_methods(found.comparisons)
 
 
@@ -64,7 +63,7 @@ def test_what_cannot_be_told_apart_is_no_winner(tmp_path):
 
 
 def test_beating_a_control_is_said_where_methods_cannot_be_told_apart(tmp_path):
-    """Eight photographs, on all of which two equal methods are far ahead of a random order."""
+    """Eight images, on all of which two equal methods are far ahead of a random order."""
     rng = np.random.default_rng(1)
     known = {m: list(0.85 + rng.normal(0, 0.03, 8)) for m in ("moxi", "fast", "gradcam")}
     run = run_of(tmp_path, known | {"random": list(0.4 + rng.normal(0, 0.2, 8))})

@@ -183,7 +183,9 @@ def test_clusters_widen_intervals(tmp_path):
     for a, b in zip(plain.rows, by_name.rows, strict=True):
         assert a["auc_probability"] == pytest.approx(b["auc_probability"])
         assert b["auc_probability_low"] != a["auc_probability_low"]
-    with pytest.raises(UsageError, match="cluster=identity: no row has it; give a column such as"):
+    with pytest.raises(
+        UsageError, match="cluster=identity: No row has this attribute. Use a column"
+    ):
         found_in(run, cluster="identity")
 
 
@@ -202,9 +204,11 @@ def test_subsets_and_attributes(run):
         if r["title"] == key and r["objective"] == "insertion"
     )
     assert mean == pytest.approx(next(r["value"] for r in some if r["is"] == "2"))
-    with pytest.raises(UsageError, match="subset=label:7: no row is; label is 1, 2"):
+    with pytest.raises(UsageError, match="subset=label:7: No rows match.* label .* such as 1, 2"):
         found_in(run, subset="label:7")
-    with pytest.raises(UsageError, match="against=moxie: no such method; use one of moxi"):
+    with pytest.raises(
+        UsageError, match="against=moxie: The run has no such method. Use one of moxi"
+    ):
         found_in(run, against="moxie")
 
 
@@ -257,7 +261,7 @@ def test_fields_of_the_samples_json_cluster_and_choose(tmp_path):
     (row,) = lines(found_in(run, cluster="json.owner").extra_files["comparisons"])
     assert row["clusters"] == 5
     assert {r["n"] for r in found_in(run, subset="json.owner:b").rows} == {8}
-    with pytest.raises(UsageError, match=r"by=json.breed: no sample has that field"):
+    with pytest.raises(UsageError, match=r"by=json.breed: No sample has that field"):
         found_in(run, by="json.breed")
 
 

@@ -73,7 +73,7 @@ def test_what_works_passes(work):
         ({"masking": TokenDrop()}, "masking: token_drop: EfficientNet is no plain Vision"),
         ({"curve_masking": TokenDrop()}, "curve_masking: token_drop: EfficientNet"),
         ({"players": PatchGrid(grid=9)}, "players.grid=9 does not divide"),
-        ({"target": 10}, "target=10: the model has classes 0 to 9"),
+        ({"target": 10}, "target=10: The model has classes 0 to 9"),
     ],
 )
 def test_what_cannot_work_is_refused_by_name(change, said, work):
@@ -91,7 +91,7 @@ def test_masks_are_tried_too(tiny_model, shards):
         fingerprints={},
     )
     work.check_settings()
-    with pytest.raises(UsageError, match=r"^target=10: the model has classes 0 to 9"):
+    with pytest.raises(UsageError, match=r"^target=10: The model has classes 0 to 9"):
         replace(work, target=10).check_settings()
 
 
@@ -101,7 +101,7 @@ def test_labels_that_no_sample_has_are_noticed(work, shards):
     replace(work, data=Shards(name="x", shards=shards, label="json.label")).check_labels(refs)
     with pytest.raises(UsageError, match=r"json.nope: .*fields are label, source"):
         replace(work, data=Shards(name="x", shards=shards, label="json.nope")).check_labels(refs)
-    with pytest.raises(UsageError, match=r"dataset.label=cls: .*samples hold png, json"):
+    with pytest.raises(UsageError, match=r"dataset.label=cls: .*samples contain png, json"):
         replace(work, target="label").check_labels(refs)
 
 

@@ -65,7 +65,7 @@ def test_figures_come_in_every_form_and_in_both_widths(aggregated, capsys):
         )
         for form in ("pdf", "svg", "png")
     }
-    assert set(aggregated.names("figures")) == names
+    assert set(aggregated.list_names("figures")) == names
     assert len(capsys.readouterr().out.splitlines()) == len(names)
     widths = {}
     for name in ("insertion_probability_single", "probability_double"):
@@ -86,10 +86,13 @@ def test_figures_come_in_every_form_and_in_both_widths(aggregated, capsys):
 @pytest.mark.parametrize(
     ("override", "said"),
     [
-        ("quantities=[area]", "quantities: area is none of probability, top1, log_odds"),
-        ("formats=[gif]", "formats: gif is none of pdf, svg, png"),
-        ("formats=[]", "formats is empty"),
-        ("subset=wrong", "subset=wrong: the run has curves of all"),
+        (
+            "quantities=[area]",
+            "quantities: area is not supported. Choose among probability, top1, log_odds",
+        ),
+        ("formats=[gif]", "formats: gif is not supported. Choose among pdf, svg, png"),
+        ("formats=[]", "formats: The list is empty"),
+        ("subset=wrong", "subset=wrong: The run has no curves of this subset. Use one of all"),
     ],
 )
 def test_figures_that_nobody_can_draw_are_refused(aggregated, override, said):
@@ -116,7 +119,7 @@ def test_an_image_is_drawn_with_all_its_orders(run, capsys):
         (("key=z",), "key=z: the run has no such image; its report lists keys"),
         (("key=a", "shard=t.tar"), "the run has no such image in shard=t.tar"),
         (("key=b",), r"several images have it, in toy/s.tar, toy/t.tar; give shard=<one>"),
-        (("key=a", "only=[lime]"), "no row of a is of lime; there are gradcam, moxi"),
+        (("key=a", "only=[lime]"), "image a has no row of lime. Choose among gradcam, moxi"),
     ],
 )
 def test_an_image_that_is_not_there_is_told(run, overrides, said):

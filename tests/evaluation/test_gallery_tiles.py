@@ -70,7 +70,7 @@ def test_an_order_that_several_maskings_judge_has_the_map_of_its_own(shown):
     drawn = shown(one | other, one)
     assert sum(item["values"] is not None for item in drawn) == 1
     (found,) = regions(drawn)
-    assert found["caption"] == "25 % of the pixels: probability 1.000, 0.500 with all"
+    assert found["caption"] == "25% of the pixels: probability 1.000, 0.500 for the whole image"
 
 
 @pytest.mark.parametrize("node", ["pipeline.methods.random.Random", "pipeline.methods.gone.Gone"])
@@ -96,15 +96,16 @@ def test_a_mistake_is_cured_by_hiding_the_dark_regions(shown):
     row |= {"probability": [0.0, 0.4, 0.5, 0.6, 0.1], "top1": [False, True, True, False, False]}
     (found,) = regions(shown(row))
     assert found["cured"] and found["k"] == 2
-    said = "without the dark regions (50 % of the pixels) it is wall clock (892)"
-    assert found["caption"] == f"{said}: probability 0.500, 0.100 with all"
+    said = "without the dark regions (50% of the pixels) the prediction is wall clock (892)"
+    assert found["caption"] == f"{said}: probability 0.500, 0.100 for the whole image"
 
 
 def test_a_mistake_that_nothing_cures_shows_the_searched_region(shown):
     row = curve("a", "f", "search", prediction=971, target=892, top1=[False] * 5)
     (found,) = regions(shown(row | {"probability": [0.0, 0.4, 0.5, 0.6, 0.1]}))
     assert not found["cured"] and found["k"] == 3
-    said = "75 % of the pixels, never the prediction: probability 0.600, 0.100 with all"
+    said = "75% of the pixels, but the target is never the prediction: "
+    said += "probability 0.600, 0.100 for the whole image"
     assert found["caption"] == said
 
 

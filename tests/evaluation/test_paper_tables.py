@@ -68,12 +68,21 @@ def test_data_sets_of_one_table_stand_side_by_side(tmp_path):
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        ({"rows": [{"method": "lime", "name": "LIME"}]}, r"table\.rows: lime"),
-        ({"rows": ["moxi"]}, r"table\.rows: moxi is no"),
-        ({"columns": [{"head": "A", "objective": "both", "read": "value"}]}, "A: objective is"),
-        ({"columns": [{"head": "A", "objective": "deletion"}]}, "is no {head, objective, read}"),
-        ({"columns": [{"head": "A", "objective": "deletion", "read": "top1@x"}]}, "no fraction"),
-        ({"head": 1}, "give title"),
+        ({"rows": [{"method": "lime", "name": "LIME"}]}, r"table\.rows: None of lime"),
+        ({"rows": ["moxi"]}, r"table\.rows: The row moxi must have the form"),
+        (
+            {"columns": [{"head": "A", "objective": "both", "read": "value"}]},
+            "objective of the column A must be",
+        ),
+        (
+            {"columns": [{"head": "A", "objective": "deletion"}]},
+            "must have the form {head, objective, read}",
+        ),
+        (
+            {"columns": [{"head": "A", "objective": "deletion", "read": "top1@x"}]},
+            "a fraction from 0 to 1 must follow",
+        ),
+        ({"head": 1}, "must have the keys title"),
     ],
 )
 def test_a_table_that_cannot_be_is_named(change, said):

@@ -36,12 +36,21 @@ def test_published_numbers_are_no_part_of_an_address():
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        ({"moxi": 0.5}, r"published.moxi=0.5: give some of insertion, deletion, highest, source"),
-        ({"moxi": {"auc": 0.5}}, r"published.moxi=.*: give some of"),
-        ({"moxi": {"insertion": 57.52}}, r"published.moxi.insertion=57.52: give a number from 0"),
-        ({"moxi": {"deletion": "low"}}, r"published.moxi.deletion=low: give a number"),
-        ({"moxi": {"highest": [0.1]}}, r"published.moxi.highest=\[0.1\]: give 4 numbers from 0"),
-        ({"moxi": {"highest": 0.1}}, r"published.moxi.highest=0.1: give 4 numbers"),
+        (
+            {"moxi": 0.5},
+            r"published.moxi=0.5: .* some of the keys insertion, deletion, highest, source",
+        ),
+        ({"moxi": {"auc": 0.5}}, r"published.moxi=.*: .* some of the keys"),
+        (
+            {"moxi": {"insertion": 57.52}},
+            r"published.moxi.insertion=57.52: The value must be a number from 0",
+        ),
+        ({"moxi": {"deletion": "low"}}, r"published.moxi.deletion=low: The value must be a number"),
+        (
+            {"moxi": {"highest": [0.1]}},
+            r"published.moxi.highest=\[0.1\]: The value must be 4 numbers from 0",
+        ),
+        ({"moxi": {"highest": 0.1}}, r"published.moxi.highest=0.1: The value must be 4 numbers"),
     ],
 )
 def test_what_cannot_be_published_is_named(given, said):

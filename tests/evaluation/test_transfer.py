@@ -182,7 +182,10 @@ def test_what_the_lender_lacks_is_a_failed_row_until_it_is_there(shard, tmp_path
         *["failed"] * 2,
     ]
     said = rows["b", "random_0", "deletion"]
-    assert said["error"] == f"{lender.out} holds no order of random_0 for deletion of this image"
+    assert said["error"] == (
+        f"The run {lender.out} has no order of random_0 for deletion of this image. "
+        "Evaluate the image in that run first."
+    )
     assert said["label"] == 3 and said["content"] and said["order_model"]
     run(theirs | {"dataset": theirs["dataset"] | {"limit": None}})
     assert run(there)[1] == 0
@@ -198,7 +201,7 @@ def test_an_order_of_other_bytes_is_not_judged(shard, tmp_path):
     there = settings(tar, tmp_path / "b", B, "methods=[random_0]", f"orders={lender.out}")
     errors = {r["key"]: r["error"] for r in run(there)[0].read().to_pylist()}
     for key in "ab":  # the label of b is gone
-        assert "an order of random_0 for another image or label of this key" in errors[key]
+        assert "an order of random_0 for another image or label with this key" in errors[key]
 
 
 def test_a_lender_that_is_rewritten_meanwhile_fails_rows(shard, lender, tmp_path, monkeypatch):
@@ -212,7 +215,10 @@ def test_a_lender_that_is_rewritten_meanwhile_fails_rows(shard, lender, tmp_path
 @pytest.mark.parametrize(
     ("changed", "said"),
     [
-        (("players.grid=4",), r"orders of moxi_insertion do not fit: players.grid is 2 there, 4"),
+        (
+            ("players.grid=4",),
+            r"orders of moxi_insertion do not fit these settings: players.grid is 2 there, 4",
+        ),
         (("players=slico",), "players is PatchGrid there, Slico here"),
         (("masking=blur",), "masking is Zero there, Blur here"),
         (
@@ -223,10 +229,16 @@ def test_a_lender_that_is_rewritten_meanwhile_fails_rows(shard, lender, tmp_path
         (("methods.moxi_insertion.stop=flip",), "methods.moxi_insertion.stop is full there, flip"),
         (
             ("methods=[gradcam]",),
-            "no orders of gradcam there; it holds those of moxi_insertion, ra",
+            "no orders of gradcam. Choose among its methods: moxi_insertion, ra",
         ),
-        (("orders=nowhere",), "orders=nowhere: no results there; run pixel-quorum evaluate first"),
-        (("orders={model: x}",), "orders={'model': 'x'}: give a run directory, or {run: <directo"),
+        (
+            ("orders=nowhere",),
+            "orders=nowhere: This directory has no results. Run `pixel-quorum evaluate`",
+        ),
+        (
+            ("orders={model: x}",),
+            "orders={'model': 'x'}: .* Give a run directory, or {run: <directo",
+        ),
     ],
 )
 def test_what_does_not_fit_is_named(shard, lender, tmp_path, changed, said):
@@ -250,9 +262,9 @@ def test_whose_orders_is_asked_where_there_are_several(shard, tmp_path):
         place = run(settings(shard, tmp_path, model, *few))[0]
     names = {r["model"]: r["order_fingerprint"] for r in place.read().to_pylist()}
     own, other = sorted(names, key=lambda name: A in name)
-    with pytest.raises(UsageError, match=r"of several models, .*; choose one"):
+    with pytest.raises(UsageError, match=r"of several models: .*Choose one"):
         settings(shard, tmp_path / "x", B, *few, f"orders={place.out}")
-    with pytest.raises(UsageError, match="'vgg'}: the orders of random_0 there are of test"):
+    with pytest.raises(UsageError, match="'vgg'}: No orders of random_0 match .* are from test"):
         settings(shard, tmp_path / "x", B, *few, f"orders={{run: {place.out}, model: vgg}}")
     chosen = settings(
         shard, tmp_path / "x", B, *few, f"orders={{run: {place.out}, model: {other}}}"
@@ -263,19 +275,21 @@ def test_whose_orders_is_asked_where_there_are_several(shard, tmp_path):
     again = settings(shard, tmp_path / "y", "test_vit", *few, f"orders={onward.out}")["orders"]
     assert again == chosen["orders"] | {"run": onward.out}
     itself = f"orders={{run: {place.out}, model: {own}}}"
-    with pytest.raises(UsageError, match="its orders of random_0 are this model's own"):
+    with pytest.raises(UsageError, match="stored orders of random_0 are this model's own"):
         build_work("curves", settings(shard, tmp_path / "z", B, *few, itself))
     with pytest.raises(UsageError, match="are this model's own"):
         build_work("curves", settings(shard, tmp_path / "z", A, *few, f"orders={onward.out}"))
     run(settings(shard, place.out, A, *few, "engine.precision=tf32"))
-    with pytest.raises(UsageError, match=f"several precisions .*{names[other]}.*; choose: orders="):
+    with pytest.raises(UsageError, match=f"several precisions .*{names[other]}.*one with orders="):
         resolve_stored_orders(chosen | {"orders": {"run": place.out, "model": other}})
     assert resolve_stored_orders(chosen) == chosen
 
 
 def test_runs_of_older_releases_are_refused_in_one_line(shard, tmp_path):
     out = ROOT / "tests" / "fixtures" / "old_run"
-    with pytest.raises(UsageError, match=r"its orders of gradcam do not fit: ") as caught:
+    with pytest.raises(
+        UsageError, match=r"orders of gradcam do not fit these settings: "
+    ) as caught:
         settings(shard, tmp_path, B, "methods=[gradcam]", f"orders={out}")
     assert "\n" not in str(caught.value)
 

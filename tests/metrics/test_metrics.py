@@ -128,7 +128,7 @@ def test_mu_fidelity_of_an_additive_game_is_one():
     assert verdict(small, found(scores_N=-WEIGHTS), value=value)["value"] == pytest.approx(-1)
     near = verdict(replace(small, correlation="pearson"), found(scores_N=WEIGHTS), value=value)
     assert 0.999 < near["value"] <= 1
-    with pytest.raises(ValueError, match="worth the same"):
+    with pytest.raises(ValueError, match="has the same importance"):
         verdict(small, found(scores_N=torch.ones(4)))
 
 
@@ -141,7 +141,7 @@ def test_magnitudes_that_follow_the_response_cost_nothing():
     )
     off = compute_aligned_curve(response_G, np.array([0, 0, 0, 1.0]), "insertion")
     np.testing.assert_allclose(off, [0, 0, 0, 1])  # m - |m - 0| = 0
-    with pytest.raises(ValueError, match="as probable"):
+    with pytest.raises(ValueError, match="has the same probability"):
         compute_aligned_curve(np.full(4, 0.3), held_G, "insertion")
     assert 0 <= verdict(Mas(), found(scores_N=WEIGHTS))["value"] <= 1
     assert len(verdict(Mas(), found(order=[2]))["fraction"]) == 3
@@ -200,7 +200,7 @@ def test_boxes_follow_the_image_through_resize_and_crop():
     assert rasterise_boxes([(0, 0, 80, 40)], "xyxy", one(), PLAIN).all()
     with pytest.raises(ValueError, match="cut away"):
         rasterise_boxes([(0, 0, 10, 40)], "xyxy", one(), PLAIN)
-    with pytest.raises(ValueError, match="no box"):
+    with pytest.raises(ValueError, match="do not form a box"):
         rasterise_boxes([(30, 0, 10, 40)], "xyxy", one(), PLAIN)
 
 
@@ -222,7 +222,7 @@ def test_pointing_and_energy():
     left = found(scores_N=torch.tensor([3.0, 1.0, 0.0, -5.0]))
     assert measured(energy, left) == pytest.approx(3 * 50 / (3 * 100 + 100))
     nowhere = replace(game, view=View(torch.zeros(3, 20, 20), PLAIN, one(field="other")))
-    with pytest.raises(ValueError, match=r"no box in 'boxes'"):
+    with pytest.raises(ValueError, match=r"no box in the field 'boxes'"):
         drive_coroutine(energy.judge(left, "insertion", nowhere), lambda ask: None)
 
 

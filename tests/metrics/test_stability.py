@@ -97,7 +97,7 @@ def test_dear_methods_are_refused_with_their_cost():
     by = Stability(samples=10, most=100)
     by.fits({"saliency": Saliency()}, 49)
     both = {"saliency": Saliency(), "lime": build_preset("methods", "lime")}
-    with pytest.raises(UsageError, match=r"judge\.most=100: .* 10 times again.*\(lime 10,020\)"):
+    with pytest.raises(UsageError, match=r"judge\.most=100: .* 10 more times.*\(lime 10,020\)"):
         by.fits(both, 49)
 
 

@@ -112,7 +112,7 @@ def test_little_is_decided_on_few_and_what_cannot_be_is_refused():
         2,
     ) and "not decided after 2 of 100" in found.format_text()
     assert decide_from_gains(np.array([]), 100, margin=0.0, alpha=ALPHA).verdict is None
-    with pytest.raises(UsageError, match="differences beyond 1"):
+    with pytest.raises(UsageError, match="differences are larger than 1"):
         decide_from_gains(np.array([1.5]), 100, margin=0.0, alpha=ALPHA)
 
 
