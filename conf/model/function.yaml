@@ -1,3 +1,3 @@
-# Any function from a PIL image to a number: model=function model.function=mypkg.scores.sharpness answer=score 'plugins=[mypkg]'
+# Any function from a PIL image to a number. Example: model=function model.function=mypkg.scores.sharpness answer=score 'plugins=[mypkg]'
 _target_: pipeline.models.functions.FunctionModel
 function: ???

@@ -1,3 +1,3 @@
-# A network of your own: model=module model.name=mypkg.Net model.weights=net.pth
+# A PyTorch module from your own package. Example: model=module model.name=mypkg.Net model.weights=net.pth
 _target_: pipeline.models.own_network.OwnNetwork
 name: ???

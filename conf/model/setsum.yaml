@@ -1,3 +1,3 @@
-# The classifier that `pixel-quorum setsum` trains
+# The classifier that `pixel-quorum setsum` trains.
 _target_: pipeline.reproductions.setsum.model.SetSumModel
 weights: ${out}/model.safetensors

@@ -1,154 +1,178 @@
-"""Backward passes in which a transformer's layers keep balance.
+"""Backward passes that keep the gradient flow of a transformer balanced.
 
-Layer norms, gated activations and attention multiply what they pass on by a factor that they make
-of the same input. Gradients through both count the product twice or not at all, and maps made of
-them are noise. The forward pass stays the same; of the backward pass there are two kinds:
+Layer norms, gated activations and attention multiply their input by a factor that is computed from
+the same input. The ordinary gradient flows through both sides, so it counts the product twice or
+not at all, and heatmaps made from it are noisy. Two rules correct the backward pass. Neither rule
+changes the forward pass.
 
-- `libragrad` (Mehri et al., CVPR 2025) holds each such factor fixed: 1 / std, the gate, attention.
-  Every layer is then linear around the image: input x gradient, and the same of everything that is
-  added on the way, sum up to the logit.
-- `attnlrp` (Achtibat et al., ICML 2024) lets gradients through attention as well, and gives half of
-  each product to either side.
+- `libragrad` (Mehri et al., CVPR 2025) treats each such factor as a constant: 1 / std, the gate and
+  the attention weights. Every layer is then linear around the image, so input x gradient of the
+  image and of all biases sums to the logit.
+- `attnlrp` (Achtibat et al., ICML 2024) also lets the gradient flow through the attention weights,
+  and assigns half of each product to each of its two factors.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Literal
 
 import torch
 from torch import Tensor, nn
-from torch.nn import functional as F  # noqa: N812 - as everybody does
-from torch.overrides import TorchFunctionMode
+from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
 from pipeline.errors import UsageError
+from pipeline.models.function_overrides import FunctionOverrides, Override, TensorFunction
 from pipeline.models.layers import enter_all
 
-GATED = {"GluMlp": "fc2", "SwiGLU": "fc2", "Dinov2SwiGLUFFN": "weights_out"}
-"""Blocks that multiply two branches, and the layer that reads the product."""
-NAMED = ("gate_proj", "up_proj", "down_proj")
-"""The two branches and that layer in other blocks of transformers, as in all of language models."""
-
-
 BalanceRule = Literal["libragrad", "attnlrp"]
+
+GATED_MLP_OUTPUT_LAYERS = {"GluMlp": "fc2", "SwiGLU": "fc2", "Dinov2SwiGLUFFN": "weights_out"}
+"""For each class of MLP that multiplies two branches, the layer that reads the product."""
+GATED_MLP_LAYER_NAMES = ("gate_proj", "up_proj", "down_proj")
+"""The two branches and the output layer of other gated MLPs, such as those of language models."""
 
 
 @contextmanager
 def balance_gradients(module: nn.Module, rule: BalanceRule = "libragrad") -> Iterator[None]:
-    """In the block, gradients through the network keep balance."""
+    """Give balanced gradients to the forward passes that run inside the block.
 
-    def halving() -> Iterator[Any]:
-        for part in module.modules():
-            is_named = all(hasattr(part, name) for name in NAMED)
-            if reader := NAMED[-1] if is_named else GATED.get(type(part).__name__):
-                yield part.get_submodule(reader).register_forward_pre_hook(_half)
+    Args:
+        module: The network that runs inside the block.
+        rule: The rule for attention. The module docstring describes both rules.
 
-    with (
-        enter_all(halving()),
-        FunctionOverrides(
-            LIBRAGRAD_OVERRIDES if rule == "libragrad" else LIBRAGRAD_OVERRIDES | HALVED
-        ),
-    ):
+    Yields:
+        Nothing.
+    """
+    hooks = (
+        layer.register_forward_pre_hook(_halve_input_gradient)
+        for layer in _find_gated_mlp_output_layers(module)
+    )
+    overrides = LIBRAGRAD_OVERRIDES if rule == "libragrad" else ATTNLRP_OVERRIDES
+    with enter_all(hooks), FunctionOverrides(overrides):
         yield
 
 
-class FunctionOverrides(TorchFunctionMode):
-    """Calls `instead` of PyTorch's functions others with the same result."""
-
-    def __init__(self, instead: Mapping[Any, Callable[[Any], Callable[..., Tensor]]]):
-        super().__init__()
-        self._instead = instead
-
-    def __torch_function__(
-        self,
-        func: Callable[..., Any],
-        types: Any,
-        args: Sequence[Any] = (),
-        kwargs: Mapping[str, Any] | None = None,
-    ) -> Any:
-        instead = self._instead.get(func)
-        call = func if instead is None else instead(func)
-        return call(*args, **(kwargs or {}))
+def _find_gated_mlp_output_layers(module: nn.Module) -> Iterator[nn.Module]:
+    """Yield each layer whose input is the product of the two branches of a gated MLP."""
+    for block in module.modules():
+        if all(hasattr(block, name) for name in GATED_MLP_LAYER_NAMES):
+            yield block.get_submodule(GATED_MLP_LAYER_NAMES[-1])
+        elif layer_name := GATED_MLP_OUTPUT_LAYERS.get(type(block).__name__):
+            yield block.get_submodule(layer_name)
 
 
-def _half(module: nn.Module, given: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-    """The same product, half of whose gradient goes to each branch."""
-    return (scale_gradient(given[0], 0.5), *given[1:])
+def _halve_input_gradient(module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+    """Halve the gradient of a layer's first input, so that each branch of a product gets half."""
+    return (scale_gradient(inputs[0], 0.5), *inputs[1:])
 
 
-def scale_gradient(x: Tensor, share: float) -> Tensor:
-    """The same numbers, with a share of their gradient."""
-    return share * x + (1 - share) * x.detach()
+def scale_gradient(x: Tensor, fraction: float) -> Tensor:
+    """Scale the gradient of a tensor without changing its values.
+
+    Args:
+        x: Any tensor.
+        fraction: The fraction of the gradient that flows back to `x`.
+
+    Returns:
+        A tensor with the values of `x`.
+    """
+    return fraction * x + (1 - fraction) * x.detach()
 
 
-def detach_gate(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    """x * gate(x), the gate fixed."""
+def detach_gate(activation: TensorFunction) -> TensorFunction:
+    """Override an activation f with x * gate, where gate = f(x) / x has no gradient.
 
-    def call(x: Tensor, *more: Any, **named: Any) -> Tensor:
+    Args:
+        activation: An element-wise function with f(0) = 0, such as GELU.
+
+    Returns:
+        A function with the same values.
+    """
+
+    def call(x: Tensor, *args: Any, **kwargs: Any) -> Tensor:
+        """Multiply the input by its constant gate."""
+        if "inplace" in kwargs:
+            kwargs["inplace"] = False
         with torch.no_grad():
-            apart = {"inplace": False} if "inplace" in named else {}
-            given = func(x.detach(), *more, **named | apart)
-            gate = torch.where(x == 0, 0.5, given / x)
+            activated = activation(x.detach(), *args, **kwargs)
+            gate = torch.where(x == 0, 0.5, activated / x)
         return x * gate
 
     return call
 
 
-def detach_factor(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    """What weighs tokens or channels. A table (B, K) is what the model says, not a factor."""
+def detach_factor(func: TensorFunction) -> TensorFunction:
+    """Override a function that computes weights for tokens or channels, so that it has no gradient.
 
-    def call(x: Tensor, *more: Any, **named: Any) -> Tensor:
-        return func(x.detach() if x.ndim > 2 else x, *more, **named)
+    An input with at most two axes keeps its gradient. A matrix (B, K) is the model's output, and
+    not a factor inside the model.
 
-    return call
+    Args:
+        func: A function such as softmax or sigmoid.
 
+    Returns:
+        A function with the same values.
+    """
 
-def _attention(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    def call(query: Tensor, key: Tensor, value: Tensor, *more: Any, **named: Any) -> Tensor:
-        return func(query.detach(), key.detach(), value, *more, **named)
-
-    return call
-
-
-def _halved(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    """Attention is one product, query and key in it another."""
-
-    def call(query: Tensor, key: Tensor, value: Tensor, *more: Any, **named: Any) -> Tensor:
-        return func(
-            scale_gradient(query, 0.25),
-            scale_gradient(key, 0.25),
-            scale_gradient(value, 0.5),
-            *more,
-            **named,
-        )
+    def call(x: Tensor, *args: Any, **kwargs: Any) -> Tensor:
+        """Apply the function, to a detached input if the input has more than two axes."""
+        return func(x.detach() if x.ndim > 2 else x, *args, **kwargs)
 
     return call
 
 
-def _apart_only(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    def call(x: Tensor, *more: Any, **named: Any) -> Tensor:
+def _detach_attention_weights(attention: TensorFunction) -> TensorFunction:
+    """Override fused attention so that the gradient flows only through the values."""
+
+    def call(query: Tensor, key: Tensor, value: Tensor, *args: Any, **kwargs: Any) -> Tensor:
+        """Attend with detached queries and keys."""
+        return attention(query.detach(), key.detach(), value, *args, **kwargs)
+
+    return call
+
+
+def _split_attention_gradient(attention: TensorFunction) -> TensorFunction:
+    """Override fused attention so that each factor of its two products gets half the gradient."""
+
+    def call(query: Tensor, key: Tensor, value: Tensor, *args: Any, **kwargs: Any) -> Tensor:
+        """Give half of the gradient to the values, and a quarter each to queries and keys."""
+        query = scale_gradient(query, 0.25)
+        key = scale_gradient(key, 0.25)
+        value = scale_gradient(value, 0.5)
+        return attention(query, key, value, *args, **kwargs)
+
+    return call
+
+
+def _reject_unfused_attention(softmax: TensorFunction) -> TensorFunction:
+    """Override softmax so that it raises UsageError when it computes attention weights."""
+
+    def call(x: Tensor, *args: Any, **kwargs: Any) -> Tensor:
+        """Apply the softmax, unless the input has more axes than a matrix of logits."""
         if x.ndim > 2:
             raise UsageError(
-                "attnlrp: this network computes attention step by step, where its products cannot "
-                "be told from others; use libragrad"
+                "attnlrp: This network computes attention step by step, so its attention products "
+                "cannot be distinguished from other products. Use libragrad instead."
             )
-        return func(x, *more, **named)
+        return softmax(x, *args, **kwargs)
 
     return call
 
 
-def _unit(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    """x / |x|, the length fixed."""
+def _detach_vector_length(normalize: TensorFunction) -> TensorFunction:
+    """Override `F.normalize` so that the length of the vector has no gradient."""
 
     def call(
         x: Tensor, p: float = 2.0, dim: int = 1, eps: float = 1e-12, out: None = None
     ) -> Tensor:
+        """Divide the input by its constant length."""
         return x / x.detach().norm(p, dim, keepdim=True).clamp_min(eps)
 
     return call
 
 
-def _normed(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    """(x - mean) / std, the std fixed."""
+def _detach_std(norm: TensorFunction) -> TensorFunction:
+    """Override layer norm or RMS norm so that the standard deviation has no gradient."""
 
     def call(
         x: Tensor,
@@ -157,30 +181,42 @@ def _normed(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
         bias: Tensor | None = None,
         eps: float | None = None,
     ) -> Tensor:
+        """Normalise the input with a constant standard deviation."""
         axes = tuple(range(-len(shape), 0))
-        centred = x - x.mean(axes, keepdim=True) if func is F.layer_norm else x
-        eps = torch.finfo(x.dtype).eps if eps is None else eps
+        centred = x - x.mean(axes, keepdim=True) if norm is F.layer_norm else x
+        if eps is None:
+            eps = torch.finfo(x.dtype).eps
         std = (centred.detach().square().mean(axes, keepdim=True) + eps).sqrt()
-        normed = centred / std
-        normed = normed if weight is None else normed * weight
-        normed = normed if bias is None else normed + bias
-        return normed.contiguous()  # as it is without us, and some networks need
+        output = centred / std
+        if weight is not None:
+            output = output * weight
+        if bias is not None:
+            output = output + bias
+        return output.contiguous()  # Some networks rely on PyTorch's contiguous result.
 
     return call
 
 
-SOFTMAX = (F.softmax, torch.softmax, Tensor.softmax)
-FACTORS = (torch.sigmoid, Tensor.sigmoid, F.sigmoid, F.hardsigmoid, torch.tanh, Tensor.tanh)
-"""Of gates that networks compute step by step, with `torch.erf`; and of norms, with `rsqrt`."""
-ATTENTION = (F.scaled_dot_product_attention, F.multi_head_attention_forward)
-LIBRAGRAD_OVERRIDES: dict[Any, Callable[[Any], Callable[..., Tensor]]] = {
-    **dict.fromkeys((F.gelu, F.silu, F.hardswish, F.mish), detach_gate),
-    **dict.fromkeys(
-        (*SOFTMAX, *FACTORS, torch.erf, Tensor.erf, torch.rsqrt, Tensor.rsqrt), detach_factor
-    ),
-    **dict.fromkeys(ATTENTION, _attention),
-    F.layer_norm: _normed,
-    F.rms_norm: _normed,
-    F.normalize: _unit,
+GATED_ACTIVATIONS = (F.gelu, F.silu, F.hardswish, F.mish)
+SOFTMAX_FUNCTIONS = (F.softmax, torch.softmax, Tensor.softmax)
+FACTOR_FUNCTIONS = (
+    *(torch.sigmoid, Tensor.sigmoid, F.sigmoid, F.hardsigmoid),
+    *(torch.tanh, Tensor.tanh, torch.erf, Tensor.erf),
+    *(torch.rsqrt, Tensor.rsqrt),
+)
+"""The functions with which networks compute gates, and (with rsqrt) norms, step by step."""
+FUSED_ATTENTION_FUNCTIONS = (F.scaled_dot_product_attention, F.multi_head_attention_forward)
+
+LIBRAGRAD_OVERRIDES: dict[Any, Override] = {
+    **dict.fromkeys(GATED_ACTIVATIONS, detach_gate),
+    **dict.fromkeys((*SOFTMAX_FUNCTIONS, *FACTOR_FUNCTIONS), detach_factor),
+    **dict.fromkeys(FUSED_ATTENTION_FUNCTIONS, _detach_attention_weights),
+    F.layer_norm: _detach_std,
+    F.rms_norm: _detach_std,
+    F.normalize: _detach_vector_length,
 }
-HALVED = dict.fromkeys(ATTENTION, _halved) | dict.fromkeys(SOFTMAX, _apart_only)
+ATTNLRP_OVERRIDES: dict[Any, Override] = {
+    **LIBRAGRAD_OVERRIDES,
+    **dict.fromkeys(FUSED_ATTENTION_FUNCTIONS, _split_attention_gradient),
+    **dict.fromkeys(SOFTMAX_FUNCTIONS, _reject_unfused_attention),
+}

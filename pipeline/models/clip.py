@@ -1,113 +1,158 @@
-"""CLIP and SigLIP as classifiers: an encoder of images, and classes by their names."""
+"""Turn CLIP or SigLIP into a zero-shot classifier for a list of class names."""
 
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from torch import nn
+
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, OutputKind, Plugins, openclip, timm_clip
+from pipeline.models import openclip, timm_clip, transformers_encoders
+from pipeline.models.class_prompts import resolve_class_names, resolve_templates
 from pipeline.models.dual_encoder import attach_prototypes, check_prototype_head
-from pipeline.models.embedders import Embedder, EncoderPair, build_text_embedder
-from pipeline.models.loading import check_model_settings, hash_weights, prepare_model
-from pipeline.models.prototypes import (
-    Prototypes,
-    compute_text_prototypes,
-    load_or_compute_prototypes,
-    resolve_class_names,
-    resolve_templates,
-)
-from pipeline.models.transformers_encoders import is_transformers_name, load_encoder_pair
+from pipeline.models.embedders import Embedder
+from pipeline.models.loading import hash_weights, prepare_model
+from pipeline.models.model import Model
+from pipeline.models.prototypes import Prototypes
+from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
+from pipeline.models.text_encoders import EncoderPair, build_text_embedder
+from pipeline.models.text_prototypes import compute_text_prototypes, load_or_compute_prototypes
 
 
 @dataclass(frozen=True, kw_only=True)
 class Clip:
-    """How to obtain a classifier from words: logits = scale * cosine(image, texts of a class).
+    """Loads a zero-shot classifier: logits = scale * cosine(image, texts of a class).
 
-    A CLIP encoder of timm is its image encoder; open_clip has the text encoder.
+    timm provides only the image encoder of a CLIP model. Its text encoder comes from open_clip.
     """
 
-    # a hub name or folder of transformers | a CLIP encoder of timm | open_clip:<model> |
-    # open_clip:hf-hub:<org>/<name>
+    # A hub name or directory of transformers, a CLIP encoder of timm, open_clip:<model>, or
+    # open_clip:hf-hub:<org>/<name>.
     name: str
-    # imagenet | a text file with one name a line | a JSON list | '[cat,dog]' | null: none, which is
-    # for answer=similarity
+    # The class names: imagenet, a text file with one name per line, a JSON file with a list, or a
+    # list like '[cat,dog]'. Use null, for no classes, with answer=similarity.
     classes: str | Sequence[str] | None
-    # openai (80) | simple (7, 11 times as fast) | 'a photo of a {}.' | a list; null: openai, or
-    # SigLIP's own
+    # The prompt templates: openai (80 templates), simple (7 templates, 11 times as fast), a text
+    # like 'a photo of a {}.', or a list. null selects openai, or SigLIP's own template.
     templates: str | Sequence[str] | None = None
-    # of open_clip its pretrained tag, such as openai, or a checkpoint; hub: those of the name
+    # hub loads the weights that belong to the name. For open_clip, give a pretrained tag such as
+    # openai, or a checkpoint file.
     weights: str = "hub"
-    # name in rows and figures; null: <encoder>@<start of the weights' hash>
+    # The model's name in rows and figures. null gives <encoder>@<start of the weights' hash>.
     label: str | None = None
-    # layer that CAM methods read; null: the last feature map, or a ViT's last block
+    # The layer that CAM methods read. null selects the last feature map, or the last block of a
+    # Vision Transformer.
     cam_layer: str | None = None
-    # for timm.create_model or open_clip.create_model
+    # Keyword arguments for timm.create_model or open_clip.create_model.
     kwargs: dict[str, Any] = field(default_factory=dict)
-    # over the encoder's own: mean, std, crop_pct, interpolation, ...
+    # Overrides of the encoder's input_size, mean, std, crop_pct, crop_mode or interpolation.
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    # softmax | sigmoid: labels that do not exclude each other; null: as it was trained
+    # The meaning of the logits: softmax (exclusive classes) or sigmoid (independent labels). null
+    # follows the model's training.
     output: OutputKind | None = None
 
     def __post_init__(self):
-        check_model_settings(
-            match="name", preprocessing=self.preprocessing, output=self.output or "softmax"
-        )
+        output = self.output or "softmax"
+        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
         if self.output == "scalar":
-            raise UsageError("model.output=scalar: names give two logits or more")
+            raise UsageError(
+                "model.output=scalar: Class names give two logits or more. Use softmax or sigmoid."
+            )
 
     def class_names(self) -> list[str]:
-        """Names by class index. Raises UsageError for `classes` that are none."""
+        """Resolve the setting `classes`, without loading the model.
+
+        Returns:
+            The names by class index. The list is empty if `classes` is None.
+
+        Raises:
+            UsageError: If `classes` does not give at least two valid names.
+        """
         return [] if self.classes is None else resolve_class_names(self.classes)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
-        """Build the image encoder, put the classes' prototypes behind it, make it ready.
+        """Load the image encoder, and attach the text embeddings of the classes as its head.
 
-        They are kept in the user's cache folder: the text encoder runs once for the same classes.
-        Raises UsageError for an unknown encoder, classes or templates that are none.
+        The embeddings are cached on disk, so the text encoder runs only once for the same classes.
+        Without classes, the model measures the similarity of an image to a text or another image.
+
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the encoder is unknown, or if the classes or templates are invalid.
         """
-        names = self.class_names()
-        towers = self._towers(plugins)
-        image, layer = hash_weights(towers.image), self.cam_layer
-        output = self.output or ("sigmoid" if towers.siglip else "softmax")
-        if names:
-            prompts = resolve_templates(self.templates, siglip=towers.siglip)
-            found = load_or_compute_prototypes(
-                [towers.source, image, names, prompts],
-                lambda: compute_text_prototypes(towers.text(), names, prompts, device),
-            )
-            prototypes = Prototypes(found.rows_KD, scale=found.scale, bias=found.bias)
-            module: Any = attach_prototypes(towers.image, prototypes)
-            made_of = [image, found.digest]
-        else:  # both encoders, neither of which classifies
-            encoder = towers.text()
-            module, output = Embedder(towers.image, build_text_embedder(encoder, device)), None
-            made_of = [image, hash_weights(encoder.module), encoder.activation]
-            layer = layer and f"network.{layer.removeprefix('network.')}"
-        digest = hashlib.sha256(" ".join(made_of).encode()).hexdigest()
-        encoder_name = self.name.removeprefix(openclip.NAME_PREFIX).rstrip("/").rpartition("/")[2]
+        class_names = self.class_names()
+        encoders = self._load_encoders(plugins)
+        cam_layer = self.cam_layer
+        module: Any
+        if class_names:
+            module, weights_hash = self._build_classifier(encoders, class_names, device)
+            output = self.output or ("sigmoid" if encoders.is_siglip else "softmax")
+        else:
+            module, weights_hash = _build_embedder(encoders, device)
+            output = None
+            cam_layer = cam_layer and f"network.{cam_layer.removeprefix('network.')}"
         if not hasattr(module, "pretrained_cfg"):
-            module.pretrained_cfg = {"architecture": towers.architecture}
+            module.pretrained_cfg = {"architecture": encoders.architecture}
+        encoder_name = self.name.removeprefix(openclip.NAME_PREFIX).rstrip("/").rpartition("/")[2]
         model = prepare_model(
             module,
-            name=self.label or f"{encoder_name}@{digest[:8]}",
-            weights_hash=digest,
-            preprocessing=towers.preprocessing | dict(self.preprocessing),
+            name=self.label or f"{encoder_name}@{weights_hash[:8]}",
+            weights_hash=weights_hash,
+            preprocessing=encoders.preprocessing | dict(self.preprocessing),
             device=device,
             precision=precision,
-            cam_layer=layer,
+            cam_layer=cam_layer,
             output=output,
-            class_names=names,
+            class_names=class_names,
         )
-        return check_prototype_head(model, self.name) if names else model
+        return check_prototype_head(model, self.name) if class_names else model
 
-    def _towers(self, plugins: Plugins) -> EncoderPair:
+    def _load_encoders(self, plugins: Plugins) -> EncoderPair:
+        """Load the encoders from the library that `name` belongs to."""
         if self.name.startswith(openclip.NAME_PREFIX):
-            return openclip.load_encoder_pair(
-                self.name, self.weights, kwargs=self.kwargs, plugins=plugins
-            )
-        if is_transformers_name(self.name, self.weights, self.kwargs):
-            return load_encoder_pair(self.name)
-        return timm_clip.load_encoder_pair(
+            library = openclip
+        elif transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
+            return transformers_encoders.load_encoder_pair(self.name)
+        else:
+            library = timm_clip
+        return library.load_encoder_pair(
             self.name, self.weights, kwargs=self.kwargs, plugins=plugins
         )
+
+    def _build_classifier(
+        self, encoders: EncoderPair, class_names: list[str], device: Device
+    ) -> tuple[nn.Module, str]:
+        """Return the image encoder with a head of text prototypes, and its weights hash."""
+        image_hash = hash_weights(encoders.image_encoder)
+        templates = resolve_templates(self.templates, siglip=encoders.is_siglip)
+        prototypes = load_or_compute_prototypes(
+            [encoders.text_cache_key, image_hash, class_names, templates],
+            lambda: compute_text_prototypes(
+                encoders.load_text_encoder(), class_names, templates, device
+            ),
+        )
+        head = Prototypes(prototypes.rows_KD, scale=prototypes.scale, bias=prototypes.bias)
+        module = attach_prototypes(encoders.image_encoder, head)
+        return module, _combine_hashes(image_hash, prototypes.digest)
+
+
+def _build_embedder(encoders: EncoderPair, device: Device) -> tuple[nn.Module, str]:
+    """Return an `Embedder` with both encoders, and its weights hash."""
+    image_hash = hash_weights(encoders.image_encoder)
+    text_encoder = encoders.load_text_encoder()
+    module = Embedder(encoders.image_encoder, build_text_embedder(text_encoder, device))
+    text_hash = hash_weights(text_encoder.module)
+    return module, _combine_hashes(image_hash, text_hash, text_encoder.activation)
+
+
+def _combine_hashes(*parts: str) -> str:
+    """Return one hash of the strings that together identify a model's weights."""
+    return hashlib.sha256(" ".join(parts).encode()).hexdigest()

@@ -1,4 +1,8 @@
-"""Object detectors, asked whether something is still found where it was."""
+"""Explain object detectors: is an object of a class still detected in a given box?
+
+Boxes are (left, top, right, bottom) in pixels of the model's input. The suffix P counts proposed
+boxes, and Q the queries of a transformer detector.
+"""
 
 from abc import abstractmethod
 from collections.abc import Sequence
@@ -10,6 +14,7 @@ from torch import Tensor, nn
 from torchvision.ops import box_convert, box_iou
 
 from pipeline.errors import UsageError
+from pipeline.models.downloads import silence_hub_requests
 from pipeline.models.questions import (
     Question,
     QuestionCountError,
@@ -21,8 +26,13 @@ from pipeline.system.error_messages import translate_errors
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class BoxQuestion(Question):
-    """Is there still something of `label` in `box_4` (left, top, right, bottom in pixels of the
-    model's input)? `prompt`: what a detector that takes words is told to look for."""
+    """Is an object of the class `label` still detected in the box?
+
+    Attributes:
+        box_4: The box.
+        label: The index of the class.
+        prompt: The phrases to search for, if the detector takes a text prompt.
+    """
 
     box_4: Tensor
     label: int
@@ -30,18 +40,27 @@ class BoxQuestion(Question):
 
 
 class Proposals(NamedTuple):
-    """What a detector finds in one image: boxes (P, 4) in pixels of its input, the probability of
-    `label_P` in each, the surest first."""
+    """The detections in one image, the most confident first.
+
+    Attributes:
+        box_P4: The boxes.
+        probability_P: The probability of each box's class.
+        label_P: The class of each box.
+    """
 
     box_P4: Tensor
-    p_P: Tensor
+    probability_P: Tensor
     label_P: Tensor
 
 
 class Detector(QuestionNetwork):
-    """v = max over all it finds of IoU(box, found) * p(class of the box); 0 where it finds nothing.
+    """A detector whose value is the maximum over its detections of IoU x class probability.
 
-    `prompted`: whether it has to be told what to look for.
+    The IoU is with the question's box, and the probability is that of the question's class. The
+    value is 0 if there are no detections.
+
+    Attributes:
+        needs_prompt: Whether the detector needs a text prompt that names the objects to find.
     """
 
     answer_kind: ClassVar[str] = "box"
@@ -49,145 +68,222 @@ class Detector(QuestionNetwork):
 
     @property
     def n_classes(self) -> int | None:
-        """As far as it is known."""
+        """The number of classes, or None if it is unknown."""
         return None
 
     @abstractmethod
-    def detect(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
-        """What each image holds with a probability of `least` or more."""
+    def detect(self, x_BCHW: Tensor, min_probability: float, prompt: str = "") -> list[Proposals]:
+        """Detect objects of all classes.
+
+        Args:
+            x_BCHW: Preprocessed images.
+            min_probability: Detections with a lower probability are left out.
+            prompt: The phrases to search for, if the detector takes a text prompt.
+
+        Returns:
+            The detections of each image.
+        """
 
 
-def compute_box_values(box_BP4: Tensor, p_BP: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
-    """v (B,) of proposals, p the probability of each question's class."""
-    asked_B4 = torch.stack([one.box_4 for one in questions])
-    iou_XB = box_iou(box_BP4.float().flatten(0, 1), asked_B4)
-    iou_BP = iou_XB.unflatten(0, p_BP.shape).diagonal(dim1=0, dim2=2).T
-    return (iou_BP * p_BP.float()).amax(1)
+def compute_box_values(
+    box_BP4: Tensor, probability_BP: Tensor, questions: Sequence[BoxQuestion]
+) -> Tensor:
+    """Compute each image's maximum of IoU with the question's box x probability.
+
+    Args:
+        box_BP4: The proposed boxes of each image.
+        probability_BP: For each proposal, the probability of the class in the image's question.
+        questions: One question per image.
+
+    Returns:
+        The values (B,), from 0 to 1.
+    """
+    question_box_B4 = torch.stack([question.box_4 for question in questions])
+    # `box_iou` compares all proposals with all questions. The diagonal pairs each image's own.
+    iou_BPB = box_iou(box_BP4.float().flatten(0, 1), question_box_B4).unflatten(
+        0, probability_BP.shape
+    )
+    iou_BP = iou_BPB.diagonal(dim1=0, dim2=2).T
+    return (iou_BP * probability_BP.float()).amax(1)
 
 
 def select_confident_proposals(
-    box_P4: Tensor, p_P: Tensor, label_P: Tensor, least: float
+    box_P4: Tensor, probability_P: Tensor, label_P: Tensor, min_probability: float
 ) -> Proposals:
-    """Those of a probability of `least` or more, in order."""
-    order_P = p_P.argsort(descending=True, stable=True)
-    order_P = order_P[p_P[order_P] >= least]
-    return Proposals(box_P4[order_P], p_P[order_P], label_P[order_P])
+    """Filter and sort the proposals of one image.
+
+    Args:
+        box_P4: The boxes.
+        probability_P: The probability of each box's class.
+        label_P: The class of each box.
+        min_probability: Proposals with a lower probability are left out.
+
+    Returns:
+        The remaining proposals, the most confident first.
+    """
+    order_P = probability_P.argsort(descending=True, stable=True)
+    order_P = order_P[probability_P[order_P] >= min_probability]
+    return Proposals(box_P4[order_P], probability_P[order_P], label_P[order_P])
+
+
+class _QueryPredictions(NamedTuple):
+    """The box and the class probabilities that a transformer detector predicts for each query."""
+
+    box_BQ4: Tensor
+    probability_BQK: Tensor
+    classes_are_exclusive: bool
 
 
 class TransformersDetector(Detector):
-    """DETR, Conditional, Deformable and RT-DETR, D-FINE, YOLOS: every query is a proposal, for each
-    class."""
+    """Wraps DETR, Conditional DETR, Deformable DETR, RT-DETR, D-FINE and YOLOS.
+
+    Every query counts as a proposal for every class.
+    """
 
     max_trial_side = 256
 
     @property
     def n_classes(self) -> int | None:
-        """Those with names."""
+        """The number of named classes, without a class for "no object"."""
         network: Any = self.network
         return network.config.num_labels
 
-    def detect(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
-        """See `Detector`; of classes that exclude each other the surest of each query."""
-        box_BQ4, p_BQK, exclusive = self._read(x_BCHW, prompt)
-        found = []
-        for box_Q4, p_QK in zip(box_BQ4, p_BQK, strict=True):
-            if exclusive:
-                found.append(select_confident_proposals(box_Q4, *p_QK.max(1), least))
-                continue
-            queries, classes = p_QK.shape
-            label_P = torch.arange(classes, device=p_QK.device).repeat(queries)
-            box_P4 = box_Q4.repeat_interleave(classes, 0)
-            found.append(select_confident_proposals(box_P4, p_QK.flatten(), label_P, least))
-        return found
+    def detect(self, x_BCHW: Tensor, min_probability: float, prompt: str = "") -> list[Proposals]:
+        """Propose each query's best class if classes are exclusive, and else all its classes."""
+        box_BQ4, probability_BQK, classes_are_exclusive = self._predict(x_BCHW, prompt)
+        detections = []
+        for box_Q4, probability_QK in zip(box_BQ4, probability_BQK, strict=True):
+            if classes_are_exclusive:
+                box_P4 = box_Q4
+                probability_P, label_P = probability_QK.max(1)
+            else:
+                n_queries, n_classes = probability_QK.shape
+                box_P4 = box_Q4.repeat_interleave(n_classes, 0)
+                probability_P = probability_QK.flatten()
+                label_P = torch.arange(n_classes, device=probability_QK.device).repeat(n_queries)
+            detections.append(
+                select_confident_proposals(box_P4, probability_P, label_P, min_probability)
+            )
+        return detections
 
-    def values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
-        """See `Detector`."""
-        if len({one.prompt for one in questions}) > 1:
-            raise QuestionCountError("one batch, several prompts")
-        box_BQ4, p_BQK, _ = self._read(x_BCHW, questions[0].prompt)
-        label_B = torch.tensor([one.label for one in questions], device=x_BCHW.device)
-        p_BQ = p_BQK.gather(2, label_B[:, None, None].expand(-1, p_BQK.shape[1], 1))[..., 0]
-        return compute_box_values(box_BQ4, p_BQ, questions)
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
+        """Score all queries. Raises QuestionCountError if the questions have different prompts."""
+        if len({question.prompt for question in questions}) > 1:
+            raise QuestionCountError(
+                "The questions of one batch have several prompts. Run each prompt in its own batch."
+            )
+        box_BQ4, probability_BQK, _ = self._predict(x_BCHW, questions[0].prompt)
+        label_B = torch.tensor([question.label for question in questions], device=x_BCHW.device)
+        label_BQ1 = label_B[:, None, None].expand(-1, probability_BQK.shape[1], 1)
+        return compute_box_values(box_BQ4, probability_BQK.gather(2, label_BQ1)[..., 0], questions)
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """The mean probability of all queries and classes."""
-        return self._read(x_BCHW, "an object.")[1].mean((1, 2))
+        """Return the mean probability over all queries and classes."""
+        return self._predict(x_BCHW, "an object.").probability_BQK.mean((1, 2))
 
-    def _read(self, x_BCHW: Tensor, prompt: str) -> tuple[Tensor, Tensor, bool]:
-        """Boxes (B, Q, 4) in pixels, probabilities (B, Q, K), and whether classes exclude each
-        other. They do where there is one more than the model has names: it means nothing."""
+    def _predict(self, x_BCHW: Tensor, prompt: str) -> _QueryPredictions:
+        """Run the network, and convert its outputs to pixels and probabilities."""
         network: Any = self.network
-        given = network(pixel_values=x_BCHW)
-        if not hasattr(given, "pred_boxes"):
+        output = network(pixel_values=x_BCHW)
+        if not hasattr(output, "pred_boxes"):
             raise UsageError(
-                f"model: {get_network_class_name(network)} gives no boxes with classes"
+                f"model: {get_network_class_name(network)} does not return boxes with classes. "
+                "Choose a detector with `pred_boxes` and `logits`, such as DETR."
             )
-        logits_BQK = given.logits.float()
-        exclusive = logits_BQK.shape[-1] == network.config.num_labels + 1
-        p_BQK = logits_BQK.softmax(-1)[..., :-1] if exclusive else logits_BQK.sigmoid()
-        return _in_pixels(given.pred_boxes, x_BCHW), p_BQK, exclusive
+        logits_BQK = output.logits.float()
+        # Detectors with a softmax have one additional logit, which stands for "no object".
+        is_softmax = logits_BQK.shape[-1] == network.config.num_labels + 1
+        probability_BQK = logits_BQK.softmax(-1)[..., :-1] if is_softmax else logits_BQK.sigmoid()
+        box_BQ4 = _convert_to_pixel_corners(output.pred_boxes, x_BCHW)
+        return _QueryPredictions(box_BQ4, probability_BQK, is_softmax)
 
 
-def _in_pixels(share_BQ4: Tensor, x_BCHW: Tensor) -> Tensor:
-    """Corners of boxes that are given by middle, width and height as shares of these images."""
+def _convert_to_pixel_corners(relative_BQ4: Tensor, x_BCHW: Tensor) -> Tensor:
+    """Convert boxes from (centre x, centre y, width, height), as fractions of the images' size."""
     height, width = x_BCHW.shape[-2:]
-    unit_4 = x_BCHW.new_tensor([width, height, width, height], dtype=torch.float32)
-    return box_convert(share_BQ4.float(), "cxcywh", "xyxy") * unit_4
+    scale_4 = x_BCHW.new_tensor([width, height, width, height], dtype=torch.float32)
+    return box_convert(relative_BQ4.float(), "cxcywh", "xyxy") * scale_4
 
 
 class TokenizedPrompt(NamedTuple):
-    """A prompt as a network reads it for one image: tokens (T, L), and the phrase that each of a
-    box's logits is about, -1 for none."""
+    """A detector's text input for one image.
+
+    Attributes:
+        tokens: The tokenizer's tensors (T, L) for T texts, by the name of the network's argument.
+        phrase_K: For each logit of a box, the index of the phrase that it belongs to, or -1.
+    """
 
     tokens: dict[str, Tensor]
     phrase_K: Tensor
 
 
 class PromptedDetector(TransformersDetector):
-    """Grounding DINO and OWL-ViT: classes are the phrases of the prompt, in their order; a phrase
-    is as probable as its surest word."""
+    """Wraps Grounding DINO and OWL-ViT, whose classes are the phrases of a prompt, in order.
+
+    The probability of a phrase is the highest probability among its tokens.
+    """
 
     needs_prompt: ClassVar[bool] = True
     max_trial_side = None
 
     def __init__(self, network: nn.Module):
         super().__init__(network)
-        self._known: dict[Any, TokenizedPrompt] = {}
+        self._prompt_cache: dict[tuple[str, torch.device], TokenizedPrompt] = {}
 
-    def _read(self, x_BCHW: Tensor, prompt: str) -> tuple[Tensor, Tensor, bool]:
+    def _predict(self, x_BCHW: Tensor, prompt: str) -> _QueryPredictions:
+        """Run the network with the prompt, and reduce its logits to one probability per phrase."""
         key = (prompt, x_BCHW.device)
-        if key not in self._known:
-            self._known[key] = _words(self.network, prompt, x_BCHW.device)
-        words = self._known[key]
-        tokens = {name: one.repeat(len(x_BCHW), 1) for name, one in words.tokens.items()}
-        given = self.network(pixel_values=x_BCHW, **tokens)
-        p_BQK = given.logits.float().sigmoid()[..., : len(words.phrase_K)]
-        each = [p_BQK[..., words.phrase_K == i].amax(-1) for i in range(len(split_prompt(prompt)))]
-        return _in_pixels(given.pred_boxes, x_BCHW), torch.stack(each, -1), False
+        if key not in self._prompt_cache:
+            self._prompt_cache[key] = _tokenize_prompt(self.network, prompt, x_BCHW.device)
+        tokens, phrase_K = self._prompt_cache[key]
+        batch_tokens = {name: tensor.repeat(len(x_BCHW), 1) for name, tensor in tokens.items()}
+        output = self.network(pixel_values=x_BCHW, **batch_tokens)
+        probability_BQK = output.logits.float().sigmoid()[..., : len(phrase_K)]
+        phrase_probabilities = [
+            probability_BQK[..., phrase_K == index].amax(-1)
+            for index in range(len(split_prompt(prompt)))
+        ]
+        box_BQ4 = _convert_to_pixel_corners(output.pred_boxes, x_BCHW)
+        return _QueryPredictions(box_BQ4, torch.stack(phrase_probabilities, -1), False)
 
 
 def split_prompt(prompt: str) -> list[str]:
-    """What is looked for: `a cat. a dog.` is two things."""
-    return [one.strip().lower() for one in prompt.split(".") if one.strip()]
+    """Split a detector's prompt at its full stops.
+
+    Args:
+        prompt: A text such as `A cat. A dog.`.
+
+    Returns:
+        The non-empty phrases in lower case, such as `["a cat", "a dog"]`.
+    """
+    return [phrase.strip().lower() for phrase in prompt.split(".") if phrase.strip()]
 
 
-def _words(network: Any, prompt: str, device: torch.device) -> TokenizedPrompt:
-    """As the model's own processor prepares them."""
+def _tokenize_prompt(network: Any, prompt: str, device: torch.device) -> TokenizedPrompt:
+    """Tokenize a prompt in the same way as the model's own processor."""
     import transformers
 
-    place, texts = network.config.name_or_path, split_prompt(prompt)
-    with translate_errors(f"answer.prompt: {place!r} has no tokenizer"):
-        tokenizer: Any = transformers.AutoTokenizer.from_pretrained(place, trust_remote_code=False)
-    if network.config.model_type in ("owlvit", "owlv2"):  # each phrase is a text
-        tokens = tokenizer(texts, padding="max_length", truncation=True, return_tensors="pt")
-        phrase_K = torch.arange(len(texts))
-    else:  # all are one, and what a box is about is said word by word
-        text = ". ".join(texts) + "."
+    location = network.config.name_or_path
+    phrases = split_prompt(prompt)
+    fix = "Save the tokenizer next to the model with save_pretrained."
+    with (
+        translate_errors(f"answer.prompt: {location!r} has no tokenizer", fix),
+        silence_hub_requests(),
+    ):
+        tokenizer: Any = transformers.AutoTokenizer.from_pretrained(
+            location, trust_remote_code=False
+        )
+    if network.config.model_type in ("owlvit", "owlv2"):
+        # Each phrase is a separate text, and a box has one logit per text.
+        tokens = tokenizer(phrases, padding="max_length", truncation=True, return_tensors="pt")
+        phrase_K = torch.arange(len(phrases))
+    else:
+        # All phrases form one text, and a box has one logit per token.
+        text = ". ".join(phrases) + "."
         tokens = tokenizer(text, return_tensors="pt", return_special_tokens_mask=True)
-        around_L = tokens.pop("special_tokens_mask")[0].bool()
-        ends_L = tokens["input_ids"][0] == tokenizer.convert_tokens_to_ids(".")
-        apart_L = ends_L | around_L  # a word that it does not know is one all the same
-        phrase_K = torch.where(apart_L, -1, ends_L.cumsum(0))
-    return TokenizedPrompt(
-        {name: one.to(device) for name, one in tokens.items()}, phrase_K.to(device)
-    )
+        # This mask does not cover the unknown-word token, which rightly stays part of its phrase.
+        is_special_L = tokens.pop("special_tokens_mask")[0].bool()
+        is_full_stop_L = tokens["input_ids"][0] == tokenizer.convert_tokens_to_ids(".")
+        phrase_K = torch.where(is_full_stop_L | is_special_L, -1, is_full_stop_L.cumsum(0))
+    device_tokens = {name: tensor.to(device) for name, tensor in tokens.items()}
+    return TokenizedPrompt(device_tokens, phrase_K.to(device))

@@ -1,4 +1,4 @@
-"""Dual encoders (CLIP and its kin): an image encoder, classified by prototypes from a file."""
+"""Turn any image encoder into a classifier, with class prototypes from a file."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -8,128 +8,149 @@ from torch import nn
 from pipeline.components import limits
 from pipeline.components.limits import above, setting
 from pipeline.errors import UsageError
-from pipeline.models import (
-    Device,
-    Model,
-    OutputKind,
-    Plugins,
-    openclip,
-    timm,
-    transformers_encoders,
-)
-from pipeline.models.layers import make_example_image, split_classifier
-from pipeline.models.loading import (
-    check_model_settings,
-    hash_weights,
-    prepare_model,
-    run_trial_forward,
-)
+from pipeline.models import openclip, timm, transformers_encoders
+from pipeline.models.classifier_head import split_classifier
+from pipeline.models.layers import make_example_image
+from pipeline.models.loading import hash_weights, prepare_model, run_trial_forward
+from pipeline.models.model import Model
 from pipeline.models.prototypes import Prototypes, read_prototypes
+from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
 
 
 @dataclass(frozen=True, kw_only=True)
 class DualEncoder:
-    """How to obtain a classifier: logits = scale * f(x) / |f(x)| @ prototypes.T.
+    """Loads a prototype classifier: logits = scale * f(x) / |f(x)| @ prototypes.T.
 
-    The embedding f is what the encoder gives: of a CLIP model the projection, of a DINO model the
-    pooled features.
+    The embedding f(x) is the encoder's output: the projection of a CLIP model, or the pooled
+    features of a DINO model.
     """
 
-    # a timm name | hf-hub:<org>/<name> | local-dir:<path> | open_clip:<model> | of transformers:
-    # <org>/<name> or a folder
+    # A timm name, hf-hub:<org>/<name>, local-dir:<path> or open_clip:<model>. For transformers,
+    # give <org>/<name> or a directory.
     name: str
-    # <file>.npy | .npz | .safetensors | .pt with one float matrix (classes, embedding)
+    # A .npy, .npz, .safetensors or .pt file with one float matrix (classes, embedding width).
     prototypes: str
-    # of the logits: 100 for CLIP; 1 where the file's rows are scaled already
+    # The factor of the logits. Use 100 for CLIP, or 1 if the file's rows are already scaled.
     scale: float = setting(100.0, above(0))
-    normalise: bool = True  # the file's rows to unit length
-    # true: take the encoder's classifier off, the embedding is what it would have read
+    # Whether to scale the file's rows to unit length.
+    normalise: bool = True
+    # Whether to remove the encoder's classifier head and use its input as the embedding.
     pooled: bool = False
-    # hub: those of the name | <file>.safetensors | <file>.pth | package:<name> | random |
-    # open_clip's tag
+    # The source of the weights: hub (the released weights), a .safetensors or .pth file,
+    # package:<name>, random, or a pretrained tag of open_clip.
     weights: str = "hub"
-    match: str = "name"  # order: the weights name the same tensors differently
-    # name in rows and figures; null: <encoder>@<start of the weights' hash>
+    # How tensors of the weights are paired with the network: by name, or by order if they have
+    # different names.
+    match: str = "name"
+    # The model's name in rows and figures. null gives <encoder>@<start of the weights' hash>.
     label: str | None = None
-    # layer that CAM methods read; null: the last feature map, or a ViT's last block
+    # The layer that CAM methods read. null selects the last feature map, or the last block of a
+    # Vision Transformer.
     cam_layer: str | None = None
-    # for timm.create_model or open_clip.create_model
+    # Keyword arguments for timm.create_model or open_clip.create_model.
     kwargs: dict[str, Any] = field(default_factory=dict)
-    # over timm's data config: mean, std, crop_pct, interpolation, ...
+    # Overrides of the encoder's input_size, mean, std, crop_pct, crop_mode or interpolation.
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    output: OutputKind = "softmax"  # softmax | sigmoid: labels that do not exclude each other
+    # The meaning of the logits: softmax (exclusive classes) or sigmoid (independent labels).
+    output: OutputKind = "softmax"
 
     def __post_init__(self):
         limits.check_limits(self, "model")
         check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
         if self.output == "scalar":
-            raise UsageError("model.output=scalar: prototypes give two logits or more")
+            raise UsageError(
+                "model.output=scalar: Prototypes give two logits or more. Use softmax or sigmoid."
+            )
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
-        """Build the encoder, put the prototypes behind it, make it ready.
+        """Load the encoder, and attach the prototypes as its head.
 
-        Raises UsageError for an unknown encoder, and weights or prototypes that do not fit.
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the encoder is unknown, or if the weights or prototypes do not fit it.
         """
         rows_KD = read_prototypes(self.prototypes)
-        encoder, preprocessing = self._encoder(plugins)
-        embedding_BD = run_trial_forward(encoder, make_example_image(preprocessing["input_size"]))
-        if embedding_BD.shape[1] != rows_KD.shape[1]:
+        encoder, preprocessing = self._load_encoder(plugins)
+        embedding_1D = run_trial_forward(encoder, make_example_image(preprocessing["input_size"]))
+        if embedding_1D.shape[1] != rows_KD.shape[1]:
             raise UsageError(
-                f"model.prototypes={self.prototypes!r} is {tuple(rows_KD.shape)}, but an embedding "
-                f"of {self.name} is (1, {embedding_BD.shape[1]}): make prototypes with this "
-                f"encoder and the same model.pooled, now {str(self.pooled).lower()}"
+                f"model.prototypes={self.prototypes!r} has shape {tuple(rows_KD.shape)}, but an "
+                f"embedding of {self.name} has shape (1, {embedding_1D.shape[1]}). Create the "
+                "prototypes with this encoder and the same model.pooled, which is now "
+                f"{str(self.pooled).lower()}."
             )
-        prototypes = Prototypes(rows_KD, scale=self.scale, normalise=self.normalise)
-        module: Any = attach_prototypes(encoder, prototypes)
+        head = Prototypes(rows_KD, scale=self.scale, normalise=self.normalise)
+        module: Any = attach_prototypes(encoder, head)
         if isinstance(encoder, transformers_encoders.ImageEncoder):
-            module.pretrained_cfg = encoder.pretrained_cfg  # in whichever folder it lies
-        return check_prototype_head(
-            self._ready(module, preprocessing, device, precision), self.name
-        )
+            # The architecture then identifies the network, independently of its directory.
+            module.pretrained_cfg = encoder.pretrained_cfg
+        model = self._prepare(module, preprocessing, device, precision)
+        return check_prototype_head(model, self.name)
 
     def embedder(
         self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()
     ) -> Model:
-        """The encoder alone, whose `logits` are the embedding (B, D): to make prototypes with."""
-        return self._ready(*self._encoder(plugins), device, precision)
+        """Load only the encoder, in order to compute prototypes with it.
 
-    def _encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any]]:
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            A model whose `logits` method returns the embeddings (B, D).
+        """
+        encoder, preprocessing = self._load_encoder(plugins)
+        return self._prepare(encoder, preprocessing, device, precision)
+
+    def _load_encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any]]:
+        """Return the encoder, without its head if `pooled` is set, and its data config."""
         if transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
+            # These encoders have no head to remove.
             encoder, preprocessing = transformers_encoders.load_image_encoder(self.name)
-            return encoder, preprocessing | dict(self.preprocessing)  # it has no classifier
-        maker = openclip if self.name.startswith(openclip.NAME_PREFIX) else timm
-        encoder = maker.create_network(
+            return encoder, preprocessing | dict(self.preprocessing)
+        library = openclip if self.name.startswith(openclip.NAME_PREFIX) else timm
+        encoder = library.create_network(
             self.name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
         ).eval()
-        preprocessing = maker.read_preprocessing(encoder) | dict(self.preprocessing)
-        if not self.pooled:
-            return encoder, preprocessing
-        x_BCHW = make_example_image(preprocessing["input_size"])
-        run_trial_forward(encoder, x_BCHW)
-        body = split_classifier(encoder, x_BCHW).body
+        preprocessing = library.read_preprocessing(encoder) | dict(self.preprocessing)
+        if self.pooled:
+            encoder = self._remove_head(encoder, preprocessing)
+        return encoder, preprocessing
+
+    def _remove_head(self, encoder: nn.Module, preprocessing: dict[str, Any]) -> nn.Module:
+        """Return the encoder without its linear head. Raises UsageError if it has no such head."""
+        x_1CHW = make_example_image(preprocessing["input_size"])
+        run_trial_forward(encoder, x_1CHW)
+        body = split_classifier(encoder, x_1CHW).body
         if body is encoder:
             raise UsageError(
-                f"model.pooled=true: {self.name} does not end in one classifier that could be "
-                "taken off; give model.pooled=false"
+                f"model.pooled=true: {self.name} does not end in a single classifier head that "
+                "could be removed. Set model.pooled=false."
             )
-        return body, preprocessing
+        return body
 
-    def _ready(
-        self,
-        module: nn.Module,
-        preprocessing: dict[str, Any],
-        device: Device,
-        precision: str,
+    def _prepare(
+        self, module: nn.Module, preprocessing: dict[str, Any], device: Device, precision: str
     ) -> Model:
-        digest = hash_weights(module)
-        known: Any = getattr(module, "pretrained_cfg", {})
-        encoder = known.get("architecture") or self.name.removeprefix(openclip.NAME_PREFIX)
+        """Name the module after its encoder and its weights, and turn it into a `Model`."""
+        weights_hash = hash_weights(module)
         if transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
-            encoder = self.name.rstrip("/").rpartition("/")[2]
+            encoder_name = self.name.rstrip("/").rpartition("/")[2]
+        else:
+            architecture = getattr(module, "pretrained_cfg", {}).get("architecture")
+            encoder_name = architecture or self.name.removeprefix(openclip.NAME_PREFIX)
         return prepare_model(
             module,
-            name=self.label or f"{encoder}@{digest[:8]}",
-            weights_hash=digest,
+            name=self.label or f"{encoder_name}@{weights_hash[:8]}",
+            weights_hash=weights_hash,
             preprocessing=preprocessing,
             device=device,
             precision=precision,
@@ -139,20 +160,41 @@ class DualEncoder:
 
 
 def attach_prototypes(encoder: Any, prototypes: Prototypes) -> nn.Module:
-    """Prototypes behind timm's classifier, within the module, which stays of its class (a plain ViT
-    can drop tokens); behind the module where there is no such place."""
-    place = getattr(encoder, "pretrained_cfg", {}).get("classifier")
-    if not isinstance(place, str):
+    """Append a prototype head to an encoder.
+
+    A timm encoder gets the head inside, after its own last layer. It thus keeps its class, so that
+    a plain Vision Transformer can still drop tokens.
+
+    Args:
+        encoder: The image encoder. A timm encoder is changed in place.
+        prototypes: The head.
+
+    Returns:
+        The timm encoder itself, or for any other encoder a `Sequential` of encoder and head.
+    """
+    head_path = getattr(encoder, "pretrained_cfg", {}).get("classifier")
+    if not isinstance(head_path, str):
         return nn.Sequential(encoder, prototypes)
-    encoder.set_submodule(place, nn.Sequential(encoder.get_submodule(place), prototypes))
+    encoder.set_submodule(head_path, nn.Sequential(encoder.get_submodule(head_path), prototypes))
     return encoder
 
 
 def check_prototype_head(model: Model, name: str) -> Model:
-    """A model whose classifier are prototypes. Raises UsageError where they do not stand last."""
+    """Check that the prototypes are the last step of a model.
+
+    Args:
+        model: A model whose module came from `attach_prototypes`.
+        name: The value of `model.name`, for the message.
+
+    Returns:
+        `model`.
+
+    Raises:
+        UsageError: If the network computes anything after the prototypes.
+    """
     if not model.has_features:
         raise UsageError(
-            f"model.name={name!r}: it computes on after its classifier, so that no prototypes can "
-            "stand there; choose another encoder"
+            f"model.name={name!r}: This network computes further after its classifier head, so "
+            "prototypes cannot be attached there. Choose another encoder."
         )
     return model

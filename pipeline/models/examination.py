@@ -1,194 +1,281 @@
-"""One look at a network before anything stands on its answers: what it gives, and on what that
-depends.
+"""Examine an unknown network once, before any result depends on its outputs.
 
-A few images are asked about alone and in different company. A network whose answer to one depends
-on others, or that cannot read the engine's batches, is asked as it can be (`LogitsOf`); one that
-says something else each time is refused.
+A few images are run alone and in different batches. If the output for one image depends on the
+other images, or if the network cannot read the engine's batches, it is wrapped in a `LogitsOf`
+that calls it in a way that works. A network whose output is random is rejected.
 """
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from pipeline.errors import UsageError
-from pipeline.models import OutputKind
 from pipeline.models.layers import get_module_device, get_module_dtype
+from pipeline.models.logits_adapter import LogitsOf, OutputStep
 from pipeline.models.outputs import (
-    OperationTracer,
     build_logits_selector,
     expand_binary_logit,
     find_steps_to_logits,
-    has_gradient,
     is_feature_output,
-    iter_all_operations,
 )
-from pipeline.models.questions import LogitsOf, OutputStep, QuestionNetwork
+from pipeline.models.questions import QuestionNetwork
 from pipeline.models.segmenters import Segmenter, extract_logit_maps, is_segmentation_output
-from pipeline.system.error_messages import format_one_line
+from pipeline.models.settings import OutputKind
+from pipeline.models.tracing import OperationTracer, has_gradient, iter_all_operations
+from pipeline.system.error_messages import end_sentence, format_one_line
 
-AGAIN = 32
-"""How often a network is asked that draws random numbers, which may change its answer seldom."""
-EXACT, BATCH_TOLERANCE = 1e-5, 0.02
-"""Of the largest logit, by what an answer may differ beside other images, and from that alone."""
+N_RANDOMNESS_CHECKS = 32
+"""The number of repeated runs of a network that draws random numbers. They may rarely matter."""
+EXACT_TOLERANCE = 1e-5
+"""The allowed difference between two batches of equal size, relative to the largest logit."""
+BATCH_TOLERANCE = 0.02
+"""The allowed difference between an image in a batch and alone, relative to the largest logit."""
 
 
 class UnreadableInputError(UsageError):
-    """A network cannot read images of this shape."""
+    """A network raised an exception for an image of the given shape.
+
+    Attributes:
+        problem: The message without the advice, so that a caller can give different advice.
+    """
+
+    def __init__(self, problem: str, fix: str = ""):
+        super().__init__(f"{problem} {fix}".rstrip())
+        self.problem = problem
 
 
 @torch.inference_mode(False)
-@torch.enable_grad()  # which some networks switch off inside; weights are frozen
+@torch.enable_grad()  # Reveals networks that disable gradients inside. The weights stay frozen.
 def examine_network(
     network: nn.Module, image_CHW: Tensor, output: OutputKind | None = None
 ) -> tuple[nn.Module, OutputKind]:
-    """The network itself, or around it what asks it as it can be asked and finds its logits (B, K),
-    and what they are; of one that gives maps, a segmenter.
+    """Find out how a network must be called and where its logits are, and wrap it if necessary.
 
-    `image_CHW`: such as it is going to read; `output`: None where nobody has said. Raises
-    UsageError for an answer that is not clear, or not the same each time.
+    Args:
+        network: A network in eval mode.
+        image_CHW: An image like those that the network will read.
+        output: The output kind that the user set, or None.
+
+    Returns:
+        A module that maps batches to logits (B, K), and the output kind of these logits. The
+        module is the network itself, a `LogitsOf`, or a `Segmenter` if the network returns maps.
+
+    Raises:
+        UnreadableInputError: If the network cannot read an image of this shape.
+        UsageError: If the output is ambiguous, is not a classification, or is random.
     """
-    trial = _Trial(network, image_CHW)
-    if trial.is_segmented:
-        if is_feature_output(trial.first, network):
+    trial = _NetworkTrial(network, image_CHW)
+    if trial.is_segmenter:
+        if is_feature_output(trial.first_output, network):
             raise UsageError(
-                f"model: it gives maps {tuple(trial.first.shape)} of features, which no classifier "
-                "has read"
+                f"model: The network returns maps {tuple(trial.first_output.shape)} of features, "
+                "not class logits. Add a classifier head."
             )
-        return Segmenter(trial.steady([])), "softmax"
-    steps = find_steps_to_logits(trial.first, trial.row, network, output)
-    return trial.steady(steps), "softmax" if expand_binary_logit in steps else output or "softmax"
+        return Segmenter(trial.build_consistent_module([])), "softmax"
+    steps = find_steps_to_logits(trial.first_output, trial.run_image, network, output)
+    if output is None or expand_binary_logit in steps:
+        output = "softmax"
+    return trial.build_consistent_module(steps), output
 
 
 @torch.no_grad()
 def describe_internal_normalisation(
     network: nn.Module, image_CHW: Tensor, mean: Iterable[float]
 ) -> str | None:
-    """What to tell where nobody takes a mean out of images but the network itself: what its first
-    layer is given for black pixels is not 0."""
+    """Return a warning if the network normalises images itself, so that zero means black.
+
+    That is the case if the preprocessing subtracts no mean, and the first layer receives non-zero
+    values for a black image.
+
+    Args:
+        network: The network.
+        image_CHW: An image of the network's input size. Only its shape matters.
+        mean: The mean that the preprocessing subtracts from each channel.
+
+    Returns:
+        The text of the warning, or None if there is no reason to warn.
+    """
     if any(mean) or isinstance(network, QuestionNetwork):
         return None
-    x_1CHW = torch.zeros_like(
+    black_1CHW = torch.zeros_like(
         image_CHW, device=get_module_device(network), dtype=get_module_dtype(network)
     )[None]
     try:
-        with OperationTracer(x_1CHW) as trace:
-            network(x_1CHW)
-    except Exception:  # whoever explains something in black is told
+        with OperationTracer(black_1CHW) as tracer:
+            network(black_1CHW)
+    except Exception:  # The error is reported later, if a method really passes a black image.
         return None
-    if trace.fed is None or not trace.fed.dequantize().any():
+    if tracer.first_layer_input is None or not tracer.first_layer_input.dequantize().any():
         return None
     return (
-        "model: it normalises images itself, so masking=zero hides pixels in black and not in the "
-        "mean colour; to change that, normalise them before (`transform`, model.preprocessing)"
+        "model: The network normalises images itself, so masking=zero hides pixels in black and "
+        "not in the mean colour. To hide them in the mean colour, move the normalisation into "
+        "`transform` or model.preprocessing."
     )
 
 
-class _Trial:
-    """A network and three images: the one that is given, noise of its range, and the first darker.
+class _NetworkTrial:
+    """Runs a network on three trial images: the user's image, noise, and a darker first image.
 
-    `first`: its logits, or what they are made of, for the first; `pick`: the step to them.
+    Attributes:
+        is_segmenter: Whether the network returns logit maps.
+        first_output: The traced output tensor for the first image, taken out of any container.
     """
 
     def __init__(self, network: nn.Module, image_CHW: Tensor):
-        self.network, self.is_random = network, False
-        low, high = image_CHW.aminmax()
-        noise_CHW = torch.rand(image_CHW.shape, generator=torch.Generator().manual_seed(0))
-        noise_CHW = low + noise_CHW * (high - low if high > low else 1)
-        first_CHW = image_CHW if high > low else noise_CHW.flip(-1)  # one colour says little
-        images = first_CHW, noise_CHW, first_CHW / 10
-        self.usual = get_module_dtype(network)
-        self.x_ICHW = torch.stack(images).to(get_module_device(network), self.usual)
-        given = self._given()
-        self.is_segmented = is_segmentation_output(given)
-        plain = self.is_segmented or isinstance(given, Tensor)
-        self.pick: OutputStep = extract_logit_maps if plain else build_logits_selector(given)
-        self.first: Tensor = self.pick(given)
-        self.is_bare = plain and (self.is_segmented or self.first.ndim == 2)
+        self._network = network
+        self._is_random = False
+        self._weight_dtype = get_module_dtype(network)
+        self._input_dtype = self._weight_dtype
+        images_ICHW = _make_trial_images(image_CHW)
+        self._images_ICHW = images_ICHW.to(get_module_device(network), self._weight_dtype)
 
-    def _given(self) -> Any:
-        """What it gives for the first image, in the first type of numbers that it reads."""
-        failed: list[Exception] = []
-        for dtype in dict.fromkeys((self.usual, torch.float32, torch.float64, torch.float16)):
-            self.dtype = dtype
-            try:
-                return self._alone(0)
-            except (UsageError, torch.OutOfMemoryError):
-                raise
-            except Exception as error:
-                failed.append(error)
-        said = format_one_line(failed[0])
-        try:
-            self.network(self.x_ICHW[:2])
-        except Exception:
-            raise UnreadableInputError(
-                f"model: it cannot read an image of {tuple(self.x_ICHW.shape[1:])}: {said}; resize "
-                "it (`transform`, or model.preprocessing.input_size), and check model.kwargs"
-            ) from None
-        raise UsageError(
-            f"model: it reads several images at once and none alone ({said}), so that answers may "
-            "depend on neighbours: batch norms need running statistics, an export a dynamic batch"
+        raw_output = self._run_with_first_working_dtype()
+        self.is_segmenter = is_segmentation_output(raw_output)
+        is_tensor = isinstance(raw_output, Tensor)
+        self._select_output: OutputStep = (
+            extract_logit_maps
+            if self.is_segmenter or is_tensor
+            else build_logits_selector(raw_output)
         )
+        self.first_output: Tensor = self._select_output(raw_output)
+        self._has_usable_output = self.is_segmenter or (is_tensor and self.first_output.ndim == 2)
 
-    def _alone(self, image: int, **changed: float) -> Any:
-        x_1CHW = self.x_ICHW[image : image + 1].to(self.dtype, copy=True)
-        # TorchScript tries its optimisations out by operations that would be traced
-        with torch.jit.optimized_execution(False), OperationTracer(x_1CHW, **changed) as trace:
-            found = self.network(x_1CHW)
-        self.is_random |= trace.is_random
-        return found
+    def run_image(self, index: int, forced_probability: float | None = None) -> Tensor:
+        """Return the traced output tensor for one trial image; see `OperationTracer`."""
+        return self._select_output(self._trace(index, forced_probability))
 
-    def row(self, image: int, **changed: float) -> Tensor:
-        """What it gives for one of the images alone; see `Traced` for what can be `changed`."""
-        return self.pick(self._alone(image, **changed))
+    def build_consistent_module(self, steps: Sequence[OutputStep]) -> nn.Module:
+        """Return the fastest module whose output for an image is the same in every batch.
 
-    def steady(self, steps: Sequence[OutputStep]) -> nn.Module:
-        """What gives the same for an image alone and in any company: the network itself, if it does
-        so and has nothing around its logits."""
-        how: dict[str, Any] = {"frozen": not has_gradient(self.first)}
-        if self.dtype != self.usual:
-            how["dtype"] = self.dtype
-        steps = [self.pick, *steps]
-        alone = LogitsOf(self.network, steps, copies=True, **how)
-        ways: list[nn.Module] = [LogitsOf(self.network, steps, copies=True, apart=True, **how)]
-        if not any(
-            "dynamic" in one.name for one in iter_all_operations(self.first)
-        ):  # a scale for all rows
-            bare = self.is_bare and len(steps) == 1 and how == {"frozen": False}
-            ways = [self.network if bare else LogitsOf(self.network, steps, **how), alone, *ways]
-        expected = alone(self.x_ICHW[:1])
-        module = next((one for one in ways if self._is_steady(one, expected)), None)
-        again = range(AGAIN if self.is_random else 0)
-        if module is None or any(not _same(alone(self.x_ICHW[:1]), expected) for _ in again):
+        The module applies `steps` to the output. It is the network itself if the network needs no
+        wrapper. Raises UsageError if the output is random.
+        """
+        detach_input = not has_gradient(self.first_output)
+        input_dtype = None if self._input_dtype == self._weight_dtype else self._input_dtype
+        wrap = partial(
+            LogitsOf,
+            self._network,
+            [self._select_output, *steps],
+            detach_input=detach_input,
+            input_dtype=input_dtype,
+        )
+        needs_wrapper = not self._has_usable_output or steps or detach_input or input_dtype
+        direct = wrap() if needs_wrapper else self._network
+        copying = wrap(copy_input=True)
+        one_at_a_time = wrap(copy_input=True, one_at_a_time=True)
+
+        # Dynamic quantisation uses one scale for a whole batch, so its images affect each other.
+        operations = iter_all_operations(self.first_output)
+        mixes_images = any("dynamic" in operation.name for operation in operations)
+        candidates = [one_at_a_time] if mixes_images else [direct, copying, one_at_a_time]
+
+        expected = copying(self._images_ICHW[:1])
+        module = next(
+            (
+                candidate
+                for candidate in candidates
+                if self._is_batch_independent(candidate, expected)
+            ),
+            None,
+        )
+        if module is None or not self._is_repeatable(copying, expected):
             raise UsageError(
-                "model: it says something else each time about the same image, so nothing it says "
-                "can be explained; is dropout or noise on in eval mode?"
+                "model: The network returns a different output each time for the same image, so it "
+                "cannot be explained. Switch off any dropout or noise that is active in eval mode."
             )
         return module
 
-    def _is_steady(self, module: nn.Module, expected: Tensor) -> bool:
-        """As the engine asks it: in a batch, channels last, which it leaves as it is."""
-        found = []
-        for other in (1, 2):
-            x_BCHW = self.x_ICHW[[other, 0]].to(memory_format=torch.channels_last)
-            before = x_BCHW._version
+    def _run_with_first_working_dtype(self) -> Any:
+        """Return the raw output for the first image, and remember the input dtype that worked."""
+        errors: list[Exception] = []
+        dtypes = (self._weight_dtype, torch.float32, torch.float64, torch.float16)
+        for dtype in dict.fromkeys(dtypes):
+            self._input_dtype = dtype
             try:
-                found.append(extract_logit_maps(module(x_BCHW))[1:])
+                return self._trace(0)
+            except (UsageError, torch.OutOfMemoryError):
+                raise
+            except Exception as error:
+                errors.append(error)
+        cause = format_one_line(errors[0])
+        try:
+            self._network(self._images_ICHW[:2])
+        except Exception:
+            shape = tuple(self._images_ICHW.shape[1:])
+            raise UnreadableInputError(
+                f"model: The network cannot read an image of shape {shape}: {end_sentence(cause)}",
+                "Resize the image with `transform` or model.preprocessing.input_size, and check "
+                "model.kwargs.",
+            ) from None
+        raise UsageError(
+            f"model: The network reads a batch of several images but not a single image ({cause}), "
+            "so its outputs may depend on the other images in a batch. Give its batch norms "
+            "running statistics, or export it with a dynamic batch size."
+        )
+
+    def _trace(self, index: int, forced_probability: float | None = None) -> Any:
+        """Run one trial image alone under an `OperationTracer`, and return the raw output."""
+        x_1CHW = self._images_ICHW[index : index + 1].to(self._input_dtype, copy=True)
+        # TorchScript tests its optimisations with extra operations, which must not be traced.
+        with (
+            torch.jit.optimized_execution(False),
+            OperationTracer(x_1CHW, forced_probability) as tracer,
+        ):
+            output = self._network(x_1CHW)
+        self._is_random |= tracer.is_random
+        return output
+
+    def _is_repeatable(self, module: nn.Module, expected: Tensor) -> bool:
+        """Return whether repeated runs on the first image all reproduce `expected`."""
+        if not self._is_random:
+            return True
+        return all(
+            _is_close(module(self._images_ICHW[:1]), expected) for _ in range(N_RANDOMNESS_CHECKS)
+        )
+
+    def _is_batch_independent(self, module: nn.Module, expected: Tensor) -> bool:
+        """Return whether a module reproduces `expected` in batches like those of the engine.
+
+        These batches are channels-last, and the module must not change them in place.
+        """
+        outputs = []
+        for other_index in (1, 2):
+            x_BCHW = self._images_ICHW[[other_index, 0]].to(memory_format=torch.channels_last)
+            version_before = x_BCHW._version
+            try:
+                outputs.append(extract_logit_maps(module(x_BCHW))[1:])
             except torch.OutOfMemoryError:
                 raise
             except Exception:
                 return False
-            if x_BCHW._version != before:
+            if x_BCHW._version != version_before:
                 return False
-        return _same(*found) and _same(found[0], expected, BATCH_TOLERANCE)
+        return _is_close(*outputs) and _is_close(outputs[0], expected, BATCH_TOLERANCE)
 
 
-def _same(found: Tensor, expected: Tensor, share: float = EXACT) -> bool:
-    """Whether answers differ by no more than a share of the largest logit, or their rounding."""
-    if found.shape != expected.shape:
+def _make_trial_images(image_CHW: Tensor) -> Tensor:
+    """Stack the image, uniform noise with the same range, and the image divided by ten."""
+    low, high = image_CHW.aminmax()
+    has_contrast = high > low
+    noise_CHW = torch.rand(image_CHW.shape, generator=torch.Generator().manual_seed(0))
+    noise_CHW = low + noise_CHW * (high - low if has_contrast else 1)
+    if not has_contrast:  # An image of a single colour would reveal little.
+        image_CHW = noise_CHW.flip(-1)
+    return torch.stack([image_CHW, noise_CHW, image_CHW / 10])
+
+
+def _is_close(actual: Tensor, expected: Tensor, tolerance: float = EXACT_TOLERANCE) -> bool:
+    """Return whether outputs agree up to a fraction of the largest logit, or up to rounding."""
+    if actual.shape != expected.shape:
         return False
-    share = max(share, 16 * torch.finfo(found.dtype).eps if found.is_floating_point() else 0)
-    found, expected = found.double(), expected.double()
-    most = float(expected.nan_to_num(0, 0, 0).abs().max())
-    return torch.allclose(found, expected, rtol=0, atol=share * most, equal_nan=True)
+    if actual.is_floating_point():
+        tolerance = max(tolerance, 16 * torch.finfo(actual.dtype).eps)
+    expected = expected.double()
+    largest = float(expected.nan_to_num(0, 0, 0).abs().max())
+    return torch.allclose(
+        actual.double(), expected, rtol=0, atol=tolerance * largest, equal_nan=True
+    )

@@ -1,47 +1,51 @@
-"""Which layer of a network CAM methods read, and how the image lies in its output.
+"""Choose the layer that CAM methods read, and find the spatial layout of its output.
 
-The last map (B, D, h, w), if no more than the end of the network follows on it. Else the last map
-of any layout on which a logit depends; of a transformer whose tokens stay on one grid, what the
-first norm of its last block gives. Layouts are measured (`planted`), but for those of timm's Vision
-Transformer.
+The first choice is the last output with the shape (B, D, h, w), if only the end of the network
+follows it. Otherwise it is the last map of any layout on which a logit depends. In a transformer
+whose tokens stay on one grid, it is the output of the first norm in the last block.
+
+Layouts are measured by `pipeline.models.layout_detection`, unless the architecture implies them.
 """
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
-import numpy as np
 import torch
 from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
 from pipeline.errors import UsageError
-from pipeline.models.layers import (
-    ImageTokenLayout,
-    LayerOutput,
-    MapLayout,
-    make_example_image,
-    record_layer_outputs,
-    watch_outputs,
-)
+from pipeline.models.layer_outputs import LayerOutput, record_layer_outputs
+from pipeline.models.layers import make_example_image, watch_outputs
 from pipeline.models.layout_detection import OutputChanges, PerturbedImages
+from pipeline.models.map_layouts import ImageTokenLayout, MapLayout
 from pipeline.models.questions import QuestionNetwork, get_network_class_name
 
-LATE = 0.25
-"""Share of the layers with weights that may follow on what still is the last map: a head, an
-attention pool, the rest of a stage."""
-READ = 0.2
-"""Share of a map's cells on which a logit has to depend: of tokens, a head may read one alone."""
-STRIDE = 32
-"""Pixels a cell of a backbone's last map; detectors of several sizes go on to single cells."""
-TRIED = 60
-"""Layers that are measured, the last ones."""
+MAX_TRAILING_LAYER_FRACTION = 0.25
+"""The fraction of the layers with weights that may follow the last feature map.
+
+It leaves room for a head, an attention pool or the rest of a stage.
+"""
+MIN_USED_CELL_FRACTION = 0.2
+"""The fraction of a map's cells on which a logit must depend. A head may read only one token."""
+MAX_BACKBONE_STRIDE = 32
+"""The largest cell of a backbone's map, in pixels. Multi-scale detectors go down to one cell."""
+MAX_MEASURED_LAYERS = 60
+"""Only this many layers at the end of a network have their layout measured."""
 
 
 @dataclass(frozen=True)
 class FeatureMap:
-    """The name of a `layer`, and the `layout` of its output. `address`: what tells rows made from
-    it; nothing for maps (B, D, h, w) and the tokens of timm's Vision Transformer."""
+    """The layer that CAM methods read.
+
+    Attributes:
+        layer: The dotted path of the layer.
+        layout: The spatial layout of its output.
+        fingerprint_fields: The values that this choice adds to the fingerprint of CAM rows. Empty
+            for ordinary maps (B, D, h, w) and for the tokens of timm's Vision Transformer.
+    """
 
     layer: str
     layout: MapLayout | ImageTokenLayout
@@ -51,195 +55,286 @@ class FeatureMap:
 def find_feature_map(
     module: nn.Module, size: Sequence[int], layer: str | None, like: Tensor
 ) -> FeatureMap:
-    """Of a network for images (C, H, W); of `layer` where it is given. `like` has the network's
-    device and dtype. Raises UsageError, which names its class, where there is none."""
-    known = _of_vision_transformer(module, size) if isinstance(module, VisionTransformer) else None
-    if isinstance(module, QuestionNetwork) and (own := _of_decoder(module, size, layer)):
-        return own
+    """Find the layer that CAM methods read, and the layout of its output.
+
+    Args:
+        module: The network.
+        size: Its input size (C, H, W).
+        layer: The layer that the user chose, or None to choose it automatically.
+        like: A tensor with the network's device and dtype.
+
+    Returns:
+        The layer and its layout.
+
+    Raises:
+        UsageError: If the chosen layer is missing or has no spatial output, or if no layer has one.
+    """
+    if isinstance(module, QuestionNetwork):
+        decoder_map = _find_decoder_map(module, size, layer)
+        if decoder_map:
+            return decoder_map
+    vit_map = _get_timm_vit_map(module, size) if isinstance(module, VisionTransformer) else None
     if layer:
-        return _given(module, layer, known, PerturbedImages(size, like))
-    if known and known.layer in dict(module.named_modules()):
-        return known
+        return _measure_chosen_layer(module, layer, vit_map, PerturbedImages(size, like))
+    if vit_map and vit_map.layer in dict(module.named_modules()):
+        return vit_map
+    return _search_layers(module, size, like)
+
+
+def _search_layers(module: nn.Module, size: Sequence[int], like: Tensor) -> FeatureMap:
+    """Find the last feature map from the output shapes, and measure layouts only if necessary."""
     if not any(weight.ndim > 1 for weight in module.parameters()):
         raise UsageError(
-            "CAM methods read a layer's maps: a function has no layers, and a quantised or frozen "
-            "network shows none"
+            "CAM methods read the feature maps of a layer, but a function has no layers, and a "
+            "quantised or frozen network does not expose them. Pass the original PyTorch module, "
+            "or use a method that needs only the model's output, such as rise."
         )
-    outputs = record_layer_outputs(module, make_example_image(size).to(like), read=False)
-    if isinstance(module, QuestionNetwork) and (known := _of_backbone(module, size, outputs)):
-        return known
-    image = next((one for one in reversed(outputs) if _is_image(one)), None)
-    last = False
-    if image:  # no sequences come after it, or just the network's end
-        after, total = outputs[outputs.index(image) + 1 :], outputs[-1].weighted
-        last = total - image.weighted <= LATE * total or all(len(one.shape) != 3 for one in after)
-    if image and last and _is_convolved(image, outputs):
-        height, width = image.shape[2:]
-        return FeatureMap(image.name, MapLayout("BDhw", (height, width)))
-    return _measured_map(module, PerturbedImages(size, like), image, last=last)
+    outputs = record_layer_outputs(module, make_example_image(size).to(like), with_gradients=False)
+    if isinstance(module, QuestionNetwork):
+        backbone_map = _find_backbone_map(module, size, outputs)
+        if backbone_map:
+            return backbone_map
+    last_image = next((output for output in reversed(outputs) if output.is_image), None)
+    is_final = last_image is not None and _is_final_map(last_image, outputs)
+    if last_image and is_final and _is_convolution_output(last_image, outputs):
+        return _build_channels_first_map(last_image)
+    return _measure_last_map(module, PerturbedImages(size, like), last_image, is_final=is_final)
 
 
-def _of_backbone(
+def _is_final_map(image: LayerOutput, outputs: Sequence[LayerOutput]) -> bool:
+    """Return whether only the end of the network, or no token sequence, follows this output."""
+    total_depth = outputs[-1].depth
+    if total_depth - image.depth <= MAX_TRAILING_LAYER_FRACTION * total_depth:
+        return True
+    later_outputs = outputs[outputs.index(image) + 1 :]
+    return not any(output.is_sequence for output in later_outputs)
+
+
+def _build_channels_first_map(output: LayerOutput) -> FeatureMap:
+    """Return the feature map of an output that is known to have the axes (B, D, h, w)."""
+    height, width = output.shape[2:]
+    return FeatureMap(output.name, MapLayout("BDhw", (height, width)))
+
+
+def _find_backbone_map(
     module: nn.Module, size: Sequence[int], outputs: Sequence[LayerOutput]
 ) -> FeatureMap | None:
-    """The last map of what detectors and segmenters call their backbone, as later ones are of many
-    sizes, or mix places. A pyramid's maps are made of the `body`'s."""
+    """Return the last convolutional map in the backbone of a detector or segmenter, if any.
+
+    Maps after the backbone have many sizes or mix positions. If the backbone is a feature pyramid,
+    the map comes from its `body`, from which the pyramid is computed.
+    """
     names = [name for name, _ in module.named_modules()]
-    ends = (".backbone.body", ".backbone")
-    path = next((name for end in ends for name in names if name.endswith(end)), None)
-    if path is None:
+    suffixes = (".backbone.body", ".backbone")
+    backbone_paths = [name for suffix in suffixes for name in names if name.endswith(suffix)]
+    if not backbone_paths:
         return None
-    least = [side // STRIDE for side in size[1:]]
-    maps = [one for one in outputs if one.name.startswith(f"{path}.") and _is_image(one)]
-    maps = [one for one in maps if min(np.subtract(one.shape[2:], least)) >= 0]
-    if maps and _is_convolved(maps[-1], outputs):
-        height, width = maps[-1].shape[2:]
-        return FeatureMap(maps[-1].name, MapLayout("BDhw", (height, width)))
+    min_rows = size[1] // MAX_BACKBONE_STRIDE
+    min_columns = size[2] // MAX_BACKBONE_STRIDE
+    maps = [
+        output
+        for output in outputs
+        if output.name.startswith(f"{backbone_paths[0]}.") and output.is_image
+        if output.shape[2] >= min_rows and output.shape[3] >= min_columns
+    ]
+    if maps and _is_convolution_output(maps[-1], outputs):
+        return _build_channels_first_map(maps[-1])
     return None
 
 
-def _of_decoder(
+def _find_decoder_map(
     module: QuestionNetwork, size: Sequence[int], layer: str | None
 ) -> FeatureMap | None:
-    """The image's tokens as the last block of a language model reads them, or as `layer` gives
-    them, where that is a part of it."""
-    tokens = module.image_tokens(torch.zeros(1, *size))
-    if tokens is None:
+    """Return the image's tokens in a language model's decoder as a feature map.
+
+    They are read at `layer`, or by default at the first norm of the last block. The result is None
+    if the network is not a language model, or if `layer` is outside the decoder.
+    """
+    layout = module.locate_image_tokens(torch.zeros(1, *size))
+    if layout is None:
         return None
     network: Any = module.network
     decoder = network.get_decoder()
-    path = next((name for name, part in module.named_modules() if part is decoder), "")
-    blocks = [name for name, part in decoder.named_children() if isinstance(part, nn.ModuleList)]
-    if not path or not blocks or (layer and not layer.startswith(f"{path}.")):
+    decoder_path = next((name for name, part in module.named_modules() if part is decoder), "")
+    block_lists = [
+        (name, child)
+        for name, child in decoder.named_children()
+        if isinstance(child, nn.ModuleList)
+    ]
+    if not decoder_path or not block_lists:
+        return None
+    if layer and not layer.startswith(f"{decoder_path}."):
         return None
     if layer is None:
-        last = f"{path}.{blocks[0]}.{len(decoder.get_submodule(blocks[0])) - 1}"
-        parts = dict(module.get_submodule(last).named_children())
-        norm = next((name for name in parts if "norm" in name), None)
-        if norm is None:
+        list_name, blocks = block_lists[0]
+        norm_name = next((name for name, _ in blocks[-1].named_children() if "norm" in name), None)
+        if norm_name is None:
             return None
-        layer = f"{last}.{norm}"
-    return FeatureMap(layer, tokens, {"layer": layer, "axes": tokens.axes})
+        layer = f"{decoder_path}.{list_name}.{len(blocks) - 1}.{norm_name}"
+    return FeatureMap(layer, layout, _build_fingerprint_fields(layer, layout))
 
 
-def _of_vision_transformer(vit: Any, size: Sequence[int]) -> FeatureMap:
-    """The tokens that its last block reads."""
+def _get_timm_vit_map(vit: Any, size: Sequence[int]) -> FeatureMap:
+    """Return the normalised tokens that the last block of timm's Vision Transformer reads."""
     grid_hw = tuple(vit.patch_embed.dynamic_feat_size(tuple(size[1:])))
     layout = MapLayout("BLD", grid_hw, vit.num_prefix_tokens)
     return FeatureMap(f"blocks.{len(vit.blocks) - 1}.norm1", layout)
 
 
-def _given(
-    module: nn.Module, layer: str, known: FeatureMap | None, planted: PerturbedImages
+def _measure_chosen_layer(
+    module: nn.Module, layer: str, vit_map: FeatureMap | None, images: PerturbedImages
 ) -> FeatureMap:
-    """The map of a layer that is asked for."""
+    """Return the feature map of the layer that the user chose, or raise UsageError.
+
+    If the output has as many tokens as `vit_map`, it is assumed to have the same layout.
+    """
+    network_name = get_network_class_name(module)
     if layer not in dict(module.named_modules()):
         raise UsageError(
-            f"model.cam_layer={layer!r}: {get_network_class_name(module)} has no such layer"
+            f"model.cam_layer={layer!r}: {network_name} has no such layer. Use a name from the "
+            "network's named_modules()."
         )
-    changes = _measured(module, [layer], planted)[layer]
-    if known and len(changes.shape) == 3 and changes.shape[1] == known.layout.tokens:
-        return FeatureMap(layer, known.layout)
-    layout = changes.layout(planted)
+    changes = _record_output_changes(module, [layer], images)[layer]
+    if vit_map and len(changes.shape) == 3 and changes.shape[1] == vit_map.layout.n_tokens:
+        return FeatureMap(layer, vit_map.layout)
+    layout = changes.infer_layout(images)
     if layout is None:
         raise UsageError(
-            f"model.cam_layer={layer!r}: what {get_network_class_name(module)} gives there ({changes.gave}) "
-            "is no map of the image; name another layer"
+            f"model.cam_layer={layer!r}: The output of this layer of {network_name} "
+            f"({changes.description}) is not a spatial map of the image. Choose another layer."
         )
-    return FeatureMap(layer, layout, {} if layout.axes == "BDhw" else _address(layer, layout))
+    if layout.axes == "BDhw":
+        return FeatureMap(layer, layout)
+    return FeatureMap(layer, layout, _build_fingerprint_fields(layer, layout))
 
 
-def _measured_map(
-    module: nn.Module, planted: PerturbedImages, image: LayerOutput | None, *, last: bool
+def _measure_last_map(
+    module: nn.Module, images: PerturbedImages, last_image: LayerOutput | None, *, is_final: bool
 ) -> FeatureMap:
-    """The last map of a network, of any layout. `image`: the last output of a map's shape, and
-    whether it is the `last` of all."""
-    outputs = record_layer_outputs(module, planted.x_BCHW[:1], read=True)
-    others = [one for one in outputs if not isinstance(one.module, nn.Linear)][-TRIED:]
-    names = {one.name for one in others} | ({image.name} if image else set())
-    layouts = {n: c.layout(planted) for n, c in _measured(module, names, planted).items()}
-    if image and last and (layout := layouts[image.name]) and layout.axes == "BDhw":
-        return FeatureMap(image.name, layout)
-    laid = [(one, layout) for one in others if (layout := layouts[one.name])]
-    maps = [one for one, layout in laid if one.read(layout.axes) >= READ]
-    if image and not last:  # the pixels themselves, cut into tokens
-        maps = [one for one in maps if one.weighted > image.weighted]
+    """Measure the layouts of the last layers and return the last map, or raise UsageError.
+
+    `last_image` is the last output with four axes, and `is_final` is its `_is_final_map`.
+    """
+    outputs = record_layer_outputs(module, images.x_BCHW[:1], with_gradients=True)
+    candidates = [output for output in outputs if not isinstance(output.module, nn.Linear)]
+    candidates = candidates[-MAX_MEASURED_LAYERS:]
+    names = {output.name for output in candidates}
+    if last_image:
+        names.add(last_image.name)
+    layouts = _measure_layouts(module, names, images)
+
+    if last_image and is_final:
+        layout = layouts.get(last_image.name)
+        if layout and layout.axes == "BDhw":
+            return FeatureMap(last_image.name, layout)
+    maps = [
+        output
+        for output in candidates
+        if output.name in layouts
+        if output.get_used_fraction(layouts[output.name].axes) >= MIN_USED_CELL_FRACTION
+    ]
+    if last_image and not is_final:
+        # Outputs up to this depth are only the pixels, cut into tokens.
+        maps = [output for output in maps if output.depth > last_image.depth]
     if not maps:
         raise UsageError(
-            f"CAM methods find no layer of {get_network_class_name(module)} that holds a map of the image; "
-            "set model.cam_layer to one"
+            f"CAM methods need a spatial feature map, but no layer of "
+            f"{get_network_class_name(module)} was found that returns one. Set model.cam_layer to "
+            "such a layer, or use another method."
         )
-    chosen = _first_norm(module, maps, outputs) or maps[-1]
+    chosen = _find_first_norm_of_last_block(module, maps, outputs) or maps[-1]
     layout = layouts[chosen.name]
-    assert layout is not None
-    return FeatureMap(chosen.name, layout, _address(chosen.name, layout))
+    return FeatureMap(chosen.name, layout, _build_fingerprint_fields(chosen.name, layout))
 
 
-def _measured(
-    module: nn.Module, layers: Collection[str], planted: PerturbedImages
+def _measure_layouts(
+    module: nn.Module, layers: Collection[str], images: PerturbedImages
+) -> dict[str, MapLayout]:
+    """Return the layout of each layer, leaving out the layers whose output is not a map."""
+    changes_by_layer = _record_output_changes(module, layers, images)
+    layouts = {name: changes.infer_layout(images) for name, changes in changes_by_layer.items()}
+    return {name: layout for name, layout in layouts.items() if layout}
+
+
+def _record_output_changes(
+    module: nn.Module, layers: Collection[str], images: PerturbedImages
 ) -> dict[str, OutputChanges]:
-    """What planted cells change in these layers' outputs."""
-    found = {layer: OutputChanges() for layer in layers}
-    parts = {name: part for name, part in module.named_modules() if name in found}
-    for batch, x_BCHW in enumerate(planted.batches()):
+    """Run the network on the perturbed images, and record how each layer's output changes."""
+    changes_by_layer = {layer: OutputChanges() for layer in layers}
+    watched = {name: part for name, part in module.named_modules() if name in changes_by_layer}
 
-        def keep(name: str, _: nn.Module, __: Any, output: Any, batch: int = batch) -> None:
-            found[name].add(batch, output)
+    def record(batch_index: int, name: str, layer: nn.Module, inputs: Any, output: Any) -> None:
+        """Add one call's output to the changes of its layer."""
+        changes_by_layer[name].add(batch_index, output)
 
-        with torch.inference_mode(), watch_outputs(parts, keep):
+    for batch_index, x_BCHW in enumerate(images.iter_batches()):
+        with torch.inference_mode(), watch_outputs(watched, partial(record, batch_index)):
             module(x_BCHW)
-    return found
+    return changes_by_layer
 
 
-def _is_image(one: LayerOutput) -> bool:
-    """Whether it has the shape of maps (B, D, h, w) of more than one cell."""
-    return len(one.shape) == 4 and max(one.shape[2:]) > 1
+def _is_convolution_output(image: LayerOutput, outputs: Sequence[LayerOutput]) -> bool:
+    """Return whether an output must come from convolutions, and so has the axes (B, D, h, w).
 
-
-def _is_convolved(image: LayerOutput, outputs: Sequence[LayerOutput]) -> bool:
-    """Whether nothing but convolutions can have made it, whose layout is (B, D, h, w): it has the
-    cells of the last one, or its channels and fewer cells, and no sequences came before."""
-    before = outputs[: outputs.index(image) + 1]
-    made = [one for one in before if isinstance(one.module, nn.Conv2d) and _is_image(one)]
-    if not made or any(len(one.shape) == 3 for one in before):
+    No token sequence may precede the output. It must also have the grid of the latest convolution,
+    or the channels of that convolution on a smaller grid.
+    """
+    earlier_outputs = outputs[: outputs.index(image) + 1]
+    conv_outputs = [
+        output
+        for output in earlier_outputs
+        if isinstance(output.module, nn.Conv2d) and output.is_image
+    ]
+    if not conv_outputs or any(output.is_sequence for output in earlier_outputs):
         return False
-    (depth, *cells), (its_depth, *its_cells) = made[-1].shape[1:], image.shape[1:]
-    fewer = all(its <= one for its, one in zip(its_cells, cells, strict=True))
-    return its_cells == cells or (its_depth == depth and fewer)
+    _, conv_channels, conv_height, conv_width = conv_outputs[-1].shape
+    _, channels, height, width = image.shape
+    has_same_grid = (height, width) == (conv_height, conv_width)
+    is_pooled = channels == conv_channels and height <= conv_height and width <= conv_width
+    return has_same_grid or is_pooled
 
 
-def _first_norm(
+def _find_first_norm_of_last_block(
     module: nn.Module, maps: Sequence[LayerOutput], outputs: Sequence[LayerOutput]
 ) -> LayerOutput | None:
-    """Of a transformer whose tokens stay on one grid: the first norm of its last block."""
-    tokens = max(maps[-1].shape[:2])
-    if len(maps[-1].shape) != 3 or any(
-        len(one.shape) == 3 and one.shape[0] == 1 and one.shape[1] > 1.5 * tokens for one in outputs
-    ):
+    """Return the first norm in the last block of a transformer whose tokens stay on one grid.
+
+    The result is None for other networks, including transformers that merge tokens between stages.
+    """
+    if not maps[-1].is_sequence:
         return None
-    blocks = [block for one in maps if (block := _block(module, one.name))]
-    return next(
-        (
-            one
-            for one in maps
-            if blocks
-            and one.name.startswith(f"{blocks[-1]}.")
-            and "norm" in type(one.module).__name__.lower()
-        ),
-        None,
+    n_tokens = max(maps[-1].shape[:2])  # One of these axes is the batch, which holds one image.
+    has_finer_stage = any(
+        output.is_sequence and output.shape[0] == 1 and output.shape[1] > 1.5 * n_tokens
+        for output in outputs
     )
-
-
-def _block(module: nn.Module, name: str) -> str | None:
-    """The innermost of several equal parts in a row that a layer is in."""
-    path = name.split(".")
-    for depth in range(len(path), 0, -1):
-        row = module.get_submodule(".".join(path[: depth - 1]))
-        alike = len({type(part) for part in row.children()}) == 1
-        if alike and isinstance(row, nn.Sequential | nn.ModuleList):
-            return ".".join(path[:depth])
+    if has_finer_stage:
+        return None
+    block_paths = [_find_enclosing_block(module, output.name) for output in maps]
+    last_block_path = next(filter(None, reversed(block_paths)), None)
+    if last_block_path is None:
+        return None
+    for output in maps:
+        is_norm = "norm" in type(output.module).__name__.lower()
+        if is_norm and output.name.startswith(f"{last_block_path}."):
+            return output
     return None
 
 
-def _address(layer: str, layout: MapLayout) -> dict[str, Any]:
+def _find_enclosing_block(module: nn.Module, layer: str) -> str | None:
+    """Return the path of the innermost block around a layer, or None if it is in no block.
+
+    A block is an item of a `Sequential` or `ModuleList` whose items all have the same class.
+    """
+    path = layer.split(".")
+    for length in range(len(path), 0, -1):
+        parent = module.get_submodule(".".join(path[: length - 1]))
+        has_one_class = len({type(child) for child in parent.children()}) == 1
+        if has_one_class and isinstance(parent, nn.Sequential | nn.ModuleList):
+            return ".".join(path[:length])
+    return None
+
+
+def _build_fingerprint_fields(layer: str, layout: MapLayout | ImageTokenLayout) -> dict[str, Any]:
+    """Return the values that identify a feature map in the fingerprint of CAM rows."""
     return {"layer": layer, "axes": layout.axes}

@@ -1,4 +1,4 @@
-"""Any function from an image to a number, for models that nothing else here can load."""
+"""Explain any function from an image to a number, for models that no other loader supports."""
 
 import hashlib
 import importlib
@@ -13,94 +13,153 @@ from torch import Tensor, nn
 from torchvision.transforms.functional import to_tensor
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, OutputKind, Plugins, build_resize_config
 from pipeline.models.examination import UnreadableInputError, examine_network
 from pipeline.models.layers import make_example_image
+from pipeline.models.model import Model
+from pipeline.models.preprocessing import build_resize_config
 from pipeline.models.questions import Question, QuestionNetwork
+from pipeline.models.settings import Device, OutputKind, Plugins
 
-EVEN = 56
-"""Grids of 7, 8 and 14 patches divide sides that are multiples of it."""
-Function = Callable[[Image.Image], Any]  # a number
+SIDE_MULTIPLE_PX = 56
+"""Grids of 7, 8 and 14 patches all divide a side that is a multiple of this length."""
+
+ImageFunction = Callable[[Image.Image], Any]
+"""Takes a PIL image and returns a value that `float` accepts."""
 
 
 class FunctionOf(nn.Module):
-    """Images (B, C, H, W) of 0 to 1 to numbers (B, 1), asked one by one as PIL images."""
+    """Wraps a function of a PIL image as a module that takes batches.
 
-    def __init__(self, function: Function):
+    Args:
+        function: Takes a PIL image and returns a number.
+    """
+
+    def __init__(self, function: ImageFunction):
         super().__init__()
         self.function = function
-        self.device = nn.Parameter(torch.zeros(1), requires_grad=False)  # where images are
+        # Callers find the device and dtype for their images from a module's first parameter.
+        self.device = nn.Parameter(torch.zeros(1), requires_grad=False)
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
-        """What the function says of each."""
-        levels_BHWC = (x_BCHW.detach().float() * 255).round().clamp(0, 255).byte().movedim(1, 3)
-        found = [self._number(one_HWC) for one_HWC in levels_BHWC.cpu().numpy()]
-        return torch.tensor(found, device=x_BCHW.device)[:, None]
+        """Call the function on each image, rounded to 8 bits.
 
-    def _number(self, levels_HWC: np.ndarray) -> float:
-        levels = levels_HWC[..., 0] if levels_HWC.shape[2] == 1 else levels_HWC
-        given: Any = self.function(Image.fromarray(np.ascontiguousarray(levels)))
+        Args:
+            x_BCHW: Images with values from 0 to 1.
+
+        Returns:
+            The function's results (B, 1). They have no gradient.
+
+        Raises:
+            UsageError: If the function does not return a number.
+        """
+        pixels_BHWC = (x_BCHW.detach().float() * 255).round().clamp(0, 255).byte().movedim(1, 3)
+        results = [self._call_function(pixels_HWC) for pixels_HWC in pixels_BHWC.cpu().numpy()]
+        return torch.tensor(results, device=x_BCHW.device)[:, None]
+
+    def _call_function(self, pixels_HWC: np.ndarray) -> float:
+        """Pass one 8-bit image to the function as a PIL image, and return the result as a float."""
+        pixels = pixels_HWC[..., 0] if pixels_HWC.shape[2] == 1 else pixels_HWC
+        result: Any = self.function(Image.fromarray(np.ascontiguousarray(pixels)))
         try:
-            return float(given)
+            return float(result)
         except (TypeError, ValueError, RuntimeError):
             name = getattr(self.function, "__name__", "model")
-            raise UsageError(f"{name}: it gives {type(given).__name__}, not a number") from None
+            raise UsageError(
+                f"{name}: The function returns {type(result).__name__}, not a number. Make it "
+                "return one float per image."
+            ) from None
 
 
 class Score(QuestionNetwork):
-    """v is what the function says, 0 to 1."""
+    """Uses the result of a function, from 0 to 1, as the value to explain."""
 
     answer_kind: ClassVar[str] = "score"
 
-    def values(self, x_BCHW: Tensor, questions: Sequence[Question]) -> Tensor:
-        """See the class. Raises UsageError for other numbers."""
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[Question]) -> Tensor:
+        """Return the function's results. Raises UsageError if one is outside the range 0 to 1."""
         value_B = self.network(x_BCHW)[:, 0]
-        wrong_B = ~((value_B >= 0) & (value_B <= 1))
-        if wrong_B.any():
+        is_invalid_B = ~((value_B >= 0) & (value_B <= 1))  # NaN is invalid too.
+        if is_invalid_B.any():
             raise UsageError(
-                f"model: the function gives {float(value_B[wrong_B][0]):g}, not a number from 0 to "
-                "1; for others give output='scalar' (model.output=scalar)"
+                f"model: The function returns {float(value_B[is_invalid_B][0]):g}, not a number "
+                "from 0 to 1. To allow any number, set output='scalar' in Python, or "
+                "model.output=scalar in a command."
             )
         return value_B
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """The same."""
-        return self.values(x_BCHW, ())
+        """Return the function's results, which do not depend on a question."""
+        return self.compute_values(x_BCHW, ())
 
 
 def wrap_function_module(
     module: FunctionOf, image_CHW: Tensor, output: OutputKind | None
 ) -> tuple[nn.Module, OutputKind]:
-    """What can be asked of a function. Raises UsageError for one that says something else about an
-    image each time."""
+    """Test a wrapped function, and return the module that a `Model` should hold for it.
+
+    Args:
+        module: The wrapped function.
+        image_CHW: An image with values from 0 to 1, like those that the function will read.
+        output: `scalar` if the function may return any number. Otherwise it must return 0 to 1.
+
+    Returns:
+        The module and its output kind. Unless `output` is `scalar`, the module is a `Score`.
+
+    Raises:
+        UnreadableInputError: If the function raises an exception for the image.
+        UsageError: If the function's result is random or is not a number.
+    """
     try:
         examine_network(module, image_CHW, "scalar")
     except UnreadableInputError as error:
-        said = "a function is given a PIL image and returns a number: for a network give its module"
-        raise UnreadableInputError(f"{str(error).partition('; resize')[0]}; {said}") from None
-    return (module, output) if output == "scalar" else (Score(module), "softmax")
+        raise UnreadableInputError(
+            error.problem,
+            "A function must take a PIL image and return a number. To explain a network, pass its "
+            "module instead of a function.",
+        ) from None
+    if output == "scalar":
+        return module, output
+    return Score(module), "softmax"
 
 
 @dataclass(frozen=True, kw_only=True)
 class FunctionModel:
-    """A function of a package that `plugins` allows. It takes a PIL image of `height` x `width`
-    pixels and returns a number."""
+    """Loads a function that takes a PIL image and returns a number.
 
-    function: str  # <package>.<module>.<name>; it returns a number of 0 to 1
-    height: int = 224  # of the images that it is given
+    The setting `plugins` must allow the function's package.
+    """
+
+    # The function, as <package>.<module>.<name>. It must return a number from 0 to 1.
+    function: str
+    # The height of the images that the function receives, in pixels.
+    height: int = 224
+    # The width of the images that the function receives, in pixels.
     width: int = 224
-    output: Literal["scalar"] | None = None  # scalar: it returns any number; leave answer out then
-    version: int = 1  # raise it when the function computes something else
-    label: str | None = None  # name in rows and figures; null: the function's
+    # Set this to scalar if the function can return any number, and then do not set answer.
+    output: Literal["scalar"] | None = None
+    # Increase this number when the function changes, so that its rows are computed again.
+    version: int = 1
+    # The model's name in rows and figures. null uses the function's name.
+    label: str | None = None
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
-        """Raises UsageError for a function that is not there, or not allowed."""
-        size = 3, self.height, self.width
-        module, output = wrap_function_module(
-            FunctionOf(import_plugin_callable("model.function", self.function, plugins)).eval(),
-            make_example_image(size)[0].sigmoid(),
-            self.output,
-        )
+        """Import the function, test it on one image, and wrap it as a model.
+
+        Args:
+            device: The device on which the engine keeps the images.
+            precision: Ignored, because the function receives 8-bit images.
+            plugins: The packages that may be imported.
+
+        Returns:
+            The model.
+
+        Raises:
+            UsageError: If the function is not allowed, does not exist or fails the test.
+        """
+        size = (3, self.height, self.width)
+        function = import_plugin_callable("model.function", self.function, plugins)
+        image_CHW = make_example_image(size)[0].sigmoid()
+        module, output = wrap_function_module(FunctionOf(function).eval(), image_CHW, self.output)
         return Model(
             module=module,
             preprocessing=build_resize_config(size),
@@ -112,22 +171,46 @@ class FunctionModel:
 
 
 def import_plugin_callable(setting: str, path: str, plugins: Plugins) -> Callable[..., Any]:
-    """A function or class of a package that `plugins` allows. Raises UsageError for others, and for
-    one that is not there."""
-    said, package = f"{setting}={path!r}", path.partition(".")[0]
+    """Import a function or class from one of the user's packages.
+
+    Args:
+        setting: The name of the setting that holds `path`, for messages.
+        path: The dotted path of the function or class.
+        plugins: The packages that may be imported.
+
+    Returns:
+        The function or class.
+
+    Raises:
+        UsageError: If the package is not allowed, or if the path names nothing callable.
+    """
+    prefix = f"{setting}={path!r}"
+    package = path.partition(".")[0]
     if package not in plugins:
-        raise UsageError(f"{said} is not imported: allow it with plugins=[{package}]")
-    place, _, name = path.rpartition(".")
-    try:  # any other error is the package's own, whose traceback says where
-        found = getattr(importlib.import_module(place), name)
+        raise UsageError(
+            f"{prefix}: This package may not be imported. Allow it with plugins=[{package}]."
+        )
+    module_name, _, name = path.rpartition(".")
+    try:  # Any other exception is a bug in the package, and its traceback shows where.
+        imported = getattr(importlib.import_module(module_name), name)
     except (ImportError, AttributeError, ValueError) as error:
-        raise UsageError(f"{said}: {error}") from None
-    if not callable(found):
-        raise UsageError(f"{said} is no function")
-    return found
+        raise UsageError(
+            f"{prefix}: The import failed ({error}). Check the spelling, and that the package is "
+            "installed or on PYTHONPATH."
+        ) from None
+    if not callable(imported):
+        raise UsageError(f"{prefix} is not callable. Give the path of a function or a class.")
+    return imported
 
 
 def resize_for_patch_grids(image: Image.Image) -> Tensor:
-    """A picture (C, H, W) of 0 to 1 as large as it is, but for what keeps equal patches out."""
-    sides = [max(1, round(side / EVEN)) * EVEN for side in image.size]
+    """Resize an image as little as possible, so that the usual grids cut it into equal patches.
+
+    Args:
+        image: An image of any size and mode.
+
+    Returns:
+        An RGB tensor (C, H, W) from 0 to 1, whose sides are multiples of `SIDE_MULTIPLE_PX`.
+    """
+    sides = [max(1, round(side / SIDE_MULTIPLE_PX)) * SIDE_MULTIPLE_PX for side in image.size]
     return to_tensor(image.convert("RGB").resize(sides, Image.Resampling.BICUBIC))

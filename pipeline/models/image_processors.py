@@ -1,11 +1,11 @@
-"""How an image processor of transformers prepares images, in timm's words.
+"""Translate an image processor of transformers into a timm data config.
 
-Processors have settings of their own kinds, so a translation counts only where both make the same
-of two pictures.
+Each processor class interprets its settings differently. A translation is therefore accepted only
+if it gives the same pixels as the processor on two test images.
 """
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any
 
@@ -15,114 +15,189 @@ from PIL import Image
 from torch import Tensor
 
 from pipeline.errors import UsageError
-from pipeline.models import PREPROCESSING_KEYS, ImagePreprocessor, build_resize_config
+from pipeline.models.preprocessing import PREPROCESSING_KEYS, ImagePreprocessor, build_resize_config
 from pipeline.system.error_messages import translate_errors
 
-NEAR = 2 / 255
-"""Mean difference of pixels from 0 to 1 by which two ways of resampling and rounding may differ."""
-SIZES = ((640, 480), (450, 600))
-"""Width and height of the pictures that are tried: what keeps an aspect shows in them."""
-SQUARES = ((450, 450), (640, 640))
-"""And where an aspect is kept."""
-FIX = f"use timm's model of the kind, or give all of model.preprocessing: {', '.join(PREPROCESSING_KEYS)}"
+ImageSizes = Sequence[tuple[int, int]]
+"""The width and height of each test image."""
+
+MAX_MEAN_PIXEL_ERROR = 2 / 255
+"""The difference that resampling and rounding may cause, for pixel values from 0 to 1."""
+RECTANGULAR_TEST_SIZES = ((640, 480), (450, 600))
+"""A landscape and a portrait size, which reveal whether a processor keeps the aspect ratio."""
+SQUARE_TEST_SIZES = ((450, 450), (640, 640))
+"""The sizes for testing a processor that keeps the aspect ratio."""
+PREPROCESSING_ADVICE = (
+    "Use timm's version of this model, or set all keys of model.preprocessing: "
+    f"{', '.join(PREPROCESSING_KEYS)}."
+)
 
 
 def translate_processor(processor: Any) -> dict[str, Any]:
-    """timm's data config that does what `processor` does. Raises UsageError where none can."""
-    return _translated(processor, _made(processor, SIZES), SIZES)
+    """Find the timm data config that does the same as an image processor.
+
+    Args:
+        processor: An image processor of transformers.
+
+    Returns:
+        The data config.
+
+    Raises:
+        UsageError: If no data config reproduces the processor.
+    """
+    expected_images = _process_test_images(processor, RECTANGULAR_TEST_SIZES)
+    return _find_matching_config(processor, expected_images, RECTANGULAR_TEST_SIZES)
 
 
 def translate_processor_to_fixed_size(processor: Any) -> dict[str, Any]:
-    """The same for networks that say where things are. Such images keep their proportions, but
-    those of one size share batches: all are resized to what it makes of a square."""
-    wanted = _made(processor, SIZES, do_pad=False)
-    if len({one.shape for one in wanted}) == 1:
-        return _translated(processor, wanted, SIZES)
-    return _translated(processor, _made(processor, SQUARES, do_pad=False), SQUARES)
+    """Find a data config with a fixed size for the processor of a detector or segmenter.
+
+    Such processors often keep the aspect ratio, but only images of the same size can share a batch.
+    In that case, every image is resized to the size that the processor gives a square image.
+
+    Args:
+        processor: An image processor of transformers.
+
+    Returns:
+        The data config.
+
+    Raises:
+        UsageError: If no data config reproduces the processor.
+    """
+    sizes = RECTANGULAR_TEST_SIZES
+    expected_images = _process_test_images(processor, sizes, do_pad=False)
+    if len({image.shape for image in expected_images}) > 1:
+        sizes = SQUARE_TEST_SIZES
+        expected_images = _process_test_images(processor, sizes, do_pad=False)
+    return _find_matching_config(processor, expected_images, sizes)
 
 
 def build_config_from_processor(
-    said: Mapping[str, Any], size: Sequence[int], **crop: Any
+    processor_config: Mapping[str, Any], size: Sequence[int], **crop: Any
 ) -> dict[str, Any]:
-    """timm's data config of a processor's settings, for images (C, H, W) resized to just that, or
-    cropped so."""
-    resample = said.get("resample")
-    interpolation = Image.Resampling(2 if resample is None else resample).name.lower()
-    return (
-        build_resize_config(size, interpolation=interpolation)
-        | read_mean_and_std(said, size[0])
-        | crop
+    """Build a data config with a processor's interpolation and normalisation, without testing it.
+
+    Args:
+        processor_config: The result of the processor's `to_dict`.
+        size: The model's input size (C, H, W).
+        **crop: `crop_pct` and `crop_mode`. Without them, the whole image is resized to `size`.
+
+    Returns:
+        The data config.
+    """
+    resample = processor_config.get("resample")
+    resampling = Image.Resampling.BILINEAR if resample is None else Image.Resampling(resample)
+    config = build_resize_config(size, interpolation=resampling.name.lower())
+    return config | read_mean_and_std(processor_config, size[0]) | crop
+
+
+def read_mean_and_std(
+    processor_config: Mapping[str, Any], channels: int
+) -> dict[str, tuple[float, ...]]:
+    """Read a processor's normalisation, and convert it to pixel values from 0 to 1.
+
+    A processor's own mean and std apply after its rescaling step, whose factor can be anything.
+
+    Args:
+        processor_config: The result of the processor's `to_dict`.
+        channels: The number of image channels.
+
+    Returns:
+        A dictionary with the keys `mean` and `std`, each with one value per channel.
+    """
+    mean = (0.0,) * channels
+    std = (1.0,) * channels
+    if processor_config.get("do_normalize"):
+        mean = processor_config["image_mean"]
+        std = processor_config["image_std"]
+    if processor_config.get("include_top"):  # EfficientNet's processor divides by the std again.
+        std = [a * b for a, b in zip(std, processor_config["image_std"], strict=True)]
+    white = 255.0
+    if processor_config.get("do_rescale"):
+        white *= processor_config["rescale_factor"]
+    return {
+        "mean": tuple(value / white for value in mean),
+        "std": tuple(value / white for value in std),
+    }
+
+
+def _process_test_images(processor: Any, sizes: ImageSizes, **options: Any) -> list[Tensor]:
+    """Return the processor's output (C, H, W) for a test image of each size."""
+    context = f"model: Its {type(processor).__name__} cannot read an image"
+    with translate_errors(context, PREPROCESSING_ADVICE):
+        return [
+            processor(image, return_tensors="pt", **options)["pixel_values"][0]
+            for image in _make_test_images(sizes)
+        ]
+
+
+def _find_matching_config(
+    processor: Any, expected_images: list[Tensor], sizes: ImageSizes
+) -> dict[str, Any]:
+    """Return the candidate config that best reproduces the processor, or raise UsageError."""
+    class_name = type(processor).__name__
+    shapes = {tuple(image.shape) for image in expected_images}
+    if len(shapes) > 1 or expected_images[0].ndim != 3:
+        raise UsageError(
+            f"model: Its {class_name} does not produce images of one size, but of the shapes "
+            f"{sorted(shapes)}. {PREPROCESSING_ADVICE}"
+        )
+    candidates = _list_candidate_configs(processor.to_dict(), expected_images[0].shape)
+    scored = [
+        (_measure_pixel_error(config, expected_images, sizes), config) for config in candidates
+    ]
+    pixel_error, best_config = min(scored, key=lambda pair: pair[0])
+    if not pixel_error < MAX_MEAN_PIXEL_ERROR:
+        raise UsageError(
+            f"model: Its {class_name} has steps that timm's transforms do not have, such as "
+            f"another order of channels. {PREPROCESSING_ADVICE}"
+        )
+    return best_config
+
+
+def _list_candidate_configs(
+    processor_config: Mapping[str, Any], output_shape: Sequence[int]
+) -> Iterator[dict[str, Any]]:
+    """Yield a data config for each way in which processor classes interpret these settings."""
+    crop_side = output_shape[1]
+    size = {key: value for key, value in dict(processor_config.get("size") or {}).items() if value}
+    modes_and_sides = [("squash", size.get("height", crop_side))]
+    if shortest_edge := size.get("shortest_edge"):
+        resize_sides = {shortest_edge, int(256 / 224 * shortest_edge)}
+        if crop_pct := processor_config.get("crop_pct"):
+            resize_sides.add(int(shortest_edge / crop_pct))
+        modes_and_sides += [("center", side) for side in sorted(resize_sides)]
+    for crop_mode, resize_side in modes_and_sides:
+        yield build_config_from_processor(
+            processor_config,
+            output_shape,
+            crop_pct=_compute_crop_pct(crop_side, resize_side),
+            crop_mode=crop_mode,
+        )
+
+
+def _compute_crop_pct(crop_side: int, resize_side: int) -> float:
+    """Return the `crop_pct` with which timm, which rounds down, resizes to `resize_side`."""
+    crop_pct = crop_side / resize_side
+    if math.floor(crop_side / crop_pct) == resize_side:
+        return crop_pct
+    return math.nextafter(crop_pct, 0)
+
+
+def _measure_pixel_error(
+    config: dict[str, Any], expected_images: list[Tensor], sizes: ImageSizes
+) -> float:
+    """Return the largest mean pixel difference among the test images, on a scale from 0 to 1."""
+    preprocess = ImagePreprocessor(config)
+    std_C11 = torch.tensor(config["std"])[:, None, None]
+    return max(
+        float(((preprocess(image) - expected_CHW) * std_C11).abs().mean())
+        for image, expected_CHW in zip(_make_test_images(sizes), expected_images, strict=True)
     )
 
 
-def _made(processor: Any, sizes: Sequence[tuple[int, int]], **given: Any) -> list[Tensor]:
-    """Images of pictures of these sizes."""
-    with translate_errors(f"model: its {type(processor).__name__} cannot read a picture", FIX):
-        pictures = _pictures(sizes)
-        return [processor(one, return_tensors="pt", **given)["pixel_values"][0] for one in pictures]
-
-
-def _translated(
-    processor: Any, wanted: list[Tensor], sizes: Sequence[tuple[int, int]]
-) -> dict[str, Any]:
-    kind, shapes = type(processor).__name__, {tuple(one.shape) for one in wanted}
-    if len(shapes) > 1 or wanted[0].ndim != 3:
-        raise UsageError(
-            f"model: its {kind} does not make images of one size, but {sorted(shapes)}; {FIX}"
-        )
-    words = _translations(processor.to_dict(), wanted[0])
-    tried = [(_apart(one, wanted, sizes), one) for one in words]
-    apart, found = min(tried, key=lambda one: one[0], default=(math.inf, {}))
-    if not apart < NEAR:
-        raise UsageError(
-            f"model: its {kind} takes steps that timm's transforms do not have, such as another "
-            f"order of channels; {FIX}"
-        )
-    return found
-
-
-def _translations(said: Mapping[str, Any], made_CHW: Tensor) -> Iterator[dict[str, Any]]:
-    """What the settings of a processor may mean, by its class."""
-    height = made_CHW.shape[1]
-    size = {key: value for key, value in dict(said.get("size") or {}).items() if value}
-    edge, share = size.get("shortest_edge"), said.get("crop_pct")
-    ways = [("squash", size.get("height", height))]
-    if edge:
-        kept = {edge, int(256 / 224 * edge), *([int(edge / share)] if share else [])}
-        ways += [("center", kept_edge) for kept_edge in sorted(kept)]
-    for mode, before in ways:
-        yield build_config_from_processor(
-            said, made_CHW.shape, crop_pct=_share(height, before), crop_mode=mode
-        )
-
-
-def read_mean_and_std(said: Mapping[str, Any], channels: int) -> dict[str, tuple[float, ...]]:
-    """Mean and std of pixels from 0 to 1, of which processors speak after they have rescaled."""
-    mean, std = (0.0,) * channels, (1.0,) * channels
-    if said.get("do_normalize"):
-        mean, std = said["image_mean"], said["image_std"]
-    if said.get("include_top"):  # EfficientNet's divides by it again
-        std = [one * again for one, again in zip(std, said["image_std"], strict=True)]
-    white = 255 * said["rescale_factor"] if said.get("do_rescale") else 255.0
-    return {"mean": tuple(x / white for x in mean), "std": tuple(x / white for x in std)}
-
-
-def _share(cropped: int, resized: int) -> float:
-    """The crop_pct by which timm resizes to just that."""
-    share = cropped / resized
-    return share if math.floor(cropped / share) == resized else math.nextafter(share, 0)
-
-
-def _apart(words: dict[str, Any], wanted: list[Tensor], sizes: Sequence[tuple[int, int]]) -> float:
-    """The largest mean difference of a picture's pixels, as shares of black to white."""
-    made: Callable[[Image.Image], Tensor] = ImagePreprocessor(words)
-    std_C11 = torch.tensor(words["std"])[:, None, None]
-    pairs = zip(_pictures(sizes), wanted, strict=True)
-    return max(float(((made(one) - to) * std_C11).abs().mean()) for one, to in pairs)
-
-
 @cache
-def _pictures(sizes: Sequence[tuple[int, int]]) -> list[Image.Image]:
-    """Clouds of colours: where margins are odd, crops may be a pixel apart."""
-    clouds = np.random.default_rng(0).integers(0, 256, (4, 4, 3), np.uint8)
-    return [Image.fromarray(clouds).resize(size, Image.Resampling.BICUBIC) for size in sizes]
+def _make_test_images(sizes: ImageSizes) -> list[Image.Image]:
+    """Return smooth colourful images. Smoothness hides crops that are rounded one pixel apart."""
+    colours = np.random.default_rng(0).integers(0, 256, (4, 4, 3), np.uint8)
+    return [Image.fromarray(colours).resize(size, Image.Resampling.BICUBIC) for size in sizes]

@@ -1,4 +1,8 @@
-"""Vision-language models, asked how probable some words of an answer are."""
+"""Explain vision-language models: how probable are the chosen tokens of a reply?
+
+The suffix Q counts the distinct questions in a batch, K the sequence positions whose logits are
+read, T the tokens of a reply, and V the vocabulary.
+"""
 
 import inspect
 from collections.abc import Sequence
@@ -10,19 +14,28 @@ from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
 from pipeline.models.language_inputs import LanguageInputs, Prompt
-from pipeline.models.layers import ImageTokenLayout
+from pipeline.models.map_layouts import ImageTokenLayout
 from pipeline.models.questions import Question, QuestionNetwork
 
-MARKS = ("image_token_id", "image_token_index", "video_token_id", "video_token_index")
-"""In a configuration, tokens in whose place an image is read, which no answer can hold."""
+IMAGE_TOKEN_CONFIG_KEYS = (
+    "image_token_id",
+    "image_token_index",
+    "video_token_id",
+    "video_token_index",
+)
+"""The keys under which a configuration stores the IDs of the placeholder tokens for images."""
 DEFAULT_PROMPT = "Describe the image."
-"""What is asked where nobody has asked anything."""
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class WordsQuestion(Question):
-    """How probable are the tokens at the places `chosen` of a reply (T,), each given those before
-    it?"""
+    """How probable are the chosen tokens of a reply, each given the tokens before it?
+
+    Attributes:
+        prompt: The prompt that precedes the reply.
+        reply_T: The token IDs of the reply.
+        chosen: The indices in `reply_T` of the tokens to explain.
+    """
 
     prompt: Prompt
     reply_T: Tensor
@@ -30,11 +43,21 @@ class WordsQuestion(Question):
 
 
 class LanguageModel(QuestionNetwork):
-    """v = mean over the chosen tokens of p(token | image, prompt, the reply so far).
+    """A language model whose value is the mean of p(token | image, prompt, the reply so far).
 
-    All tokens are read in one pass. Prompts and replies of several lengths are padded on the right,
-    which no token before looks at. What stands before the image is read again each time: with 15 of
-    292 tokens there, as in Qwen2-VL, keeping their keys took as long as reading them.
+    The mean is over the question's chosen tokens, which are all scored in one forward pass.
+    Sequences of different lengths are padded on the right, where causal attention cannot see them.
+
+    The tokens before the image are computed again in every pass. In Qwen2-VL they are 15 of 292
+    tokens, and caching their keys took as long as computing them.
+
+    Args:
+        network: A model of transformers that generates text from images and text.
+        processor: The model's processor.
+
+    Attributes:
+        inputs: Converts prompts and images to the network's inputs.
+        image_token_ids: The placeholder tokens for images, which a reply must not contain.
     """
 
     answer_kind: ClassVar[str] = "words"
@@ -42,130 +65,209 @@ class LanguageModel(QuestionNetwork):
     def __init__(self, network: Any, processor: Any):
         super().__init__(network)
         self.inputs = LanguageInputs(processor)
-        named = (getattr(network.config, name, None) for name in MARKS)
-        self.marks = sorted({mark for mark in named if mark is not None})
-        self._keeps = "logits_to_keep" in inspect.signature(network.forward).parameters
+        token_ids = (getattr(network.config, key, None) for key in IMAGE_TOKEN_CONFIG_KEYS)
+        self.image_token_ids = sorted({token_id for token_id in token_ids if token_id is not None})
+        self._can_select_logits = "logits_to_keep" in inspect.signature(network.forward).parameters
 
-    def values(self, x_BCHW: Tensor, questions: Sequence[WordsQuestion]) -> Tensor:
-        """See the class."""
-        p_BK, chosen_BK = self.probabilities(x_BCHW, questions)
-        return (p_BK * chosen_BK).sum(1) / chosen_BK.sum(1)
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[WordsQuestion]) -> Tensor:
+        """Return the mean probability of each question's chosen tokens."""
+        probability_BK, is_chosen_BK = self.compute_token_probabilities(x_BCHW, questions)
+        return (probability_BK * is_chosen_BK).sum(1) / is_chosen_BK.sum(1)
 
-    def probabilities(
+    def compute_token_probabilities(
         self, x_BCHW: Tensor, questions: Sequence[WordsQuestion]
     ) -> tuple[Tensor, Tensor]:
-        """Of the tokens that any question chose (B, K), and whether a row's own did; in fp32,
-        whatever the network computes in."""
-        asked = list({id(one): one for one in questions}.values())  # rows share most of them
-        place = {id(one): at for at, one in enumerate(asked)}
-        row_B = torch.tensor([place[id(one)] for one in questions]).to(x_BCHW.device)
-        starts = [len(one.prompt.ids_L) for one in asked]
-        places = [{s + at for at in q.chosen} for s, q in zip(starts, asked, strict=True)]
-        read = sorted({at - 1 for own in places for at in own})  # each foretells the next token
-        chosen_QK = torch.tensor([[at + 1 in own for at in read] for own in places])
-        chosen_BK = chosen_QK.to(x_BCHW.device)[row_B]
-        given, read_K = _padded(asked, x_BCHW.device), torch.tensor(read).to(x_BCHW.device)
-        given = {name: one_QL[row_B] for name, one_QL in given.items()}
-        token_BK = given["input_ids"][:, read_K + 1]
-        logits_BKV = self._logits(x_BCHW, given, asked[0].prompt, read_K)
-        said_BK = logits_BKV.gather(2, token_BK[..., None])[..., 0]
-        return (said_BK - logits_BKV.logsumexp(2)).exp(), chosen_BK
+        """Compute the probability of the tokens at every position that any question has chosen.
+
+        Args:
+            x_BCHW: Normalised images.
+            questions: One question per image.
+
+        Returns:
+            The probabilities (B, K), in float32 whatever the network's dtype, and a mask (B, K)
+            of the positions that each image's own question has chosen.
+        """
+        device = x_BCHW.device
+        distinct_questions, question_index_B = _deduplicate_questions(questions)
+        question_index_B = question_index_B.to(device)
+        positions_K, is_chosen_QK = _find_predicting_positions(distinct_questions)
+        positions_K = positions_K.to(device)
+        text_inputs = {
+            name: tensor_QL.to(device)[question_index_B]
+            for name, tensor_QL in _build_padded_inputs(distinct_questions).items()
+        }
+        next_token_BK = text_inputs["input_ids"][:, positions_K + 1]
+        logits_BKV = self._compute_logits(x_BCHW, text_inputs, questions[0].prompt, positions_K)
+        token_logit_BK = logits_BKV.gather(2, next_token_BK[..., None])[..., 0]
+        probability_BK = (token_logit_BK - logits_BKV.logsumexp(2)).exp()
+        return probability_BK, is_chosen_QK.to(device)[question_index_B]
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """The probability of the likeliest first token."""
-        prompt = self.prompt(DEFAULT_PROMPT, x_BCHW)
-        given = {"input_ids": prompt.ids_L, **prompt.marks}
-        given["attention_mask"] = torch.ones_like(prompt.ids_L)
-        given = {k: v.to(x_BCHW.device).expand(len(x_BCHW), -1) for k, v in given.items()}
-        last_K = torch.tensor([len(prompt.ids_L) - 1], device=x_BCHW.device)
-        return self._logits(x_BCHW, given, prompt, last_K)[:, 0].softmax(1).amax(1)
+        """Return the probability of the most likely first token after the default prompt."""
+        prompt = self.build_prompt(DEFAULT_PROMPT, x_BCHW)
+        prompt_inputs = {
+            "input_ids": prompt.ids_L,
+            "attention_mask": torch.ones_like(prompt.ids_L),
+            **prompt.token_types,
+        }
+        text_inputs = {
+            name: tensor_L.to(x_BCHW.device).expand(len(x_BCHW), -1)
+            for name, tensor_L in prompt_inputs.items()
+        }
+        last_position_1 = torch.tensor([len(prompt.ids_L) - 1], device=x_BCHW.device)
+        logits_B1V = self._compute_logits(x_BCHW, text_inputs, prompt, last_position_1)
+        return logits_B1V[:, 0].softmax(1).amax(1)
 
-    def image_tokens(self, x_BCHW: Tensor) -> ImageTokenLayout | None:
-        """See `AskedNetwork`; None where others stand between them."""
-        prompt = self.prompt(DEFAULT_PROMPT, x_BCHW)
-        places = self._places(prompt)
+    def locate_image_tokens(self, x_BCHW: Tensor) -> ImageTokenLayout | None:
+        """Return the layout of the image's tokens, or None unless they form one contiguous grid."""
+        default_prompt = self.build_prompt(DEFAULT_PROMPT, x_BCHW)
+        positions = self._find_image_positions(default_prompt)
+        n_tokens = len(positions)
         height, width = x_BCHW.shape[-2:]
-        rows = round((len(places) * height / width) ** 0.5)
-        if not rows or len(places) % rows or places[-1] - places[0] + 1 != len(places):
+        n_rows = round((n_tokens * height / width) ** 0.5)
+        if not n_rows or n_tokens % n_rows or positions[-1] - positions[0] + 1 != n_tokens:
             return None
 
-        def starts(count: int) -> list[int]:
-            prompts = [one.prompt for one in self.current_questions] or [prompt]
-            firsts = [self._places(one)[0] for one in prompts]
-            return firsts * count if len(firsts) == 1 else firsts
+        def find_starts(batch_size: int) -> list[int]:
+            """Return the position of the first image token for each current question."""
+            prompts = [question.prompt for question in self.current_questions] or [default_prompt]
+            starts = [self._find_image_positions(prompt)[0] for prompt in prompts]
+            return starts * batch_size if len(starts) == 1 else starts
 
-        return ImageTokenLayout((rows, len(places) // rows), starts)
+        return ImageTokenLayout((n_rows, n_tokens // n_rows), find_starts)
 
-    def _places(self, prompt: Prompt) -> list[int]:
-        marks = torch.tensor(self.marks, device=prompt.ids_L.device)
-        return torch.isin(prompt.ids_L, marks).nonzero()[:, 0].tolist()
+    def build_prompt(self, text: str, x_BCHW: Tensor) -> Prompt:
+        """Tokenize a prompt together with the placeholder tokens for an image.
 
-    def prompt(self, asked: str, x_BCHW: Tensor) -> Prompt:
-        """A question about these images."""
-        return self.inputs.prompt(asked, *x_BCHW.shape[-2:])
+        Args:
+            text: The user's prompt.
+            x_BCHW: Images of the size in question. Only their shape matters.
 
-    def reply(self, x_CHW: Tensor, prompt: Prompt, longest: int) -> list[int]:
-        """The model's own answer, the likeliest token at a time, without what ends it."""
+        Returns:
+            The prompt in the model's chat template.
+        """
+        return self.inputs.prompt(text, *x_BCHW.shape[-2:])
+
+    def generate_reply(self, x_CHW: Tensor, prompt: Prompt, max_tokens: int) -> list[int]:
+        """Generate the model's own reply by greedy decoding.
+
+        Args:
+            x_CHW: A normalised image.
+            prompt: A result of `build_prompt`.
+            max_tokens: The largest number of tokens to generate.
+
+        Returns:
+            The token IDs of the reply, without end-of-sequence tokens at its end.
+        """
         from transformers import GenerationConfig
 
         network: Any = self.network
-        own, usual = network.generation_config, self.inputs.tokenizer
-        stated = (usual if own.eos_token_id is None else own).eos_token_id
-        several = stated if isinstance(stated, list | tuple) else [stated]
-        ends = {int(end) for end in several if end is not None}
+        device = x_CHW.device
+        end_token_ids = self._get_end_token_ids()
+        pad_token_id = network.generation_config.pad_token_id
         config = GenerationConfig(
-            max_new_tokens=longest,
+            max_new_tokens=max_tokens,
             do_sample=False,
             num_beams=1,
             repetition_penalty=1.0,
-            suppress_tokens=self.marks or None,
-            eos_token_id=sorted(ends) or None,
-            pad_token_id=own.pad_token_id if own.pad_token_id is not None else min(ends, default=0),
-            bos_token_id=own.bos_token_id,
+            suppress_tokens=self.image_token_ids or None,
+            eos_token_id=sorted(end_token_ids) or None,
+            pad_token_id=min(end_token_ids, default=0) if pad_token_id is None else pad_token_id,
+            bos_token_id=network.generation_config.bos_token_id,
         )
-        ids_1L = prompt.ids_L[None].to(x_CHW.device)
-        (found_L,) = network.generate(
+        ids_1L = prompt.ids_L[None].to(device)
+        (sequence_L,) = network.generate(
             input_ids=ids_1L,
             attention_mask=torch.ones_like(ids_1L),
-            pixel_values=self.inputs.pixels(x_CHW[None]),
+            pixel_values=self.inputs.arrange_pixels(x_CHW[None]),
             generation_config=config,
-            **{k: v[None].to(x_CHW.device) for k, v in prompt.marks.items()},
-            **{k: v.to(x_CHW.device) for k, v in prompt.sizes.items()},
+            **{name: types_L[None].to(device) for name, types_L in prompt.token_types.items()},
+            **{name: tensor.to(device) for name, tensor in prompt.image_metadata.items()},
         )
-        found = found_L[ids_1L.shape[1] :].tolist()
-        while found and found[-1] in ends:
-            found.pop()
-        return found
+        reply_ids = sequence_L[ids_1L.shape[1] :].tolist()
+        while reply_ids and reply_ids[-1] in end_token_ids:
+            reply_ids.pop()
+        return reply_ids
 
-    def _logits(
-        self, x_BCHW: Tensor, given: dict[str, Tensor], prompt: Prompt, read_K: Tensor
+    def _get_end_token_ids(self) -> set[int]:
+        """Return the end-of-sequence tokens of the generation config, or else of the tokenizer."""
+        network: Any = self.network
+        token_ids = network.generation_config.eos_token_id
+        if token_ids is None:
+            token_ids = self.inputs.tokenizer.eos_token_id
+        if not isinstance(token_ids, list | tuple):
+            token_ids = [token_ids]
+        return {int(token_id) for token_id in token_ids if token_id is not None}
+
+    def _find_image_positions(self, prompt: Prompt) -> list[int]:
+        """Return the positions of the image's placeholder tokens in a prompt."""
+        image_token_ids = torch.tensor(self.image_token_ids, device=prompt.ids_L.device)
+        return torch.isin(prompt.ids_L, image_token_ids).nonzero()[:, 0].tolist()
+
+    def _compute_logits(
+        self, x_BCHW: Tensor, text_inputs: dict[str, Tensor], prompt: Prompt, positions_K: Tensor
     ) -> Tensor:
-        """fp32 (B, K, V) at the places `read_K`."""
-        sizes = {
-            name: one.to(x_BCHW.device).repeat(len(x_BCHW), *[1] * (one.ndim - 1))
-            for name, one in prompt.sizes.items()
+        """Run the network, and return its logits (B, K, V) at the positions, in float32."""
+        image_metadata = {
+            name: tensor.to(x_BCHW.device).repeat(len(x_BCHW), *[1] * (tensor.ndim - 1))
+            for name, tensor in prompt.image_metadata.items()
         }
-        kept = {"logits_to_keep": read_K} if self._keeps else {}
-        pixels = self.inputs.pixels(x_BCHW)
-        logits = self.network(pixel_values=pixels, use_cache=False, **given, **sizes, **kept).logits
-        return (logits if self._keeps else logits[:, read_K]).float()
+        selection = {"logits_to_keep": positions_K} if self._can_select_logits else {}
+        logits = self.network(
+            pixel_values=self.inputs.arrange_pixels(x_BCHW),
+            use_cache=False,
+            **text_inputs,
+            **image_metadata,
+            **selection,
+        ).logits
+        return (logits if self._can_select_logits else logits[:, positions_K]).float()
 
 
-def _padded(asked: Sequence[WordsQuestion], device: torch.device) -> dict[str, Tensor]:
-    """Prompt and reply of each question, and what marks their tokens: (Q, L)."""
-    ids = [torch.cat([one.prompt.ids_L, one.reply_T]) for one in asked]
-    given = {
-        "input_ids": pad_sequence(ids, batch_first=True),
-        "attention_mask": pad_sequence([torch.ones_like(one) for one in ids], batch_first=True),
-    }
-    for name in asked[0].prompt.marks:
-        marks = [_marked(one.prompt.marks[name], one.reply_T) for one in asked]
-        given[name] = pad_sequence(marks, batch_first=True)
-    return {name: one.to(device) for name, one in given.items()}
+def _deduplicate_questions(
+    questions: Sequence[WordsQuestion],
+) -> tuple[list[WordsQuestion], Tensor]:
+    """Return the distinct questions of a batch, and each image's index (B,) among them.
+
+    Most images of a batch are masked versions of the same image, and share its question.
+    """
+    distinct_questions = list(dict.fromkeys(questions))  # Questions are compared by identity.
+    index_by_question = {question: index for index, question in enumerate(distinct_questions)}
+    return distinct_questions, torch.tensor([index_by_question[question] for question in questions])
 
 
-def _marked(mark_L: Tensor, reply_T: Tensor) -> Tensor:
-    """Of a prompt and the reply. Where a prompt's image is marked by 1, all text is 0; where all of
-    a prompt is 0, it is read in both directions, and what follows it is 1."""
-    own = torch.full_like(reply_T, 0 if mark_L.any() else 1)
-    return torch.cat([mark_L, own.to(mark_L.dtype)])
+def _find_predicting_positions(questions: Sequence[WordsQuestion]) -> tuple[Tensor, Tensor]:
+    """Return the positions (K,) whose logits predict a chosen token, and a mask (Q, K) of them.
+
+    The logits at a position predict the token at the next position.
+    """
+    positions_by_question = [
+        {len(question.prompt.ids_L) + index - 1 for index in question.chosen}
+        for question in questions
+    ]
+    all_positions = sorted(set().union(*positions_by_question))
+    is_chosen_QK = [
+        [position in positions for position in all_positions] for positions in positions_by_question
+    ]
+    return torch.tensor(all_positions), torch.tensor(is_chosen_QK)
+
+
+def _build_padded_inputs(questions: Sequence[WordsQuestion]) -> dict[str, Tensor]:
+    """Return the network's text inputs (Q, L) for each question's prompt followed by its reply."""
+    sequences = [torch.cat([question.prompt.ids_L, question.reply_T]) for question in questions]
+    inputs = {"input_ids": sequences, "attention_mask": list(map(torch.ones_like, sequences))}
+    for name in questions[0].prompt.token_types:
+        inputs[name] = [
+            _extend_token_types(question.prompt.token_types[name], question.reply_T)
+            for question in questions
+        ]
+    return {name: pad_sequence(tensors, batch_first=True) for name, tensors in inputs.items()}
+
+
+def _extend_token_types(prompt_types_L: Tensor, reply_T: Tensor) -> Tensor:
+    """Append the token types of a reply to those of its prompt.
+
+    Models use two conventions. Some mark image tokens with 1 and all text with 0. Others mark the
+    whole prompt with 0, to attend to it in both directions, and the reply with 1.
+    """
+    reply_types_T = torch.full_like(reply_T, 0 if prompt_types_L.any() else 1)
+    return torch.cat([prompt_types_L, reply_types_T.to(prompt_types_L.dtype)])

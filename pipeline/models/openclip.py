@@ -1,4 +1,4 @@
-"""Encoders of open_clip, an optional package, by `open_clip:<model>`."""
+"""Load encoders of the optional package open_clip, for names of the form `open_clip:<model>`."""
 
 from collections.abc import Mapping
 from difflib import get_close_matches
@@ -11,178 +11,292 @@ from torch import Tensor, nn
 from torch.func import functional_call
 
 from pipeline.errors import UsageError
-from pipeline.models import Plugins
-from pipeline.models.embedders import EncoderPair, TextEncoder
+from pipeline.models.downloads import hold_process_lock
 from pipeline.models.layers import replace_submodule
 from pipeline.models.loading import hash_weights
+from pipeline.models.settings import Plugins
+from pipeline.models.text_encoders import EncoderPair, TextEncoder
 from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import hold_process_lock, read_weights
+from pipeline.models.weights import read_weights
 from pipeline.system.error_messages import translate_errors
 
 NAME_PREFIX = "open_clip:"
-PLACES = ("hf-hub:", "local-dir:")
-"""Where open_clip finds a model together with its weights."""
-CROP_MODES = {"shortest": "center", "longest": "border", "squash": "squash"}
-"""open_clip's words for how an image is fitted, in timm's."""
+REPOSITORY_SCHEMES = ("hf-hub:", "local-dir:")
+"""The prefixes of open_clip names that locate both a model and its weights."""
+TIMM_CROP_MODES = {"shortest": "center", "longest": "border", "squash": "squash"}
+"""timm's `crop_mode` for each `resize_mode` of open_clip."""
+DEFAULT_VOCAB_SIZE = 49408
+DEFAULT_CONTEXT_LENGTH = 77
 
 
 def import_open_clip(name: str) -> Any:
-    """open_clip itself. Raises UsageError where it is not installed."""
+    """Import open_clip.
+
+    Args:
+        name: The value of `model.name`, for the error message.
+
+    Returns:
+        The `open_clip` module.
+
+    Raises:
+        UsageError: If open_clip is not installed.
+    """
     try:
         import open_clip  # type: ignore[reportMissingImports]
     except ImportError:
         raise UsageError(
-            f"model.name={name!r} needs open_clip: pip install open_clip_torch"
+            f"model.name={name!r} needs the package open_clip. Run `pip install open_clip_torch`."
         ) from None
     return open_clip
 
 
-def create_network(name: str, weights: str, **how: Any) -> nn.Module:
-    """The image tower, whose output is the joint embedding: see `whole`."""
-    return create_clip_model(name, weights, **how).visual
+def create_network(name: str, weights: str, **options: Any) -> nn.Module:
+    """Create only the image encoder of a model.
+
+    Args:
+        name: The value of `model.name`.
+        weights: The value of `model.weights`.
+        **options: The keyword arguments of `create_clip_model`.
+
+    Returns:
+        The image encoder. Its output is in the joint embedding space of images and texts.
+    """
+    return create_clip_model(name, weights, **options).visual
 
 
 def create_clip_model(
     name: str, weights: str, *, match: str, kwargs: Mapping[str, Any], plugins: Plugins = ()
 ) -> Any:
-    """The encoder of images and that of texts, in open_clip's module.
+    """Create an open_clip model with both encoders, and load its weights.
 
-    `weights`: a pretrained tag of open_clip (openai, laion2b_s34b_b79k, ...), `random` (seeded), or
-    a checkpoint of the whole CLIP model; `hub` for open_clip:hf-hub:<org>/<name> and
-    open_clip:local-dir:<path>. Raises UsageError for what is not there or does not fit.
+    Args:
+        name: `open_clip:<model>`, `open_clip:hf-hub:<org>/<name>` or `open_clip:local-dir:<path>`.
+        weights: A pretrained tag such as `openai` or `laion2b_s34b_b79k`, `random` (seeded), or a
+            checkpoint of the whole model. It must be `hub` for a repository or a directory.
+        match: How a checkpoint's tensors are paired with the network: `name` or `order`.
+        kwargs: Keyword arguments for `open_clip.create_model`.
+        plugins: The packages that may be imported for their weights.
+
+    Returns:
+        open_clip's module.
+
+    Raises:
+        UsageError: If the model or the weights are unavailable, or if they do not fit each other.
     """
     open_clip = import_open_clip(name)
-    model = name.removeprefix(NAME_PREFIX)
-    given: dict[str, Any] = {"require_pretrained": True}
-    if (own := model.startswith(PLACES)) and weights != "hub":
-        raise UsageError(f"model.weights={weights}: {name} has its own; leave it out")
-    tag = None if own else _tag(open_clip, model, weights)
-    if not own:
-        given = _activation(open_clip, model, tag) if tag else {"load_weights": False}
-    said = f"model.name={name!r}, model.weights={weights}, model.kwargs"
-    with translate_errors(said), hold_process_lock(), torch.random.fork_rng(devices=[]):
+    model_name = name.removeprefix(NAME_PREFIX)
+    is_repository = model_name.startswith(REPOSITORY_SCHEMES)
+    if is_repository and weights != "hub":
+        raise UsageError(
+            f"model.weights={weights}: {name} comes with its own weights. Remove model.weights."
+        )
+    tag = None if is_repository else _find_pretrained_tag(open_clip, model_name, weights)
+    if is_repository:
+        default_kwargs = {"require_pretrained": True}
+    elif tag:
+        default_kwargs = _choose_activation_kwargs(open_clip, model_name, tag)
+    else:
+        default_kwargs = {"load_weights": False}
+
+    context = f"model.name={name!r}, model.weights={weights}"
+    fix = "Check these settings and model.kwargs."
+    with translate_errors(context, fix), hold_process_lock(), torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
-        clip: Any = open_clip.create_model(model, tag, **given | dict(kwargs))
+        clip: Any = open_clip.create_model(model_name, tag, **default_kwargs | dict(kwargs))
     if not hasattr(clip, "visual"):
-        raise UsageError(f"model.name={name!r}: it has no encoder of images")
-    if not (own or tag) and weights != "random":
+        raise UsageError(f"model.name={name!r}: This model has no image encoder. Choose another.")
+    if not is_repository and not tag and weights != "random":
         load_matching_weights(clip, read_weights(weights, plugins), match=match, source=weights)
-    tower = clip.visual
-    quick = any(type(part).__name__ == "QuickGELU" for part in tower.modules())
-    if tag and quick and not (open_clip.get_model_config(model) or {}).get("quick_gelu"):
-        tower.pretrained_cfg = {"architecture": f"{model}-quickgelu"}  # what it is
+    if tag and _uses_quickgelu(clip.visual) and not _is_quickgelu_name(open_clip, model_name):
+        # Record the architecture that was really built, for the label and the fingerprint.
+        clip.visual.pretrained_cfg = {"architecture": f"{model_name}-quickgelu"}
     return clip
 
 
-def _tag(open_clip: Any, model: str, weights: str) -> str | None:
-    """`weights` if open_clip has such of a model, None where they are a file's, or random."""
-    if model not in (known := open_clip.list_models()):
-        close = ", ".join(get_close_matches(model, known, 3, 0.3))
+def _find_pretrained_tag(open_clip: Any, model_name: str, weights: str) -> str | None:
+    """Return `weights` if it is a pretrained tag of the model, or None for a file or `random`.
+
+    Raises UsageError for an unknown model, and for `hub`, because open_clip has no default tag.
+    """
+    known_names = open_clip.list_models()
+    if model_name not in known_names:
+        similar = ", ".join(get_close_matches(model_name, known_names, 3, 0.3))
         raise UsageError(
-            f"model.name='{NAME_PREFIX}{model}': open_clip knows no such model; close: {close}"
+            f"model.name='{NAME_PREFIX}{model_name}': open_clip has no such model. Use a name from "
+            f"open_clip.list_models(). Similar names: {similar or 'none'}."
         )
-    tags = open_clip.list_pretrained_tags_by_model(model)
+    tags = open_clip.list_pretrained_tags_by_model(model_name)
     if weights == "hub":
-        choice = ", ".join(tags) or "none"
-        raise UsageError(f"model.weights=hub: name open_clip's pretrained tag; there are {choice}")
+        raise UsageError(
+            "model.weights=hub: open_clip has no default weights. Give a checkpoint file or a "
+            f"pretrained tag. Tags of this model: {', '.join(tags) or 'none'}."
+        )
     return weights if weights in tags else None
+
+
+def _choose_activation_kwargs(open_clip: Any, model_name: str, tag: str) -> dict[str, Any]:
+    """Return the arguments that build the activation with which the weights were trained.
+
+    open_clip itself builds the activation of the model's name, and only warns about a mismatch.
+    QuickGELU can be forced but GELU cannot, so the second kind of mismatch raises UsageError.
+    """
+    pretrained_config = open_clip.pretrained.get_pretrained_cfg(model_name, tag)
+    if pretrained_config.get("quick_gelu", tag == "openai"):
+        return {"force_quick_gelu": True}
+    if _is_quickgelu_name(open_clip, model_name):
+        raise UsageError(
+            f"model.weights={tag}: These weights were trained with GELU, not QuickGELU. Use "
+            f"model.name={NAME_PREFIX}{model_name.removesuffix('-quickgelu')}."
+        )
+    return {}
+
+
+def _is_quickgelu_name(open_clip: Any, model_name: str) -> bool:
+    """Return whether open_clip builds the model of this name with QuickGELU by default."""
+    return bool((open_clip.get_model_config(model_name) or {}).get("quick_gelu"))
+
+
+def _uses_quickgelu(module: nn.Module) -> bool:
+    """Return whether a module contains a QuickGELU activation."""
+    return any(type(layer).__name__ == "QuickGELU" for layer in module.modules())
 
 
 def load_encoder_pair(
     name: str, weights: str, *, kwargs: Mapping[str, Any], plugins: Plugins = ()
 ) -> EncoderPair:
-    """Both encoders of a model: see `whole`."""
+    """Load the image encoder and the text encoder of a model.
+
+    Args:
+        name: The value of `model.name`; see `create_clip_model`.
+        weights: The value of `model.weights`.
+        kwargs: Keyword arguments for `open_clip.create_model`.
+        plugins: The packages that may be imported for their weights.
+
+    Returns:
+        The pair of encoders.
+    """
     clip = create_clip_model(name, weights, match="name", kwargs=kwargs, plugins=plugins)
-    image, text = clip.visual.eval(), build_text_encoder(clip, name)
-    known: Any = getattr(image, "pretrained_cfg", {})
+    image_encoder = clip.visual.eval()
+    text_encoder = build_text_encoder(clip, name)
+    text_hash = hash_weights(text_encoder.module)
+    architecture = getattr(image_encoder, "pretrained_cfg", {}).get("architecture")
     return EncoderPair(
-        image=image,
-        preprocessing=read_preprocessing(image),
-        siglip=text.bias is not None,
-        source=[version("open_clip_torch"), name, text.activation, hash_weights(text.module)],
-        architecture=known.get("architecture") or name.removeprefix(NAME_PREFIX),
-        text=lambda: text,
+        image_encoder=image_encoder,
+        preprocessing=read_preprocessing(image_encoder),
+        is_siglip=text_encoder.bias is not None,
+        text_cache_key=[version("open_clip_torch"), name, text_encoder.activation, text_hash],
+        architecture=architecture or name.removeprefix(NAME_PREFIX),
+        load_text_encoder=lambda: text_encoder,
     )
 
 
 def build_text_encoder(clip: Any, name: str) -> TextEncoder:
-    """The text side of open_clip's module, which stays as it is; `name`: of a model whose words are
-    its own."""
-    clip = replace_submodule(clip, "visual", nn.Identity())
-    quick = any(type(part).__name__ == "QuickGELU" for part in clip.modules())
+    """Wrap the text side of an open_clip model.
 
-    def tokens(texts: list[str]) -> Tensor:
-        with translate_errors(f"model.name={name!r}: its tokenizer"), hold_process_lock():
+    Args:
+        clip: open_clip's module, which is not changed.
+        name: The name of an open_clip model with the same tokenizer.
+
+    Returns:
+        The text encoder.
+    """
+    text_model = replace_submodule(clip, "visual", nn.Identity())
+
+    def tokenize(texts: list[str]) -> Tensor:
+        """Tokenize texts. The tokenizer may have to be downloaded first."""
+        context = f"model.name={name!r}: The tokenizer failed"
+        fix = "Check that transformers is installed and that the hub can be reached."
+        with translate_errors(context, fix), hold_process_lock():
             return import_open_clip(name).get_tokenizer(name.removeprefix(NAME_PREFIX))(texts)
 
+    logit_bias = getattr(text_model, "logit_bias", None)
     return TextEncoder(
-        module=clip,
-        tokens=tokens,
-        encode=partial(_encoded, clip),
-        activation="quick_gelu" if quick else "gelu",
-        scale=clip.logit_scale.exp().item(),
-        bias=None if getattr(clip, "logit_bias", None) is None else clip.logit_bias.item(),
+        module=text_model,
+        tokenize=tokenize,
+        encode=partial(_encode_tokens, text_model),
+        activation="quick_gelu" if _uses_quickgelu(text_model) else "gelu",
+        scale=text_model.logit_scale.exp().item(),
+        bias=None if logit_bias is None else logit_bias.item(),
     )
 
 
 def find_model_with_same_tokenizer(clip: Any) -> str:
-    """A model whose words are those of a module that somebody has loaded, or made of such weights.
-    Raises UsageError where it is not known."""
-    open_clip, text = import_open_clip("clip"), getattr(clip, "text", clip)
-    own = getattr(getattr(text, "config", None), "_name_or_path", None)
-    read = own or (getattr(text, "vocab_size", None), getattr(text, "context_length", None))
+    """Find a tokenizer for a CLIP module that the user loaded, whose name is unknown.
+
+    Args:
+        clip: A module of open_clip, or of another package with the same structure.
+
+    Returns:
+        `open_clip:<model>` for the first model with the same Hugging Face text model, or with the
+        same vocabulary size and context length.
+
+    Raises:
+        UsageError: If open_clip has no such model.
+    """
+    open_clip = import_open_clip("clip")
+    text_model = getattr(clip, "text", clip)
+    hub_name = getattr(getattr(text_model, "config", None), "_name_or_path", None)
+    sizes = (getattr(text_model, "vocab_size", None), getattr(text_model, "context_length", None))
+    wanted = hub_name or sizes
     for name in open_clip.list_models():
-        known = open_clip.get_model_config(name).get("text_cfg", {})
-        words = known.get("vocab_size", 49408), known.get("context_length", 77)
-        if read == (known.get("hf_model_name") or words):
+        text_config = open_clip.get_model_config(name).get("text_cfg", {})
+        candidate = text_config.get("hf_model_name") or (
+            text_config.get("vocab_size", DEFAULT_VOCAB_SIZE),
+            text_config.get("context_length", DEFAULT_CONTEXT_LENGTH),
+        )
+        if candidate == wanted:
             return NAME_PREFIX + name
     raise UsageError(
-        f"model: open_clip knows no words of {type(text).__name__} {read}; give "
-        "pipeline.models.clip.Clip(name=..., classes=None) instead of the module"
+        f"model: open_clip has no tokenizer for {type(text_model).__name__} {wanted}. Pass "
+        "pixel_quorum.models.clip.Clip(name=..., classes=None) instead of the module."
     )
 
 
-def _encoded(clip: Any, tokens_TL: Tensor) -> Tensor:
-    """Embeddings (T, D). Where each token sees those before it and the last one is read, nothing
-    depends on the padding: it is cut off, most of the work."""
+def _encode_tokens(clip: Any, tokens_TL: Tensor) -> Tensor:
+    """Return the embeddings (T, D) of tokenized texts.
+
+    A causal encoder that reads the end-of-text token does not depend on the padding. Cutting the
+    padding off then saves most of the work.
+    """
     if getattr(clip, "text_pool_type", None) != "argmax" or clip.attn_mask is None:
         return clip.encode_text(tokens_TL)
-    length = int(tokens_TL.argmax(1).max()) + 1
-    shorter = {
+    length = int(tokens_TL.argmax(1).max()) + 1  # The end-of-text token has the highest ID.
+    shortened_tensors = {
         "positional_embedding": clip.positional_embedding[:length],
         "attn_mask": clip.attn_mask[:length, :length],
     }
-    given = {"text": tokens_TL[:, :length]}
-    found = functional_call(clip, shorter, kwargs=given)
-    return found["text_features"] if isinstance(found, dict) else found[1]
+    output = functional_call(clip, shortened_tensors, kwargs={"text": tokens_TL[:, :length]})
+    return output["text_features"] if isinstance(output, dict) else output[1]
 
 
-def _activation(open_clip: Any, model: str, tag: str) -> dict[str, Any]:
-    """The one by which weights were trained, whatever the name of the model says: open_clip builds
-    what the name says, and warns. Raises UsageError where it cannot be had."""
-    known = open_clip.pretrained.get_pretrained_cfg(model, tag)
-    quick = known.get("quick_gelu", tag == "openai")
-    if not quick and (open_clip.get_model_config(model) or {}).get("quick_gelu"):
-        plain = model.removesuffix("-quickgelu")
-        raise UsageError(
-            f"model.weights={tag} were trained with GELU: give model.name={NAME_PREFIX}{plain}"
-        )
-    return {"force_quick_gelu": True} if quick else {}
+def read_preprocessing(image_encoder: Any) -> dict[str, Any]:
+    """Read the preprocessing of an open_clip image encoder.
 
+    Args:
+        image_encoder: The `visual` part of an open_clip model.
 
-def read_preprocessing(tower: Any) -> dict[str, Any]:
-    """How open_clip prepares images, in timm's words."""
-    size = tower.preprocess_cfg["size"]
+    Returns:
+        A complete timm data config.
+    """
+    config = image_encoder.preprocess_cfg
+    size = config["size"]
     height, width = (size, size) if isinstance(size, int) else size
-    return {"input_size": (3, height, width)} | translate_preprocess_config(tower.preprocess_cfg)
+    return {"input_size": (3, height, width)} | translate_preprocess_config(config)
 
 
 def translate_preprocess_config(config: Mapping[str, Any]) -> dict[str, Any]:
-    """What open_clip says of the preparation of images but their size, in timm's words."""
+    """Translate open_clip's preprocessing settings to timm's keys.
+
+    Args:
+        config: A `preprocess_cfg`, or the configuration of a pretrained tag.
+
+    Returns:
+        A timm data config without `input_size`.
+    """
     return {
         "interpolation": config["interpolation"],
         "mean": tuple(config["mean"]),
         "std": tuple(config["std"]),
         "crop_pct": 1.0,
-        "crop_mode": CROP_MODES[config["resize_mode"]],
+        "crop_mode": TIMM_CROP_MODES[config["resize_mode"]],
     }

@@ -1,300 +1,331 @@
-"""Find the logits (B, K) in what a classifier returns: object, dict, tuple or probabilities.
+"""Find the logits (B, K) in a classifier's output, which may be a container or probabilities.
 
-What numbers mean is seen in what makes them, and in those for several images. Operations are seen
-where PyTorch hands them to the device: so also those of networks without gradients, of compiled,
-exported, frozen and quantised ones.
+The meaning of an output is inferred from the operations that produced it (see
+`pipeline.models.tracing`) and from its values for several images. The suffix I counts these images.
 """
 
-import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_leaves
 
 from pipeline.errors import UsageError
-from pipeline.models import OutputKind
-from pipeline.models.questions import OutputStep
+from pipeline.models.logits_adapter import OutputStep
+from pipeline.models.settings import OutputKind, check_class_count
+from pipeline.models.tracing import (
+    PROBABILITY_OPERATIONS,
+    Operation,
+    iter_all_operations,
+    iter_last_operations,
+)
 
-LOGITS = ("logit", "score")
-"""In names of outputs that are meant where there are several."""
-FEATURES = ("hidden", "feat", "embed", "pool", "attention")
-"""In names of outputs that are no classes."""
-BENT = ("norm", "lu", "hardtanh", "hardswish", "mish", "max_pool")
-"""In names of operations that stand before a classifier, and hardly ever behind it."""
-FEW, MANY = 64, 1000
-"""Features are at least FEW; what an activation alone has bent may be classes up to MANY."""
-TINY = 1e-30
-EACH, NEARLY, ROUGHLY = 1e-6, 1e-3, 0.05
-"""By how much probabilities miss 1 together, for each class, where only their sum tells that they
-are some; where their making does; and how far the limits of one may be from 0 and 1."""
+LOGIT_NAME_PARTS = ("logit", "score")
+"""Among several outputs, one whose name contains such a word holds the logits."""
+FEATURE_NAME_PARTS = ("hidden", "feat", "embed", "pool", "attention")
+"""An output whose name contains such a word does not hold the logits."""
+NONLINEARITY_NAME_PARTS = ("norm", "lu", "hardtanh", "hardswish", "mish", "max_pool")
+"""Parts of the names of operations that come before a classifier head, and rarely after it."""
+MIN_FEATURES = 64
+"""A narrower output is not taken for features merely because a nonlinearity produced it."""
+MAX_ACTIVATED_CLASSES = 1000
+"""Up to this width, an output that only passed through an activation may still be classes."""
+MIN_PROBABILITY = 1e-30
+"""Probabilities are clamped to this value before their logarithm is taken."""
+SUM_TOLERANCE_PER_CLASS = 1e-6
+"""The allowed deviation of a sum from 1, when only the sum indicates probabilities."""
+UNIT_TOLERANCE = 1e-3
+"""The allowed deviation of a vector's length, or of the sum of known probabilities, from 1."""
+RANGE_TOLERANCE = 0.05
+"""The allowed total deviation of a probability's lower and upper limit from 0 and 1."""
+PROBABILITY_SCALES = (1.0, 100.0)
+"""The value that means certainty in probabilities and in percentages."""
+NON_FINITE_LOGITS_MESSAGE = (
+    "The model's logits are not finite. Check model.weights for NaN or infinite values."
+)
 
 
 def find_steps_to_logits(
-    first: Tensor, row: Callable[..., Tensor], network: nn.Module, output: OutputKind | None
-) -> list[OutputStep]:
-    """Steps to logits (1, K) from what a network gives for one image, none where they are that.
-
-    `row`: what it gives for others, by their number; see `Traced` for `probable`. Raises UsageError
-    where it is not clear what is meant, and where nothing classifies.
-    """
-    count = first.numel()
-    if count != max(first.shape, default=1):
-        raise UsageError(
-            f"model: it gives {tuple(first.shape)} for one image, not logits (1, classes)"
-        )
-    if next(iter_last_operations(first), Operation()).name in ("topk", "sort"):
-        raise UsageError(
-            "model: it gives its classes in the order of their probability, which does not say "
-            "which they are; let it return its logits"
-        )
-    rows_IK = torch.stack([first.flatten(), row(1).flatten()]).double()
-    rows_IK = rows_IK[(rows_IK < torch.inf).all(1)]  # neither is NaN
-    if not len(rows_IK):
-        raise UsageError("the model's logits are not finite: model.weights holds NaN or infinity")
-    if output is None and is_feature_output(first, network):
-        raise UsageError(
-            f"model: its {count} outputs are features, which no classifier has read: put one "
-            "behind them, or give output='softmax' if they are classes"
-        )
-    rounding = 4 * torch.finfo(first.dtype).eps if first.is_floating_point() else 0
-    return _to_logits(
-        rows_IK, {one.name for one in iter_last_operations(first)}, rounding, row, output
-    )
-
-
-def build_logits_selector(given: Any) -> OutputStep:
-    """The step that takes logits out of an object, a dict or a tuple."""
-    held = {name: one for name, one in _parts(given).items() if isinstance(one, Tensor)}
-    meant = [name for name in held if any(word in str(name).lower() for word in LOGITS)]
-    if "logits" in held or len(meant) == 1:
-        place = "logits" if "logits" in held else meant[0]
-        return lambda found: _parts(found)[place]
-    likely = {
-        name: one
-        for name, one in held.items()
-        if one.ndim == 2 and one.is_floating_point()  # others are classes
-        if not any(word in str(name).lower() for word in FEATURES)
-    }
-    others = [name for name, one in likely.items() if not _leaves_it_to(one, likely.values())]
-    if len(others) != 1:
-        shapes = {name: tuple(one.shape) for name, one in held.items()}
-        raise UsageError(
-            f"model: it gives a {type(given).__name__} of {shapes or 'no tensors'} for one image, "
-            "and nothing says which are the logits; wrap it in a module whose forward returns "
-            "them alone"
-        )
-    return lambda found: _parts(found)[others[0]]
-
-
-def _parts(given: Any) -> Mapping[Any, Any]:
-    """What an output holds, by name or place."""
-    if isinstance(given, Mapping):
-        return given
-    if isinstance(given, Sequence) and not hasattr(given, "_fields"):
-        return dict(enumerate(given))
-    return {name: getattr(given, name, None) for name in dir(given) if name[0] != "_"}
-
-
-def _leaves_it_to(one: Tensor, others: Iterable[Tensor]) -> bool:
-    """Whether another output says more: classes of these features, or logits of which these are
-    the probabilities. Of two tasks neither does."""
-    source = next(iter_all_operations(one), None)
-    return any(
-        any(torch.allclose(one, p) for p in (other.softmax(1), other.sigmoid()))
-        if other.shape == one.shape
-        else any(step is source for step in iter_all_operations(other))
-        for other in others
-        if other is not one
-    )
-
-
-def is_feature_output(found: Tensor, network: nn.Module) -> bool:
-    """Whether numbers or maps (1, K, h, w) that a network gives for an image were meant for a
-    classifier: they have length 1, or were normalised or bent after the last layer, and not as in
-    the few networks that do so with classes."""
-    made, names = (
-        list(iter_last_operations(found)),
-        {one.name for one in iter_last_operations(found)},
-    )
-    is_row = found.numel() == max(found.shape)
-    total, length = float(found.sum()), float(found.float().norm())
-    if is_row and found.numel() > 2 and abs(length - 1) < NEARLY < abs(total - 1):
-        return True
-    if any(name.endswith(("layer_norm", "rms_norm")) for name in names):
-        return True
-    count = found.numel() if is_row else found.shape[1]
-    normed = any("norm" in name or name.startswith("max_pool") for name in names)
-    bent = any(part in name for name in names for part in BENT) or any(one.is_gate for one in made)
-    ends = isinstance(list(network.modules())[-1], nn.Identity)
-    return bent and count >= FEW and (normed or ends or not is_row or count > MANY)
-
-
-def _to_logits(
-    rows_IK: Tensor,
-    names: set[str],
-    rounding: float,
-    row: Callable[..., Tensor],
+    first_output: Tensor,
+    run_image: Callable[..., Tensor],
+    network: nn.Module,
     output: OutputKind | None,
 ) -> list[OutputStep]:
-    """From probabilities, and from the one logit of a yes or no."""
-    count = rows_IK.shape[1]
+    """Find the functions that convert a network's output tensor to logits.
+
+    Args:
+        first_output: The traced output for trial image 0.
+        run_image: Takes the index of a trial image and an optional `forced_probability` (see
+            `OperationTracer`), and returns the network's output for that image.
+        network: The network.
+        output: The output kind that the user set, or None.
+
+    Returns:
+        The steps to apply in order. The list is empty if the output already holds logits.
+
+    Raises:
+        UsageError: If the output is not a classification, or if its meaning is ambiguous.
+    """
+    n_outputs = first_output.numel()
+    if n_outputs != max(first_output.shape, default=1):
+        raise UsageError(
+            f"model: The network returns shape {tuple(first_output.shape)} for one image, not "
+            "logits of shape (1, classes). Wrap it in a module that returns one logit per class."
+        )
+    if next(iter_last_operations(first_output), Operation()).name in ("topk", "sort"):
+        raise UsageError(
+            "model: The network sorts its outputs by probability, so their classes are unknown. "
+            "Make it return its logits."
+        )
+    outputs_IK = torch.stack([first_output.flatten(), run_image(1).flatten()]).double()
+    outputs_IK = outputs_IK[(outputs_IK < torch.inf).all(1)]  # This also drops rows with NaN.
+    if not len(outputs_IK):
+        raise UsageError(NON_FINITE_LOGITS_MESSAGE)
+    if output is None and is_feature_output(first_output, network):
+        raise UsageError(
+            f"model: The network's {n_outputs} outputs look like features, not class logits. Add a "
+            "classifier head, or set output='softmax' if they are classes."
+        )
+    rounding = 4 * torch.finfo(first_output.dtype).eps if first_output.is_floating_point() else 0
+    operation_names = {operation.name for operation in iter_last_operations(first_output)}
+    return _choose_conversion_steps(outputs_IK, operation_names, rounding, run_image, output)
+
+
+def build_logits_selector(container: Any) -> OutputStep:
+    """Build the step that takes the logits out of an object, a dict or a tuple.
+
+    Args:
+        container: The traced output of a network for one image.
+
+    Returns:
+        A function that selects the same entry from any later output of the network.
+
+    Raises:
+        UsageError: If no entry, or more than one, could be the logits.
+    """
+    key = _find_logits_key(container)
+    return lambda output: _get_entries(output)[key]
+
+
+def _find_logits_key(container: Any) -> Any:
+    """Return the key of the logits, judging first by the names and then by the tensors."""
+    entries = _get_entries(container)
+    tensors = {key: value for key, value in entries.items() if isinstance(value, Tensor)}
+    if "logits" in tensors:
+        return "logits"
+    named_like_logits = [key for key in tensors if _contains_any(key, LOGIT_NAME_PARTS)]
+    if len(named_like_logits) == 1:
+        return named_like_logits[0]
+    candidates = {
+        key: tensor
+        for key, tensor in tensors.items()
+        if tensor.ndim == 2 and tensor.is_floating_point()  # Integers are class indices.
+        if not _contains_any(key, FEATURE_NAME_PARTS)
+    }
+    keys = [
+        key for key, tensor in candidates.items() if not _is_superseded(tensor, candidates.values())
+    ]
+    if len(keys) != 1:
+        shapes = {key: tuple(tensor.shape) for key, tensor in tensors.items()}
+        raise UsageError(
+            f"model: The network returns a {type(container).__name__} of {shapes or 'no tensors'} "
+            "for one image, and it is unclear which entry holds the logits. Wrap it in a module "
+            "whose forward returns only the logits."
+        )
+    return keys[0]
+
+
+def _contains_any(name: Any, parts: Iterable[str]) -> bool:
+    """Return whether a name contains any of the lower-case `parts`, ignoring its case."""
+    return any(part in str(name).lower() for part in parts)
+
+
+def _get_entries(container: Any) -> Mapping[Any, Any]:
+    """Return the contents of a network's output by key, by index or by attribute name."""
+    if isinstance(container, Mapping):
+        return container
+    if isinstance(container, Sequence) and not hasattr(container, "_fields"):
+        return dict(enumerate(container))
+    return {name: getattr(container, name, None) for name in dir(container) if name[0] != "_"}
+
+
+def _is_superseded(tensor: Tensor, candidates: Iterable[Tensor]) -> bool:
+    """Return whether another candidate is more likely than `tensor` to hold the logits.
+
+    That is so if `tensor` holds the other candidate's probabilities, or the features from which
+    the other candidate was computed. The outputs of two different tasks do not supersede each
+    other.
+    """
+    producer = next(iter_all_operations(tensor), None)
+    for other in candidates:
+        if other is tensor:
+            continue
+        if other.shape == tensor.shape:
+            if torch.allclose(tensor, other.softmax(1)) or torch.allclose(tensor, other.sigmoid()):
+                return True
+        elif any(operation is producer for operation in iter_all_operations(other)):
+            return True
+    return False
+
+
+def is_feature_output(tensor: Tensor, network: nn.Module) -> bool:
+    """Guess whether a network returns features, because its classifier head is missing.
+
+    Features have unit length, or pass through a norm or a nonlinearity after the last layer. A few
+    networks also apply an activation to their class scores, and are not mistaken for this case.
+
+    Args:
+        tensor: The traced output for one image, a vector or maps (1, K, h, w).
+        network: The network.
+
+    Returns:
+        True if the output looks like features rather than class scores.
+    """
+    is_vector = tensor.numel() == max(tensor.shape)
+    has_unit_length = abs(float(tensor.float().norm()) - 1) < UNIT_TOLERANCE
+    differs_from_probabilities = abs(float(tensor.sum()) - 1) > UNIT_TOLERANCE
+    if is_vector and tensor.numel() > 2 and has_unit_length and differs_from_probabilities:
+        return True
+
+    operations = list(iter_last_operations(tensor))
+    names = {operation.name for operation in operations}
+    if any(name.endswith(("layer_norm", "rms_norm")) for name in names):
+        return True
+    has_nonlinearity = any(_contains_any(name, NONLINEARITY_NAME_PARTS) for name in names)
+    has_gate = any(operation.is_gate for operation in operations)
+    width = tensor.numel() if is_vector else tensor.shape[1]
+    if not (has_nonlinearity or has_gate) or width < MIN_FEATURES:
+        return False
+
+    is_normed_or_pooled = any("norm" in name or name.startswith("max_pool") for name in names)
+    head_was_removed = isinstance(list(network.modules())[-1], nn.Identity)
+    return is_normed_or_pooled or head_was_removed or not is_vector or width > MAX_ACTIVATED_CLASSES
+
+
+def _choose_conversion_steps(
+    outputs_IK: Tensor,
+    operation_names: set[str],
+    rounding: float,
+    run_image: Callable[..., Tensor],
+    output: OutputKind | None,
+) -> list[OutputStep]:
+    """Return the steps that turn probabilities into logits, and a single logit into two.
+
+    `operation_names` are the operations after the last layer, and `rounding` is the rounding error
+    of the output's dtype.
+    """
+    n_outputs = outputs_IK.shape[1]
     if output == "scalar":
-        if count != 1:
-            raise UsageError(f"model.output=scalar: the model has {count} outputs, not one")
+        check_class_count(n_outputs, output)
         return []
-    if count == 1 and output != "sigmoid":
+    if n_outputs == 1 and output != "sigmoid":
         raise UsageError(
-            "model: it has one output, not logits of two classes: give output='sigmoid' for "
-            "the yes (class 1) or no (class 0) of a logit, output='scalar' for a number"
+            "model: The network has one output, not the logits of two classes. Set "
+            "output='sigmoid' if it is the logit of yes (class 1) against no (class 0), or "
+            "output='scalar' if it is a plain number."
         )
-    last = [expand_binary_logit] if count == 1 else []
-    most = _most(rows_IK, names, rounding, row)
-    if most is None:
-        return last
-    first = [] if most == 1 else [lambda p_BK: p_BK / 100]
-    if output == "sigmoid":
-        return [*first, lambda p_BK: p_BK.logit(1e-7), *last]
-    total, slack = float(rows_IK[0].sum()) / most, max(NEARLY, rounding)
-    if "_softmax" in names and ("round" in names or abs(total - 1) > slack):
-        raise UsageError(
-            f"model: its probabilities are rounded, or add up to {total:.3g} and not to 1; let it "
-            "return its logits"
-        )
-    if abs(total - 1) > slack:
-        raise UsageError(
-            "model: it gives a probability for each label: give output='sigmoid' "
-            "(model.output=sigmoid)"
-        )
-    return [*first, _log]
+    steps: list[OutputStep] = []
+    scale = _find_probability_scale(outputs_IK, operation_names, rounding, run_image)
+    if scale is not None:
+        if scale != 1:
+            steps.append(_convert_percent_to_probability)
+        if output == "sigmoid":
+            steps.append(_invert_sigmoid)
+        else:
+            _check_probabilities_sum(float(outputs_IK[0].sum()) / scale, operation_names, rounding)
+            steps.append(_invert_softmax)
+    if n_outputs == 1:
+        steps.append(expand_binary_logit)
+    return steps
 
 
-def _most(
-    rows_IK: Tensor, names: set[str], rounding: float, row: Callable[..., Tensor]
+def _check_probabilities_sum(total: float, operation_names: set[str], rounding: float) -> None:
+    """Raise UsageError unless probabilities that add up to `total` are an unmodified softmax."""
+    sum_is_wrong = abs(total - 1) > max(UNIT_TOLERANCE, rounding)
+    if "_softmax" in operation_names and ("round" in operation_names or sum_is_wrong):
+        raise UsageError(
+            f"model: The network's probabilities are rounded or do not add up to 1 (their sum is "
+            f"{total:.3g}). Make it return its logits."
+        )
+    if sum_is_wrong:
+        raise UsageError(
+            "model: The network returns an independent probability for each label. Set "
+            "output='sigmoid' in Python, or model.output=sigmoid in a command."
+        )
+
+
+def _find_probability_scale(
+    outputs_IK: Tensor, operation_names: set[str], rounding: float, run_image: Callable[..., Tensor]
 ) -> float | None:
-    """What a certain answer counts: 1 of probabilities, 100 of percents; None of logits."""
-    total_I, inside = rows_IK.sum(1), bool(((rows_IK >= 0) & (rows_IK <= 1)).all())
-    if rows_IK.shape[1] > 1 and (rows_IK >= 0).all():
-        for most in (1.0, 100.0):
-            if ((total_I / most - 1).abs() <= max(EACH * (10 + rows_IK.shape[1]), rounding)).all():
-                return most
-    if not names:  # made outside of PyTorch
-        return 1.0 if inside else None
-    if not names & (PROBABLE | {"log_sigmoid_forward"}):
+    """Return 1 if the outputs are probabilities, 100 for percentages, and None for logits.
+
+    Raises UsageError for probabilities that were mapped to any other range.
+    """
+    n_outputs = outputs_IK.shape[1]
+    if n_outputs > 1 and (outputs_IK >= 0).all():
+        tolerance = max(SUM_TOLERANCE_PER_CLASS * (10 + n_outputs), rounding)
+        for scale in PROBABILITY_SCALES:
+            if ((outputs_IK.sum(1) / scale - 1).abs() <= tolerance).all():
+                return scale
+    if not operation_names:  # The output was computed outside PyTorch, so only its values count.
+        return 1.0 if ((outputs_IK >= 0) & (outputs_IK <= 1)).all() else None
+    output_range = _measure_probability_range(operation_names, run_image)
+    if output_range is None:
         return None
-    low, high = -torch.inf, 0.0  # of a logarithm
-    if not any("log_sigmoid" in name for name in names):
-        ends = [torch.stack([row(i, probable=value) for i in (0, 1)]) for value in (0.0, 1.0)]
-        if any(float(end.max() - end.min()) > NEARLY for end in ends):
-            return None  # more than probabilities are in it
-        low, high = sorted(float(end.mean()) for end in ends)
-    for most in (1.0, 100.0):
-        if abs(low) + abs(high - most) < ROUGHLY * most:
-            return most
+    low, high = output_range
+    for scale in PROBABILITY_SCALES:
+        if abs(low) + abs(high - scale) < RANGE_TOLERANCE * scale:
+            return scale
     raise UsageError(
-        f"model: it gives probabilities changed to go from {low:.3g} to {high:.3g}; let it return "
-        "them as they are, or its logits"
+        f"model: The network returns probabilities changed to range from {low:.3g} to {high:.3g}. "
+        "Make it return the unchanged probabilities, or its logits."
     )
 
 
-def _log(p_BK: Tensor) -> Tensor:
-    """Softmax gives back the probabilities."""
-    return p_BK.clamp_min(TINY).log()
+def _measure_probability_range(
+    operation_names: set[str], run_image: Callable[..., Tensor]
+) -> tuple[float, float] | None:
+    """Return the lowest and highest output that the probabilities 0 and 1 lead to.
 
-
-def expand_binary_logit(z_B1: Tensor) -> Tensor:
-    """Logits of no and yes, whose softmax is the sigmoid, of the one that a network gives; either
-    has a gradient."""
-    z_B1 = z_B1.reshape(-1, 1) / 2
-    return torch.cat([-z_B1, z_B1], 1)
-
-
-LAYER = re.compile("conv|mm|^linear|_linear(_|$)|mv|dot|attention")
-"""In names of operations that weigh channels or positions."""
-PROBABLE = {"sigmoid", "hardsigmoid", "_softmax", "softmax"}
-"""Operations that give probabilities."""
-
-
-class Operation(NamedTuple):
-    """An operation, and those that made what it was given; the image itself has neither.
-    `passes`: whether gradients go through it."""
-
-    name: str = ""
-    given: tuple["Operation", ...] = ()
-    passes: bool = True
-
-    @property
-    def is_gate(self) -> bool:
-        """Whether the image itself says how much of something is let through."""
-        return self.name in ("mul", "div") and len(self.given) > 1
-
-    @property
-    def is_layer(self) -> bool:
-        """Whether it weighs channels or positions."""
-        return self.is_gate or LAYER.search(self.name) is not None
-
-
-class OperationTracer(TorchDispatchMode):
-    """In the block each tensor that is made of an image knows by which operation.
-
-    `fed`: what the first layer was given; `is_random`: whether numbers were drawn; `probable`: what
-    operations that give probabilities say instead.
+    The result is None if the output is not a function of probabilities alone.
     """
-
-    def __init__(self, image: Tensor, probable: float | None = None):
-        super().__init__()
-        self.probable, self.is_random = probable, False
-        self.fed: Tensor | None = None
-        image._made = Operation()  # type: ignore[attr-defined]
-
-    def __torch_dispatch__(
-        self, func: Any, types: Any, args: tuple[Any, ...] = (), kwargs: Any = None
-    ) -> Any:
-        """Run one operation."""
-        kwargs = kwargs or {}
-        given = [one for one in tree_leaves((args, kwargs)) if hasattr(one, "_made")]
-        name = func._schema.name.partition("::")[2].rstrip("_")
-        operation = Operation(name, tuple(one._made for one in given), _passes(func))
-        if given and self.fed is None and operation.is_layer:
-            self.fed = given[0].detach().clone()
-        found = func(*args, **kwargs)
-        self.is_random |= torch.Tag.nondeterministic_seeded in func.tags and "attention" not in name
-        if given and self.probable is not None and name in PROBABLE:
-            found = torch.full_like(found, self.probable)
-        for one in tree_leaves(found) if given else ():
-            if isinstance(one, Tensor):
-                one._made = operation  # type: ignore[attr-defined]
-        return found
+    if not operation_names & (PROBABILITY_OPERATIONS | {"log_sigmoid_forward"}):
+        return None
+    if any("log_sigmoid" in name for name in operation_names):
+        return -torch.inf, 0.0
+    extremes = [
+        torch.stack([run_image(index, forced_probability=probability) for index in (0, 1)])
+        for probability in (0.0, 1.0)
+    ]
+    if any(float(outputs.max() - outputs.min()) > UNIT_TOLERANCE for outputs in extremes):
+        return None
+    low, high = sorted(float(outputs.mean()) for outputs in extremes)
+    return low, high
 
 
-def _passes(func: Any) -> bool:
-    known = torch._C._dispatch_has_kernel_for_dispatch_key
-    own = func.namespace == "aten" or known(func.name(), "Autograd")
-    return torch.is_grad_enabled() and own and "detach" not in func.name()
+def _convert_percent_to_probability(percent_BK: Tensor) -> Tensor:
+    """Rescale percentages to the range from 0 to 1."""
+    return percent_BK / 100
 
 
-def iter_last_operations(
-    found: Tensor, ends: Callable[[Operation], bool] = lambda one: one.is_layer
-) -> Iterator[Operation]:
-    """What made a tensor, the last first, back to what `ends` it: its last layers. Nothing where it
-    was made outside of PyTorch."""
-    todo = [found._made] if hasattr(found, "_made") else []
-    seen: set[int] = set()
-    while todo:
-        one = todo.pop()
-        if id(one) not in seen:
-            seen.add(id(one))
-            yield one
-            todo += () if ends(one) else one.given
+def _invert_sigmoid(probability_BK: Tensor) -> Tensor:
+    """Return finite logits whose sigmoid is the probabilities."""
+    return probability_BK.logit(1e-7)
 
 
-def iter_all_operations(found: Tensor) -> Iterator[Operation]:
-    """What made a tensor, back to the image."""
-    return iter_last_operations(found, lambda _: False)
+def _invert_softmax(probability_BK: Tensor) -> Tensor:
+    """Return finite logits whose softmax is the probabilities."""
+    return probability_BK.clamp_min(MIN_PROBABILITY).log()
 
 
-def has_gradient(found: Tensor) -> bool:
-    """Whether a gradient gets back to the image on some way."""
-    return any(not one.name for one in iter_last_operations(found, lambda one: not one.passes))
+def expand_binary_logit(logit_B1: Tensor) -> Tensor:
+    """Convert the single logit of a binary classifier to the logits of no and yes.
+
+    Args:
+        logit_B1: One logit per image.
+
+    Returns:
+        Logits (B, 2) whose softmax equals the sigmoid of the input. Both have a gradient.
+    """
+    half_B1 = logit_B1.reshape(-1, 1) / 2
+    return torch.cat([-half_B1, half_B1], 1)

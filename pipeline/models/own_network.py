@@ -1,4 +1,4 @@
-"""A network of somebody's own class, by its name and a file of its weights."""
+"""Load a network from the user's own class and a checkpoint file."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -8,14 +8,15 @@ from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import nn
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, OutputKind, Plugins
 from pipeline.models.functions import import_plugin_callable
-from pipeline.models.loading import check_model_settings, hash_weights, prepare_model
+from pipeline.models.loading import hash_weights, prepare_model
+from pipeline.models.model import Model
+from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
 from pipeline.models.weight_matching import load_matching_weights
 from pipeline.models.weights import read_weights
 from pipeline.system.error_messages import translate_errors
 
-USUAL = {
+DEFAULT_PREPROCESSING = {
     "input_size": (3, 224, 224),
     "interpolation": "bilinear",
     "mean": IMAGENET_DEFAULT_MEAN,
@@ -23,53 +24,83 @@ USUAL = {
     "crop_pct": 0.875,
     "crop_mode": "center",
 }
-"""How most people train on ImageNet, and elsewhere."""
+"""The standard ImageNet preprocessing, which most other datasets are trained with too."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class OwnNetwork:
-    """What a class or a function of one's own package returns: any PyTorch module."""
+    """Loads any PyTorch module that a class or function of the user's package returns."""
 
-    name: str  # <package>.<name>, such as mypkg.Net
-    weights: str | None = None  # <file>.safetensors | <file>.pth | null: as the class makes them
-    match: str = "name"  # order: the weights name the same tensors differently
-    label: str | None = None  # name in rows and figures; null: Net@<start of the weights' hash>
-    cam_layer: str | None = None  # layer that CAM methods read; null: the last feature map
-    kwargs: dict[str, Any] = field(default_factory=dict)  # for the class, such as {classes: 7}
-    # over 224 x 224 pixels with ImageNet's mean and std: input_size, mean, std, crop_pct, ...
+    # The class or function, as <package>.<name>, such as mypkg.Net.
+    name: str
+    # A .safetensors or .pth file. null keeps the weights that the class creates.
+    weights: str | None = None
+    # How tensors of the weights are paired with the network: by name, or by order if they have
+    # different names.
+    match: str = "name"
+    # The model's name in rows and figures. null gives Net@<start of the weights' hash>.
+    label: str | None = None
+    # The layer that CAM methods read. null selects the last feature map.
+    cam_layer: str | None = None
+    # Keyword arguments for the class or function, such as {classes: 7}.
+    kwargs: dict[str, Any] = field(default_factory=dict)
+    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
+    # 224 x 224 pixels with ImageNet's mean and std.
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    output: OutputKind | None = None  # softmax | sigmoid | scalar; null: as it seems
-    version: int = 1  # raise it when the network computes something else
+    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
+    # (one number). null infers it from the outputs.
+    output: OutputKind | None = None
+    # Increase this number when the network's code changes, so that its rows are computed again.
+    version: int = 1
 
     def __post_init__(self):
         output = self.output or "softmax"
         check_model_settings(match=self.match, preprocessing=self.preprocessing, output=output)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
-        """Raises UsageError for a class that is not there, not allowed, or makes no module."""
-        said, make = (
-            f"model.name={self.name!r}",
-            import_plugin_callable("model.name", self.name, plugins),
-        )
-        with (
-            translate_errors(f"{said} fails", "check model.kwargs"),
-            torch.random.fork_rng(devices=[]),
-        ):
-            torch.manual_seed(0)
-            module = make(**self.kwargs)
-        if not isinstance(module, nn.Module):
-            raise UsageError(f"{said} gives {type(module).__name__}, not a torch.nn.Module")
+        """Build the network and load its weights.
+
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the class is not allowed, does not exist or does not return a module, or
+                if the weights do not fit.
+        """
+        module = self._create_network(plugins)
         if self.weights is not None:
             state = read_weights(self.weights, plugins)
             load_matching_weights(module, state, match=self.match, source=self.weights)
-        digest = hash_weights(module)
+        weights_hash = hash_weights(module)
         return prepare_model(
             module,
-            name=self.label or f"{self.name.rpartition('.')[2]}@{digest[:8]}",
-            weights_hash=digest,
-            preprocessing=USUAL | dict(self.preprocessing),
+            name=self.label or f"{self.name.rpartition('.')[2]}@{weights_hash[:8]}",
+            weights_hash=weights_hash,
+            preprocessing=DEFAULT_PREPROCESSING | dict(self.preprocessing),
             device=device,
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output,
         )
+
+    def _create_network(self, plugins: Plugins) -> nn.Module:
+        """Call the user's class with a fixed seed, so that random weights are reproducible."""
+        prefix = f"model.name={self.name!r}"
+        create = import_plugin_callable("model.name", self.name, plugins)
+        with (
+            translate_errors(f"{prefix} raised an error", "Check model.kwargs."),
+            torch.random.fork_rng(devices=[]),
+        ):
+            torch.manual_seed(0)
+            module = create(**self.kwargs)
+        if not isinstance(module, nn.Module):
+            raise UsageError(
+                f"{prefix} returns {type(module).__name__}, not a torch.nn.Module. Name a class or "
+                "function that returns a module."
+            )
+        return module

@@ -1,13 +1,13 @@
-"""Networks that are no classifiers, asked a question that has a yes or no for an answer.
+"""Make detectors, segmenters, encoders and language models look like binary classifiers.
 
-A detector, a segmenter or a language model gives another kind of output each. Asked whether one
-answer of theirs still holds (this box, this region, these words), each gives a value of 0 to 1.
-Its log-odds are the logits of two classes, no and yes, so whatever explains a classifier explains
-them as well.
+These networks all return different kinds of output. A question reduces the output to one value
+from 0 to 1: how far does a chosen answer (this box, this region, these words) still hold? The
+log-odds of that value become the logits of two classes, no and yes. Every method that explains a
+classifier can therefore explain these networks too.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
@@ -15,30 +15,42 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from pipeline.models.layers import ImageTokenLayout, override_attribute
+from pipeline.models.layers import override_attribute
+from pipeline.models.logits_adapter import LogitsOf as LogitsOf
+from pipeline.models.map_layouts import ImageTokenLayout
 
-NO_CLASS, YES_CLASS = 0, 1
-"""The two classes."""
-LEAST = 1e-7
-"""A value of 0 or 1 is this far from it as a probability: log-odds are finite."""
+NO_CLASS = 0
+YES_CLASS = 1
+PROBABILITY_EPSILON = 1e-7
+"""Values are kept this far from 0 and 1, so that their log-odds are finite."""
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Question:
-    """What a network is asked about one image. `columns`: what the image's rows say of it; see
-    `docs/columns.yaml`. A subclass holds what `AskedNetwork.values` needs."""
+    """A question about one image. Subclasses add the fields that their network needs.
+
+    Attributes:
+        columns: The values that describe the question in the image's rows. See `docs/columns.yaml`.
+    """
 
     columns: Mapping[str, Any] = field(default_factory=dict)
 
 
 class QuestionCountError(RuntimeError):
-    """A batch has other rows than there are questions."""
+    """The current questions do not fit the batch, usually because their number differs."""
 
 
 class QuestionNetwork(nn.Module, ABC):
-    """A network and the questions that it is asked now, one for each row of the next batches, or a
-    single one for all rows. `answers`: what it can be asked for (`Answer.kind`); `trial_side`: of
-    the images that tell whether a changed copy computes the same, None for those of its input."""
+    """Wraps a network so that it returns the logits of no and yes for the current questions.
+
+    Args:
+        network: The detector, segmenter or other network.
+
+    Attributes:
+        answer_kind: The `Answer.kind` that this network supports, such as `box`.
+        max_trial_side: The largest side, in pixels, of the images that check whether an optimised
+            copy of the network computes the same. None means the model's input size.
+    """
 
     answer_kind: ClassVar[str]
     max_trial_side: int | None = None
@@ -46,101 +58,117 @@ class QuestionNetwork(nn.Module, ABC):
     def __init__(self, network: nn.Module):
         super().__init__()
         self.network = network
-        self._asked = _Asked()
+        self._shared_questions = _SharedQuestions()
         self.training = network.training
 
     @abstractmethod
-    def values(self, x_BCHW: Tensor, questions: Sequence[Any]) -> Tensor:
-        """How far each answer holds, 0 to 1, fp32 (B,); one question a row."""
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[Any]) -> Tensor:
+        """Compute how far the answer in each question holds for its image.
+
+        Args:
+            x_BCHW: Normalised images.
+            questions: One question per image.
+
+        Returns:
+            Values (B,) from 0 to 1, in float32.
+        """
 
     @abstractmethod
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """For trials without a question: values (B,) of 0 to 1 that depend on all of an image."""
+        """Compute stand-in values for trial forward passes, which have no question.
+
+        Args:
+            x_BCHW: Normalised images.
+
+        Returns:
+            Values (B,) from 0 to 1 that depend on every part of the image.
+        """
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
-        """Logits (B, 2) of no and yes. Raises MismatchError for questions of other rows."""
-        asked = self._asked.questions
-        if not asked:
-            return convert_value_to_logits(self.compute_trial_values(x_BCHW))
-        if len(asked) == 1:
-            asked = [asked[0]] * len(x_BCHW)
-        if len(asked) != len(x_BCHW):
-            raise QuestionCountError(f"{len(asked)} questions for {len(x_BCHW)} rows")
-        return convert_value_to_logits(self.values(x_BCHW, asked))
+        """Answer the current questions, or compute trial values if there are none.
 
-    def image_tokens(self, x_BCHW: Tensor) -> ImageTokenLayout | None:
-        """Where a language model reads images like these."""
+        Args:
+            x_BCHW: Normalised images.
+
+        Returns:
+            The logits (B, 2) of no and yes.
+
+        Raises:
+            QuestionCountError: If there are several questions, but not one per image.
+        """
+        questions = self._shared_questions.questions
+        if not questions:
+            return convert_value_to_logits(self.compute_trial_values(x_BCHW))
+        if len(questions) == 1:
+            questions = [questions[0]] * len(x_BCHW)
+        if len(questions) != len(x_BCHW):
+            raise QuestionCountError(
+                f"There are {len(questions)} questions for {len(x_BCHW)} images. Pass one question "
+                "per image, or a single question for all images."
+            )
+        return convert_value_to_logits(self.compute_values(x_BCHW, questions))
+
+    def locate_image_tokens(self, x_BCHW: Tensor) -> ImageTokenLayout | None:
+        """Find the image's tokens in the sequence that a language model reads.
+
+        Args:
+            x_BCHW: Images of the size in question. Only their shape matters.
+
+        Returns:
+            The layout of the tokens, or None if the network is not a language model.
+        """
         return None
 
     @property
     def current_questions(self) -> Sequence[Any]:
-        """Questions: one for each row, or a single one, or none."""
-        return self._asked.questions
+        """The questions that `use_questions` has set. Empty outside its block."""
+        return self._shared_questions.questions
 
     def use_questions(self, questions: Sequence[Any]) -> AbstractContextManager[None]:
-        """In the block it answers these."""
-        return override_attribute([self._asked], "questions", questions)
+        """Set the questions that forward passes answer inside a `with` block.
+
+        Args:
+            questions: One question per image of the batch, or a single question for all images.
+
+        Returns:
+            A context manager that restores the previous questions when it exits.
+        """
+        return override_attribute([self._shared_questions], "questions", questions)
 
 
-class _Asked:
-    """What is asked now, of a network and of all its copies: some methods run changed ones."""
+class _SharedQuestions:
+    """Holds the current questions of a network and of its deep copies, which some methods run."""
 
     def __init__(self):
         self.questions: Sequence[Any] = ()
 
-    def __deepcopy__(self, memo: Any) -> "_Asked":
+    def __deepcopy__(self, memo: Any) -> "_SharedQuestions":
         return self
 
 
 def convert_value_to_logits(value_B: Tensor) -> Tensor:
-    """Logits (B, 2) whose softmax is 1 - value and value; both have a gradient."""
-    half_B = value_B.float().logit(LEAST) / 2
-    return torch.stack([-half_B, half_B], 1)
+    """Convert values to the logits of the classes no and yes.
 
+    Args:
+        value_B: Values from 0 to 1.
 
-OutputStep = Callable[[Any], Any]
-
-
-class LogitsOf(nn.Module):
-    """A network, and `steps` from what it gives to logits.
-
-    `copies`: it is given images of its own, rows behind rows, since it changes them or reads them
-    by `view`; `apart`: one at a time; `dtype`: in another one than that of its weights; `frozen`:
-    without a gradient, which it would not pass on.
+    Returns:
+        Logits (B, 2) whose softmax is (1 - value, value). Each logit holds half of the log-odds,
+        so that both have a gradient.
     """
-
-    def __init__(
-        self,
-        network: nn.Module,
-        steps: Sequence[OutputStep],
-        *,
-        copies: bool = False,
-        apart: bool = False,
-        frozen: bool = False,
-        dtype: torch.dtype | None = None,
-    ):
-        super().__init__()
-        self.network, self.steps = network, tuple(steps)
-        self.copies, self.one_at_a_time, self.frozen, self.dtype = copies, apart, frozen, dtype
-        self.training = getattr(network, "training", False)
-
-    def forward(self, x_BCHW: Tensor) -> Tensor:
-        """Logits (B, K), or maps."""
-        if self.one_at_a_time and len(x_BCHW) > 1:
-            return torch.cat([self(x_1CHW) for x_1CHW in x_BCHW.split(1)])
-        found = x_BCHW.detach() if self.frozen else x_BCHW
-        if self.copies:
-            found = found.to(copy=True, memory_format=torch.contiguous_format)
-        found = self.network(found if self.dtype is None else found.to(self.dtype))
-        for step in self.steps:
-            found = step(found)
-        if found.ndim == 4 and min(found.shape[2:]) > 1:
-            return found
-        return found.reshape(len(x_BCHW), -1)  # (B, K, 1, 1), and (K,) of one image
+    half_log_odds_B = value_B.float().logit(PROBABILITY_EPSILON) / 2
+    return torch.stack([-half_log_odds_B, half_log_odds_B], 1)
 
 
 def get_network_class_name(module: nn.Module) -> str:
-    """The class of a network, for messages, whatever of ours is around it."""
+    """Return the class name of the user's network, for error messages.
+
+    Args:
+        module: A network, possibly inside our `LogitsOf` or `QuestionNetwork` wrappers.
+
+    Returns:
+        The class name of the network inside the wrappers.
+    """
     while isinstance(module, LogitsOf | QuestionNetwork):
         module = module.network
     return type(module).__name__

@@ -1,4 +1,7 @@
-"""Semantic segmenters, asked whether a region is still of its class."""
+"""Explain semantic segmenters: is a region still assigned to its class?
+
+The suffixes `h` and `w` count the cells of the network's output, which can be coarser than pixels.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -11,12 +14,19 @@ from torch.nn.functional import interpolate
 from pipeline.models.layers import replace_submodule
 from pipeline.models.questions import Question, QuestionNetwork
 
+AUXILIARY_HEAD_NAMES = ("aux_classifier", "auxiliary_head")
+"""Heads that only training uses. They are removed to save time."""
+
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class MaskQuestion(Question):
-    """Are these cells of the network's output of the class `label`? `share_hw`: how much of the
-    region each holds, 1 in all, in the smallest rectangle around it, which begins at `corner`
-    (row, column)."""
+    """Does a region of the image still belong to the class `label`?
+
+    Attributes:
+        corner: The (row, column) of the first cell of the region's bounding rectangle.
+        weights_hw: The fraction of the region that each cell of the rectangle holds. The sum is 1.
+        label: The index of the class.
+    """
 
     corner: tuple[int, int]
     weights_hw: Tensor
@@ -24,82 +34,131 @@ class MaskQuestion(Question):
 
 
 class Segmenter(QuestionNetwork):
-    """v = mean over the region's pixels of p(class), which is interpolated between the cells of the
-    network's output where these are larger than pixels.
+    """A segmenter whose value is the mean probability of the class over the region's pixels.
 
-    For every network that gives logits (B, K, h, w), in whatever: torchvision's, transformers',
-    segmentation_models_pytorch's. One of a single class tells it (1) from all else (0).
+    Probabilities are interpolated between the cells of the network's output.
+
+    Args:
+        network: Any network that returns logits (B, K, h, w), as the segmenters of torchvision,
+            transformers and segmentation_models_pytorch do. A network with a single logit
+            separates its class (1) from everything else (0).
     """
 
     answer_kind: ClassVar[str] = "mask"
 
     def __init__(self, network: nn.Module):
-        auxiliaries = {"aux_classifier", "auxiliary_head"} & dict(network.named_children()).keys()
-        for name in auxiliaries:  # which only training reads
-            network = replace_submodule(network, name, None)
+        for name in AUXILIARY_HEAD_NAMES:
+            if name in dict(network.named_children()):
+                network = replace_submodule(network, name, None)
         super().__init__(network)
 
     def compute_logit_maps(self, x_BCHW: Tensor) -> Tensor:
-        """Logits (B, K, h, w), K > 1."""
+        """Run the network.
+
+        Args:
+            x_BCHW: Normalised images.
+
+        Returns:
+            The logits (B, K, h, w). A single logit is preceded by a zero logit, so that K > 1.
+        """
         logits_BKhw = extract_logit_maps(self.network(x_BCHW))
         if logits_BKhw.shape[1] == 1:
             logits_BKhw = torch.cat([torch.zeros_like(logits_BKhw), logits_BKhw], 1)
         return logits_BKhw
 
-    def values(self, x_BCHW: Tensor, questions: Sequence[MaskQuestion]) -> Tensor:
-        """See the class."""
-        each = zip(self.compute_logit_maps(x_BCHW), questions, strict=True)
-        return torch.stack([_mean(logits_Khw, question) for logits_Khw, question in each])
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[MaskQuestion]) -> Tensor:
+        """Return the mean probability of each question's class over its region."""
+        # Images are scored one at a time, because a whole batch does not fit into a CPU's cache.
+        values = [
+            _compute_region_probability(logits_Khw, question)
+            for logits_Khw, question in zip(self.compute_logit_maps(x_BCHW), questions, strict=True)
+        ]
+        return torch.stack(values)
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """Of the mean of each class's logits, squeezed."""
+        """Return the sigmoid of each class's mean logit, averaged over the classes."""
         return self.compute_logit_maps(x_BCHW).float().mean((2, 3)).sigmoid().mean(1)
 
 
-def _mean(logits_Khw: Tensor, question: MaskQuestion) -> Tensor:
-    """Of p(class) over a region of one image: several at once do not fit into a CPU's caches."""
-    (top, left), (height, width) = question.corner, question.weights_hw.shape
+def _compute_region_probability(logits_Khw: Tensor, question: MaskQuestion) -> Tensor:
+    """Return the mean probability of the question's class over its region, for one image."""
+    top, left = question.corner
+    height, width = question.weights_hw.shape
     logits_Khw = logits_Khw[:, top : top + height, left : left + width].float()
-    share_R = question.weights_hw.flatten()
+    weights = question.weights_hw.flatten()
     if logits_Khw.requires_grad:
-        return logits_Khw.softmax(0)[question.label].flatten() @ share_R
-    others_Khw = (logits_Khw - logits_Khw[question.label]).exp_()  # the same in half the time
-    return others_Khw.sum(0).reciprocal_().flatten() @ share_R
+        return logits_Khw.softmax(0)[question.label].flatten() @ weights
+    # These in-place operations give the same probability in half the time.
+    odds_against_Khw = (logits_Khw - logits_Khw[question.label]).exp_()
+    return odds_against_Khw.sum(0).reciprocal_().flatten() @ weights
 
 
-def extract_logit_maps(given: Any) -> Tensor:
-    """The logits (B, K, h, w) in what a segmenter returns."""
-    if isinstance(given, Tensor):
-        return given
-    return given["out"] if isinstance(given, Mapping) and "out" in given else given.logits
+def extract_logit_maps(output: Any) -> Tensor:
+    """Take the logits out of a segmenter's output.
+
+    Args:
+        output: A tensor, torchvision's dict with the key `out`, or an object with `logits`.
+
+    Returns:
+        The logits (B, K, h, w). A tensor of any shape is returned unchanged.
+    """
+    if isinstance(output, Tensor):
+        return output
+    if isinstance(output, Mapping) and "out" in output:
+        return output["out"]
+    return output.logits
 
 
-def is_segmentation_output(given: Any) -> bool:
-    """Whether a network has returned maps."""
+def is_segmentation_output(output: Any) -> bool:
+    """Check whether a network returned maps rather than one vector per image.
+
+    Args:
+        output: The return value of any network.
+
+    Returns:
+        True if it holds a tensor (B, K, h, w) with several rows and several columns.
+    """
     try:
-        found = extract_logit_maps(given)
+        logits = extract_logit_maps(output)
     except (AttributeError, KeyError):
         return False
-    return isinstance(found, Tensor) and found.ndim == 4 and min(found.shape[2:]) > 1
+    return isinstance(logits, Tensor) and logits.ndim == 4 and min(logits.shape[2:]) > 1
 
 
 def predict_pixel_classes(logits_Khw: Tensor, size: Sequence[int]) -> Tensor:
-    """The class of each pixel (H, W), as transformers and torchvision read such maps."""
-    sized_1KHW = interpolate(logits_Khw[None].float(), tuple(size), mode="bilinear")
-    return sized_1KHW[0].argmax(0)
+    """Upsample logits bilinearly and take the argmax, as transformers and torchvision do.
+
+    Args:
+        logits_Khw: The logit maps of one image.
+        size: The image's size (H, W).
+
+    Returns:
+        The class index of each pixel (H, W).
+    """
+    logits_1KHW = interpolate(logits_Khw[None].float(), tuple(size), mode="bilinear")
+    return logits_1KHW[0].argmax(0)
 
 
 @torch.enable_grad()
 def compute_cell_weights(
     region_HW: Tensor, grid_hw: Sequence[int]
 ) -> tuple[tuple[int, int], Tensor]:
-    """Which cells of a coarser map the mean over a region's pixels reads, and how much of each:
-    `corner` and `share_hw` of a question."""
+    """Express the mean over a region's pixels as a weighted sum over the cells of a coarser map.
+
+    Bilinear upsampling is linear, so the weights are the gradient of that mean.
+
+    Args:
+        region_HW: True for the pixels of the region.
+        grid_hw: The number of rows and columns of the coarse map.
+
+    Returns:
+        The `corner` and the `weights_hw` of a `MaskQuestion`.
+    """
     map_11hw = torch.zeros(1, 1, *grid_hw, device=region_HW.device, requires_grad=True)
     pixels_HW = interpolate(map_11hw, region_HW.shape, mode="bilinear")[0, 0]
-    (share_11hw,) = torch.autograd.grad(pixels_HW[region_HW].mean(), map_11hw)
-    share_hw = share_11hw[0, 0]
-    read_R2 = share_hw.nonzero()
-    top, left = read_R2.amin(0).tolist()
-    bottom, right = read_R2.amax(0).tolist()
-    return (top, left), share_hw[top : bottom + 1, left : right + 1].contiguous()
+    (weights_11hw,) = torch.autograd.grad(pixels_HW[region_HW].mean(), map_11hw)
+    weights_hw = weights_11hw[0, 0]
+    used_cells = weights_hw.nonzero()
+    top, left = used_cells.amin(0).tolist()
+    bottom, right = used_cells.amax(0).tolist()
+    return (top, left), weights_hw[top : bottom + 1, left : right + 1].contiguous()

@@ -1,4 +1,8 @@
-"""Models that read texts, loaded by somebody: of transformers, and CLIP of open_clip and others."""
+"""Wrap a network that reads text and that the user has already loaded, for the Python API.
+
+Supported are the vision-language models and CLIP-like models of transformers, and the CLIP models
+of open_clip, of OpenAI's package and of timm.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,75 +11,106 @@ import torch
 from torch import nn
 
 from pipeline.errors import UsageError
-from pipeline.models import Model, openclip, timm_clip
-from pipeline.models.embedders import Embedder, build_text_embedder
-from pipeline.models.transformers import is_transformers_model, use_transformers
+from pipeline.models import openclip, timm_clip
+from pipeline.models.embedders import Embedder
+from pipeline.models.model import Model
+from pipeline.models.text_encoders import build_text_embedder
 from pipeline.models.transformers_tasks import LANGUAGE_TASK, find_network_task
+from pipeline.models.transformers_utils import is_transformers_model, use_transformers
 from pipeline.system.error_messages import translate_errors
+
+PROCESSOR_ADVICE = "Pass transform=<its processor>."
 
 
 def is_multimodal_processor(transform: Any) -> bool:
-    """Whether it is a processor of transformers for images and text."""
+    """Check whether a transform is a transformers processor for both images and text.
+
+    Args:
+        transform: The `transform` argument of the Python API.
+
+    Returns:
+        True if it has a tokenizer and an image processor.
+    """
     return hasattr(transform, "tokenizer") and hasattr(transform, "image_processor")
 
 
 def wrap_text_model(
     module: nn.Module, processor: Any = None, *, about_text: bool = False
 ) -> Model | Embedder | None:
-    """The model around a network that reads texts, None around any other module. `processor`: its
-    own; None for that of the folder or repository it was loaded from. `about_text`: whether timm's
-    image encoder of a CLIP is asked about one. Raises UsageError where no processor is there."""
-    if not is_transformers_model(module):
-        return _clip(module, about_text)
-    network: Any = module
-    name = str(network.config.name_or_path)
-    with use_transformers(name) as package:
+    """Wrap a network if it reads text.
+
+    Args:
+        module: Any network.
+        processor: The processor of a transformers model. None loads it from the directory or
+            repository that the model was loaded from.
+        about_text: Whether the user gave a text to compare with. Only then is a timm network
+            treated as the image encoder of a CLIP model.
+
+    Returns:
+        A `Model`, or None if the network does not read text. The models of OpenAI's package do not
+        describe their preprocessing, so for them the result is only an `Embedder`.
+
+    Raises:
+        UsageError: If a transformers model has no processor, or is a language model in float16.
+    """
+    if is_transformers_model(module):
+        return _wrap_transformers_model(module, processor)
+    return _wrap_clip_model(module, about_text)
+
+
+def _wrap_transformers_model(network: Any, processor: Any) -> Model | None:
+    """Wrap a transformers model for its task, or return None if the task has no text input."""
+    location = str(network.config.name_or_path)
+    with use_transformers(location) as transformers:
         task = find_network_task(network)
-        if task is None or task.processor_class != "AutoProcessor":
+        if task is None or not task.reads_text:
             return None
         if task is LANGUAGE_TASK and network.dtype == torch.float16:
             raise UsageError(
-                "model: language models overflow in float16; load it with dtype=torch.bfloat16"
+                "model: Language models overflow in float16. Load the model with "
+                "dtype=torch.bfloat16."
             )
-        if not processor and not name:
+        if not processor and not location:
             raise UsageError(
-                "model: nobody says how it reads images; give transform=<its processor>"
+                "model: The model was not loaded from a directory or the hub, so its processor is "
+                f"unknown. {PROCESSOR_ADVICE}"
             )
-        with translate_errors(
-            f"model: {name!r} holds no processor", "give transform=<its processor>"
-        ):
-            kind = getattr(package, task.processor_class)
-            processor = processor or kind.from_pretrained(name, trust_remote_code=False)
-        prepared = task.read_preprocessing(processor)
-    weight = next(module.parameters())
+        if not processor:
+            with translate_errors(f"model: {location!r} holds no processor", PROCESSOR_ADVICE):
+                processor_class = getattr(transformers, task.processor_class)
+                processor = processor_class.from_pretrained(location, trust_remote_code=False)
+        preprocessing = task.read_preprocessing(processor)
     return Model(
         module=task.wrap_network(network, processor),
-        preprocessing=prepared,
-        device=weight.device,
-        name=type(module).__name__,
+        preprocessing=preprocessing,
+        device=next(network.parameters()).device,
+        name=type(network).__name__,
     )
 
 
-def _clip(module: nn.Module, about_text: bool) -> Model | Embedder | None:
-    """OpenAI's package does not say how its models read images."""
-    network: Any = module
-    weight = next(module.parameters(), None)
+def _wrap_clip_model(network: Any, about_text: bool) -> Model | Embedder | None:
+    """Wrap a CLIP model of open_clip, OpenAI or timm, or return None for any other network."""
+    weight = next(network.parameters(), None)
     if weight is None:
         return None
-    if hasattr(module, "encode_image") and hasattr(module, "encode_text"):
-        text = build_text_embedder(
-            openclip.build_text_encoder(network, openclip.find_model_with_same_tokenizer(network)),
-            weight.device,
-        )
-        found = Embedder(module, text, "encode_image")
+    if hasattr(network, "encode_image") and hasattr(network, "encode_text"):
+        tokenizer_name = openclip.find_model_with_same_tokenizer(network)
+        text_encoder = openclip.build_text_encoder(network, tokenizer_name)
+        embed_text = build_text_embedder(text_encoder, weight.device)
+        embedder = Embedder(network, embed_text, "encode_image")
         if not hasattr(network.visual, "preprocess_cfg"):
-            return found
-        prepared = openclip.read_preprocessing(network.visual)
-    elif about_text and isinstance(getattr(module, "pretrained_cfg", None), Mapping):
-        towers = timm_clip.pair_with_text_encoder(module, "model")
-        found = Embedder(module, build_text_embedder(towers.text(), weight.device))
-        prepared = towers.preprocessing
+            return embedder
+        preprocessing = openclip.read_preprocessing(network.visual)
+    elif about_text and isinstance(getattr(network, "pretrained_cfg", None), Mapping):
+        encoders = timm_clip.pair_with_text_encoder(network, "model")
+        embed_text = build_text_embedder(encoders.load_text_encoder(), weight.device)
+        embedder = Embedder(network, embed_text)
+        preprocessing = encoders.preprocessing
     else:
         return None
-    name = type(module).__name__
-    return Model(module=found, preprocessing=prepared, device=weight.device, name=name)
+    return Model(
+        module=embedder,
+        preprocessing=preprocessing,
+        device=weight.device,
+        name=type(network).__name__,
+    )

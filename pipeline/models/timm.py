@@ -1,4 +1,4 @@
-"""Models of timm, by name, hub repository or local folder."""
+"""Load models of timm by their name, hub repository or local directory."""
 
 import logging
 from collections.abc import Mapping
@@ -16,47 +16,51 @@ from timm.layers.space_to_depth import SpaceToDepth
 from torch import nn
 
 from pipeline.errors import UsageError
-from pipeline.models import PREPROCESSING_KEYS, Device, Model, OutputKind, Plugins
-from pipeline.models.loading import (
+from pipeline.models.downloads import describe_offline_error, hold_process_lock
+from pipeline.models.loading import hash_weights, prepare_model
+from pipeline.models.model import Model
+from pipeline.models.preprocessing import PREPROCESSING_KEYS
+from pipeline.models.settings import (
+    Device,
+    OutputKind,
+    Plugins,
     check_class_count,
     check_model_settings,
-    hash_weights,
-    prepare_model,
 )
 from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import (
-    WEIGHT_PACKAGES,
-    describe_offline_error,
-    hold_process_lock,
-    read_weights,
-)
-from pipeline.system.error_messages import format_one_line
+from pipeline.models.weights import WEIGHT_PACKAGES, read_weights
+from pipeline.system.error_messages import end_sentence, format_one_line
 
 logger = logging.getLogger(__name__)
 
-QUICK = ("vit_base_patch16_clip_224.dfn2b",)
-"""Weights trained with QuickGELU of which timm has no entry that says so."""
+UNMARKED_QUICKGELU_RELEASES = ("vit_base_patch16_clip_224.dfn2b",)
+"""Releases that were trained with QuickGELU, although timm has no QuickGELU entry for them."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class TimmModel:
-    """How to obtain a model: anything that `timm.create_model` knows."""
+    """Loads any model that `timm.create_model` can create."""
 
-    name: str  # a timm name, also timm/<name> | hf-hub:<org>/<name> | local-dir:<path>
-    # hub: those of the name | <file>.safetensors | <file>.pth | package:<name>, which ships them |
-    # random: seeded, for trials
+    # A timm name, timm/<name>, hf-hub:<org>/<name> or local-dir:<path>.
+    name: str
+    # The source of the weights: hub (the released weights), a .safetensors or .pth file,
+    # package:<name> (a package that contains them), or random (seeded, for tests).
     weights: str = "hub"
-    match: str = "name"  # order: the weights name the same tensors differently
-    # name in rows and figures; null: resnet18.a1_in1k for released weights, resnet18@<start of
-    # their hash> for others
+    # How tensors of the weights are paired with the network: by name, or by order if they have
+    # different names.
+    match: str = "name"
+    # The model's name in rows and figures. null gives a name like resnet18.a1_in1k for released
+    # weights, and resnet18@<start of the weights' hash> for other weights.
     label: str | None = None
-    # layer that CAM methods read; null: the last feature map, or a ViT's last block
+    # The layer that CAM methods read. null selects the last feature map, or the last block of a
+    # Vision Transformer.
     cam_layer: str | None = None
-    # for timm.create_model, such as {num_classes: 200}
+    # Keyword arguments for timm.create_model, such as {num_classes: 200}.
     kwargs: dict[str, Any] = field(default_factory=dict)
-    # over timm's data config: mean, std, crop_pct, interpolation, ...
+    # Overrides of timm's data config: input_size, mean, std, crop_pct, crop_mode or interpolation.
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    # softmax | sigmoid: labels that do not exclude each other | scalar: one number
+    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
+    # (one number).
     output: OutputKind = "softmax"
 
     def __post_init__(self):
@@ -64,9 +68,18 @@ class TimmModel:
         check_class_count(self.kwargs.get("num_classes"), self.output)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
-        """Build the module, fit the weights, make it ready; `plugins` may ship weights.
+        """Build the network and load its weights.
 
-        Raises UsageError for an unknown model or weights that do not fit.
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the model is unknown, or if its weights are unavailable or do not fit.
         """
         name = find_release_name(self.name.removeprefix("timm/"), self.weights)
         module = create_network(
@@ -74,12 +87,12 @@ class TimmModel:
         )
         check_class_count(getattr(module, "num_classes", None), self.output)
         if name == self.name and "mean" not in self.preprocessing:
-            _say_means(name, self.weights)
-        digest = hash_weights(module)
+            _warn_if_normalisation_is_ambiguous(name, self.weights)
+        weights_hash = hash_weights(module)
         return prepare_model(
             module,
-            name=self.label or self._true_name(module, digest),
-            weights_hash=digest,
+            name=self.label or self._build_default_label(module, weights_hash),
+            weights_hash=weights_hash,
             preprocessing=read_preprocessing(module) | dict(self.preprocessing),
             device=device,
             precision=precision,
@@ -88,138 +101,243 @@ class TimmModel:
             is_trusted=type(module).__module__.startswith("timm."),
         )
 
-    def _true_name(self, module: Any, digest: str) -> str:
-        """Whose weights these are; by their hash, where the words alone could mean others."""
-        source, _, path = self.name.rpartition(":")
+    def _build_default_label(self, module: Any, weights_hash: str) -> str:
+        """Name the model. A hash is appended unless the name alone identifies the weights."""
+        scheme, _, location = self.name.rpartition(":")
         name = module.pretrained_cfg["architecture"]
-        if source.startswith("hf") and self.weights == "hub":
-            name = path.partition("@")[0]  # a repository's branch moves
-        elif not source and self.weights == "hub":
+        if scheme.startswith("hf") and self.weights == "hub":
+            name = location.partition("@")[0]  # A branch can move, so the hash replaces it.
+        elif not scheme and self.weights == "hub":
             name = ".".join(filter(None, (name, module.pretrained_cfg["tag"])))
             if not self.kwargs:
                 return name
         elif self.weights.startswith("package:"):
             return name
-        return f"{name}@{digest[:8]}"
+        return f"{name}@{weights_hash[:8]}"
 
 
 def create_network(
     name: str, weights: str, *, match: str, kwargs: Mapping[str, Any], plugins: Plugins = ()
 ) -> nn.Module:
-    """timm's module with its weights: see `TimmModel`. Raises UsageError as `TimmModel.load`."""
-    if ":" not in name and not timm.is_model(name.partition(".")[0]):
-        close = get_close_matches(name, timm.list_models(), 3, 0.4)
-        raise UsageError(
-            f"model.name={name!r}: timm knows no such model; close: {', '.join(close)} "
-            "(or hf-hub:<org>/<name>, local-dir:<path>)"
+    """Create a timm network and load its weights, without preparing it as a `Model`.
+
+    Args:
+        name: The value of `model.name`; see `TimmModel`.
+        weights: The value of `model.weights`.
+        match: How a file's tensors are paired with the network: `name` or `order`.
+        kwargs: Keyword arguments for `timm.create_model`.
+        plugins: The packages that may be imported for their weights.
+
+    Returns:
+        timm's module, on the CPU.
+
+    Raises:
+        UsageError: If the model is unknown, or if its weights are unavailable or do not fit.
+    """
+    _check_model_name(name)
+    source = resolve_weights_source(weights)
+    missing_package = weights.removeprefix("package:") if source != weights else None
+    quickgelu_architecture = None
+    if source != "random" and "act_layer" not in kwargs:
+        quickgelu_architecture = find_quickgelu_architecture(name)
+    if quickgelu_architecture:
+        logger.info(
+            "model.name=%s: These weights were trained with QuickGELU, so the network is built as "
+            "%s.",
+            name,
+            quickgelu_architecture,
         )
-    package, weights = weights.removeprefix("package:"), resolve_weights_source(weights)
-    hub = weights == "hub"
-    lacking = f"pip install {package}" if hub and package != "hub" else ""
-    twin = (
-        None if weights == "random" or "act_layer" in kwargs else find_quickgelu_architecture(name)
-    )
-    if twin:
-        logger.info("model.name=%s: its weights were trained with QuickGELU, as %s", name, twin)
         kwargs = {"act_layer": "quick_gelu"} | dict(kwargs)
+
+    is_download = source == "hub"
     try:
-        fetching = hold_process_lock() if hub else nullcontext()
-        with fetching, torch.random.fork_rng(devices=[]):
+        lock = hold_process_lock() if is_download else nullcontext()
+        with lock, torch.random.fork_rng(devices=[]):
             torch.manual_seed(0)
-            module: Any = timm.create_model(name, pretrained=hub, **dict(kwargs))
-    except TypeError as error:
-        raise UsageError(f"model.kwargs do not fit {name}: {format_one_line(error)}") from None
+            module: Any = timm.create_model(name, pretrained=is_download, **dict(kwargs))
     except Exception as error:
-        if lacking:  # with a folder of the hub, a run that began with the package would not go on
-            said = f"model.weights=package:{package} is not installed, nor to be had from the hub"
-            raise UsageError(f"{said}: {lacking}") from None
-        instead = "; if it cannot be downloaded, give model.weights=<file>" if hub else ""
-        if said := describe_offline_error(
-            error, _repository(name), "model.name=local-dir:<folder>"
-        ):
-            raise UsageError(f"model.name={name!r}: {said}") from None
-        raise UsageError(
-            f"model.name={name!r}, model.weights={weights}: {format_one_line(error)}{instead}"
-        ) from None
-    if lacking:
-        logger.info("%s is the hub's; to go on with a run of the package's: %s", name, lacking)
-    if twin:
-        module.pretrained_cfg = dict(module.pretrained_cfg) | {"architecture": twin}
-    if weights not in ("hub", "random"):
-        load_matching_weights(module, read_weights(weights, plugins), match=match, source=weights)
+        raise UsageError(_describe_creation_error(error, name, source, missing_package)) from None
+
+    if missing_package:
+        logger.info(
+            "The weights of %s come from the hub, because their package is not installed. To "
+            "continue a run that started with the package, run `pip install %s`.",
+            name,
+            missing_package,
+        )
+    if quickgelu_architecture:
+        module.pretrained_cfg = {**module.pretrained_cfg, "architecture": quickgelu_architecture}
+    if source not in ("hub", "random"):
+        load_matching_weights(module, read_weights(source, plugins), match=match, source=source)
     return module
 
 
+def _check_model_name(name: str) -> None:
+    """Raise UsageError with suggestions if a plain name is not an architecture of timm."""
+    if ":" in name or timm.is_model(name.partition(".")[0]):
+        return
+    similar = get_close_matches(name, timm.list_models(), 3, 0.4)
+    raise UsageError(
+        f"model.name={name!r}: timm has no such model. Use a name from timm.list_models(), "
+        f"hf-hub:<org>/<name> or local-dir:<path>. Similar names: {', '.join(similar) or 'none'}."
+    )
+
+
+def _describe_creation_error(
+    error: Exception, name: str, source: str, missing_package: str | None
+) -> str:
+    """Return the message for an exception from `timm.create_model`."""
+    cause = end_sentence(format_one_line(error))
+    if isinstance(error, TypeError):
+        return f"model.kwargs do not fit {name}: {cause} Correct or remove that argument."
+    if missing_package:
+        # A directory from the hub is not suggested: a run that started with the package could not
+        # continue with it.
+        return (
+            f"model.weights=package:{missing_package} is not installed, and the weights could not "
+            f"be downloaded from the hub. Run `pip install {missing_package}`."
+        )
+    repository = _get_hub_repository(name)
+    if advice := describe_offline_error(error, repository, "model.name=local-dir:<directory>"):
+        return f"model.name={name!r}: {advice}"
+    if source == "hub":
+        fix = "If the weights cannot be downloaded, set model.weights=<file>."
+    else:
+        fix = "Check model.name and model.kwargs."
+    return f"model.name={name!r}, model.weights={source}: {cause} {fix}"
+
+
 def read_preprocessing(module: nn.Module) -> dict[str, Any]:
-    """How timm prepares images for a module of its own, of the size and channels it was made for;
-    those of another number than three are normalised alike, by the mean of mean and std."""
+    """Return timm's data config, corrected for the size and channels that a network was built for.
+
+    Args:
+        module: A network of timm.
+
+    Returns:
+        The data config. If the release has a different number of channels, every channel gets the
+        average of the release's means, and likewise of its stds.
+    """
     config = resolve_model_data_config(module)
-    known: Any = module.pretrained_cfg
-    channels, *size = config["input_size"]
-    if known.get("fixed_input_size"):
-        embed: Any = getattr(module, "patch_embed", None)
-        strict = getattr(embed, "strict_img_size", False)
-        made = (embed.img_size if strict else getattr(module, "img_size", None)) or size
-        size = (made, made) if isinstance(made, int) else made
-    first = known.get("first_conv")
-    first = next(iter(first), None) if isinstance(first, tuple | list) else first
-    layer = dict(module.named_modules()).get(first) if first else None
-    channels = getattr(layer, "in_channels", channels)
-    for part in module.modules():
-        if isinstance(part, SpaceToDepth):  # its pixels are channels before the first layer
-            channels //= part.bs**2
+    release_channels, *release_hw = config["input_size"]
+    channels = _read_input_channels(module, release_channels)
     if channels != len(config["mean"]):
-        for name in ("mean", "std"):
-            config[name] = (round(sum(config[name]) / len(config[name]), 6),) * channels
-    config["input_size"] = (channels, *size)
+        for key in ("mean", "std"):
+            average = round(sum(config[key]) / len(config[key]), 6)
+            config[key] = (average,) * channels
+    config["input_size"] = (channels, *_read_input_hw(module, release_hw))
     return {key: config[key] for key in PREPROCESSING_KEYS}
 
 
+def _read_input_hw(module: Any, release_hw: list[int]) -> Any:
+    """Return the (height, width) that a fixed-size network was built for, or else `release_hw`."""
+    if not module.pretrained_cfg.get("fixed_input_size"):
+        return release_hw
+    patch_embed: Any = getattr(module, "patch_embed", None)
+    if getattr(patch_embed, "strict_img_size", False):
+        size = patch_embed.img_size
+    else:
+        size = getattr(module, "img_size", None)
+    size = size or release_hw
+    return (size, size) if isinstance(size, int) else size
+
+
+def _read_input_channels(module: Any, release_channels: int) -> int:
+    """Return the number of image channels that the network's first layer was built for."""
+    first_conv_path = module.pretrained_cfg.get("first_conv")
+    if isinstance(first_conv_path, tuple | list):
+        first_conv_path = next(iter(first_conv_path), None)
+    first_conv = dict(module.named_modules()).get(first_conv_path) if first_conv_path else None
+    channels = getattr(first_conv, "in_channels", release_channels)
+    for layer in module.modules():
+        if isinstance(layer, SpaceToDepth):  # It turns pixels into channels before the first layer.
+            channels //= layer.bs**2
+    return channels
+
+
 def find_release_name(name: str, weights: str) -> str:
-    """The name of timm's release whose file this is, as downloaded: mean and std are its own."""
-    if ("/" not in weights and "." not in weights) or "." in name or ":" in name:
+    """Recognise a downloaded release by its file path, so that its own mean and std are used.
+
+    Args:
+        name: The value of `model.name`.
+        weights: The value of `model.weights`.
+
+    Returns:
+        The release, such as `resnet18.a1_in1k`, if `name` is only an architecture and the path
+        identifies one of its releases. Otherwise `name`.
+    """
+    is_path = "/" in weights or "." in weights
+    if not is_path or not _is_architecture_only(name):
         return name
-    for entry in timm.list_pretrained(f"{name}.*"):
-        url: Any = getattr(timm.get_pretrained_cfg(entry), "url", None)
-        if entry in Path(weights).as_posix() or (url and Path(url).name == Path(weights).name):
-            return entry
+    path = Path(weights)
+    for release in timm.list_pretrained(f"{name}.*"):
+        url: Any = getattr(timm.get_pretrained_cfg(release), "url", None)
+        if release in path.as_posix() or (url and Path(url).name == path.name):
+            return release
     return name
 
 
-def _say_means(name: str, weights: str) -> None:
-    """Weights of a file do not say how their images were normalised, where releases differ."""
-    if weights in ("hub", "random") or weights.startswith("package:") or "." in name or ":" in name:
+def _is_architecture_only(name: str) -> bool:
+    """Return whether a name has neither a release tag nor a scheme such as `hf-hub:`."""
+    return "." not in name and ":" not in name
+
+
+def _warn_if_normalisation_is_ambiguous(name: str, weights: str) -> None:
+    """Warn if the weights come from a file and the architecture's releases use different means."""
+    is_file = weights not in ("hub", "random") and not weights.startswith("package:")
+    if not is_file or not _is_architecture_only(name):
         return
-    means: dict[Any, str] = {}
-    for entry in timm.list_pretrained(f"{name}.*"):
-        means.setdefault(tuple(timm.get_pretrained_cfg(entry).mean), entry)  # type: ignore[union-attr]
-    if len(means) > 1:
-        said = "model.weights=%s: timm's releases of %s differ in mean and std; name yours: %s"
-        logger.warning(said, weights, name, " or ".join(f"model.name={e}" for e in means.values()))
+    release_by_mean: dict[Any, str] = {}
+    for release in timm.list_pretrained(f"{name}.*"):
+        release_by_mean.setdefault(tuple(timm.get_pretrained_cfg(release).mean), release)  # type: ignore[union-attr]
+    if len(release_by_mean) > 1:
+        logger.warning(
+            "model.weights=%s: timm's releases of %s differ in mean and std, and the file does not "
+            "record them. Name the release that your weights are based on: %s.",
+            weights,
+            name,
+            " or ".join(f"model.name={release}" for release in release_by_mean.values()),
+        )
 
 
 def find_quickgelu_architecture(name: str) -> str | None:
-    """The architecture with the activation by which the weights of this name were trained, where
-    timm builds another: OpenAI's CLIP and others learnt with QuickGELU, and lose points by GELU."""
-    entry = name.rpartition(":")[2].partition("@")[0].rpartition("/")[2]
-    architecture, _, tag = entry.partition(".")
-    twin = architecture.replace("_clip_", "_clip_quickgelu_")
-    if not tag or twin == architecture or "quickgelu" in architecture:
+    """Detect weights that were trained with QuickGELU, although timm builds them with GELU.
+
+    OpenAI's CLIP and some other releases are affected, and lose accuracy with GELU.
+
+    Args:
+        name: The value of `model.name`.
+
+    Returns:
+        The name of the matching QuickGELU architecture, or None if timm builds the right one.
+    """
+    release = name.rpartition(":")[2].partition("@")[0].rpartition("/")[2]
+    architecture, _, tag = release.partition(".")
+    if not tag or "_clip_" not in architecture or "quickgelu" in architecture:
         return None
-    known = entry in QUICK or f"{twin}.{tag}" in timm.list_pretrained(f"{twin}.*")
-    return twin if known else None
+    variant = architecture.replace("_clip_", "_clip_quickgelu_")
+    if release in UNMARKED_QUICKGELU_RELEASES:
+        return variant
+    return variant if f"{variant}.{tag}" in timm.list_pretrained(f"{variant}.*") else None
 
 
-def _repository(name: str) -> str:
-    """Where the hub has a model."""
+def _get_hub_repository(name: str) -> str:
+    """Return the `<org>/<name>` of the hub repository from which timm loads a model."""
     if ":" in name:
         return name.partition(":")[2]
-    known = None if "." in name else timm.get_pretrained_cfg(name)
-    return f"timm/{name}.{known.tag}" if known else f"timm/{name}"
+    default_release = None if "." in name else timm.get_pretrained_cfg(name)
+    return f"timm/{name}.{default_release.tag}" if default_release else f"timm/{name}"
 
 
 def resolve_weights_source(source: str) -> str:
-    """`hub` instead of one of PACKAGES that is not installed, else `source` itself."""
+    """Fall back to the hub if one of the known weight packages is not installed.
+
+    Args:
+        source: The value of `model.weights`.
+
+    Returns:
+        `hub` if `source` names a missing package of `WEIGHT_PACKAGES`, and otherwise `source`.
+    """
+    if not source.startswith("package:"):
+        return source
     package = source.removeprefix("package:")
-    missing = package != source and package in WEIGHT_PACKAGES and find_spec(package) is None
-    return "hub" if missing else source
+    return "hub" if package in WEIGHT_PACKAGES and find_spec(package) is None else source

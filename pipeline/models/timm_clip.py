@@ -1,20 +1,21 @@
-"""Image encoders of timm that come from CLIP or SigLIP, with the text encoder of open_clip that was
-trained with them."""
+"""Pair a CLIP or SigLIP image encoder of timm with its text encoder from open_clip."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from importlib.metadata import version
 from typing import Any
 
 import timm
+from torch import nn
 from torch.nn.functional import cosine_similarity
 
 from pipeline.errors import UsageError
-from pipeline.models import Plugins, openclip
+from pipeline.models import openclip
 from pipeline.models import timm as timm_models
-from pipeline.models.embedders import EncoderPair, TextEncoder
 from pipeline.models.layers import make_example_image
 from pipeline.models.loading import run_trial_forward
+from pipeline.models.settings import Plugins
+from pipeline.models.text_encoders import EncoderPair, TextEncoder
 
 OPEN_CLIP_RELEASES = {
     "vit_base_patch32_clip_224.laion2b": ("ViT-B-32", "laion2b_s34b_b79k"),
@@ -32,82 +33,142 @@ OPEN_CLIP_RELEASES = {
     "vit_giant_patch14_clip_224.laion2b": ("ViT-g-14", "laion2b_s12b_b42k"),
     "vit_gigantic_patch14_clip_224.laion2b": ("ViT-bigG-14", "laion2b_s39b_b160k"),
 }
-"""Model and weights of open_clip by timm's name, where the two keep them in different places."""
-SIGLIP = re.compile(r"vit_(\w+)_patch(\d+)_siglip_(\d+)\.(v2_)?webli(_i18n)?")
-SIZES = {"base": "B", "large": "L", "so400m": "SO400M", "giantopt": "gopt"}
-ALIKE = 0.99
-"""Cosine of two embeddings of one image from which on they are of the same weights."""
+"""open_clip's model and tag for the timm releases that the two packages store separately."""
+SIGLIP_RELEASE_PATTERN = re.compile(r"vit_(\w+)_patch(\d+)_siglip_(\d+)\.(v2_)?webli(_i18n)?")
+OPEN_CLIP_SIZE_NAMES = {"base": "B", "large": "L", "so400m": "SO400M", "giantopt": "gopt"}
+MIN_SAME_WEIGHTS_COSINE = 0.99
+"""Two encoders have the same weights if their embeddings of an image are at least this similar."""
 
 
 def load_encoder_pair(
     name: str, weights: str, *, kwargs: Mapping[str, Any], plugins: Plugins = ()
 ) -> EncoderPair:
-    """The image encoder of timm and the text encoder of open_clip. Raises UsageError where it is
-    not known which one that is."""
-    image = timm_models.create_network(name, weights, match="name", kwargs=kwargs, plugins=plugins)
-    return pair_with_text_encoder(image.eval(), f"model.name={name!r}, model.weights={weights}")
+    """Load an image encoder of timm, and find its text encoder in open_clip.
+
+    Args:
+        name: The value of `model.name`.
+        weights: The value of `model.weights`.
+        kwargs: Keyword arguments for `timm.create_model`.
+        plugins: The packages that may be imported for their weights.
+
+    Returns:
+        The pair of encoders.
+
+    Raises:
+        UsageError: If the image encoder cannot be loaded, or if its text encoder is unknown.
+    """
+    image_encoder = timm_models.create_network(
+        name, weights, match="name", kwargs=kwargs, plugins=plugins
+    )
+    prefix = f"model.name={name!r}, model.weights={weights}"
+    return pair_with_text_encoder(image_encoder.eval(), prefix)
 
 
-def pair_with_text_encoder(image: Any, said: str) -> EncoderPair:
-    """The same for a module of timm."""
-    known, open_clip = image.pretrained_cfg, openclip.import_open_clip("clip")
-    released = f"{known['architecture']}.{known.get('tag')}"
-    pair = find_open_clip_release(released, open_clip)
-    if pair is None:
+def pair_with_text_encoder(image_encoder: Any, error_prefix: str) -> EncoderPair:
+    """Find the text encoder in open_clip that was trained with an image encoder of timm.
+
+    Args:
+        image_encoder: A timm network that is already loaded.
+        error_prefix: The settings that selected it. Error messages start with them.
+
+    Returns:
+        The pair of encoders. Loading its text encoder verifies that the two belong together.
+
+    Raises:
+        UsageError: If no text encoder is known for the image encoder's release.
+    """
+    timm_config = image_encoder.pretrained_cfg
+    open_clip = openclip.import_open_clip("clip")
+    release = f"{timm_config['architecture']}.{timm_config.get('tag')}"
+    open_clip_release = find_open_clip_release(release, open_clip)
+    if open_clip_release is None:
         raise UsageError(
-            f"{said}: no text encoder is known to belong to {released}; choose a CLIP "
-            "or SigLIP encoder of timm with its release, such as "
-            "vit_base_patch32_clip_quickgelu_224.openai, or open_clip:<model>"
+            f"{error_prefix}: No text encoder is known for {release}. Choose a CLIP or SigLIP "
+            "release of timm, such as vit_base_patch32_clip_quickgelu_224.openai, or use "
+            "open_clip:<model>."
         )
-    stated = open_clip.pretrained.get_pretrained_cfg(*pair)
-    config = open_clip.get_model_config(pair[0]) or {}
-    preprocessing = timm_models.read_preprocessing(image)
+    model_name, tag = open_clip_release
+    preprocessing = timm_models.read_preprocessing(image_encoder)
+    if pretrained_config := open_clip.pretrained.get_pretrained_cfg(model_name, tag):
+        preprocessing |= openclip.translate_preprocess_config(pretrained_config)
 
-    def text() -> TextEncoder:
+    def load_text_encoder() -> TextEncoder:
+        """Load open_clip's model, and check that its image encoder has the same weights."""
         clip = openclip.create_clip_model(
-            openclip.NAME_PREFIX + pair[0], pair[1], match="name", kwargs={}
+            openclip.NAME_PREFIX + model_name, tag, match="name", kwargs={}
         )
-        x_BCHW, weight = make_example_image(preprocessing["input_size"]), next(image.parameters())
-        own = run_trial_forward(image, x_BCHW.to(weight)).cpu().float()
-        other = run_trial_forward(clip.visual.eval(), x_BCHW)
-        if own.shape != other.shape or float(cosine_similarity(own, other)) < ALIKE:
+        if not _has_same_embeddings(image_encoder, clip.visual.eval(), preprocessing["input_size"]):
             raise UsageError(
-                f"{said}: these embeddings are not those of "
-                f"{' '.join(pair)} of open_clip, whose text encoder would belong to {released}"
+                f"{error_prefix}: The embeddings of this encoder differ from those of {model_name} "
+                f"{tag} in open_clip, which provides the text encoder for {release}. Use the "
+                "released weights, or load a checkpoint of the whole model with open_clip:<model>."
             )
-        return openclip.build_text_encoder(clip, pair[0])
+        return openclip.build_text_encoder(clip, model_name)
 
+    model_config = open_clip.get_model_config(model_name) or {}
     return EncoderPair(
-        image=image,
-        preprocessing=preprocessing
-        | (openclip.translate_preprocess_config(stated) if stated else {}),
-        siglip=config.get("init_logit_bias") is not None,
-        source=["open_clip", version("open_clip_torch"), *pair],
-        architecture=known["architecture"],
-        text=text,
+        image_encoder=image_encoder,
+        preprocessing=preprocessing,
+        is_siglip=model_config.get("init_logit_bias") is not None,
+        text_cache_key=["open_clip", version("open_clip_torch"), model_name, tag],
+        architecture=timm_config["architecture"],
+        load_text_encoder=load_text_encoder,
     )
 
 
-def find_open_clip_release(released: str, open_clip: Any) -> tuple[str, str] | None:
-    """Model and weights of open_clip that belong to a release of timm, None where that is not
-    known: of many, both packages read the same repository of the Hugging Face hub."""
-    plain = released.replace("_clip_quickgelu_", "_clip_")
-    if plain in OPEN_CLIP_RELEASES:
-        return OPEN_CLIP_RELEASES[plain]
-    if found := SIGLIP.fullmatch(released):
-        size, patch, pixels, second, many = found.groups()
-        model = (
-            f"ViT-{SIZES.get(size)}-{patch}-SigLIP{'2' if second else ''}{'-i18n' if many else ''}"
-        )
-        named = [one for one in (f"{model}-{pixels}", model) if one in open_clip.list_models()]
-        return (named[0], "webli") if named and (named[0] != model or pixels == "224") else None
-    place = getattr(timm.get_pretrained_cfg(released, allow_unregistered=True), "hf_hub_id", None)
-    return next(
-        (
-            (model, tag)
-            for model, tag in open_clip.list_pretrained()
-            if place
-            and open_clip.pretrained.get_pretrained_cfg(model, tag)["hf_hub"].strip("/") == place
-        ),
-        None,
-    )
+def _has_same_embeddings(encoder: nn.Module, reference: nn.Module, size: Sequence[int]) -> bool:
+    """Return whether an encoder embeds a random image as the CPU encoder `reference` does."""
+    x_1CHW = make_example_image(size)
+    weight = next(encoder.parameters())
+    embedding_1D = run_trial_forward(encoder, x_1CHW.to(weight)).cpu().float()
+    reference_1D = run_trial_forward(reference, x_1CHW)
+    if embedding_1D.shape != reference_1D.shape:
+        return False
+    return float(cosine_similarity(embedding_1D, reference_1D)) >= MIN_SAME_WEIGHTS_COSINE
+
+
+def find_open_clip_release(release: str, open_clip: Any) -> tuple[str, str] | None:
+    """Find the open_clip weights that correspond to a release of timm.
+
+    Args:
+        release: timm's name of the form `<architecture>.<tag>`.
+        open_clip: The `open_clip` module.
+
+    Returns:
+        open_clip's model name and pretrained tag, or None if they are unknown.
+    """
+    release_without_quickgelu = release.replace("_clip_quickgelu_", "_clip_")
+    if release_without_quickgelu in OPEN_CLIP_RELEASES:
+        return OPEN_CLIP_RELEASES[release_without_quickgelu]
+    if siglip_match := SIGLIP_RELEASE_PATTERN.fullmatch(release):
+        return _find_siglip_release(siglip_match, open_clip)
+    return _find_release_by_repository(release, open_clip)
+
+
+def _find_siglip_release(match: re.Match[str], open_clip: Any) -> tuple[str, str] | None:
+    """Translate a match of `SIGLIP_RELEASE_PATTERN` to open_clip's model name and tag."""
+    size, patch_size, image_size, is_version_2, is_multilingual = match.groups()
+    base_name = f"ViT-{OPEN_CLIP_SIZE_NAMES.get(size)}-{patch_size}-SigLIP"
+    if is_version_2:
+        base_name += "2"
+    if is_multilingual:
+        base_name += "-i18n"
+    known_names = open_clip.list_models()
+    if f"{base_name}-{image_size}" in known_names:
+        return f"{base_name}-{image_size}", "webli"
+    if image_size == "224" and base_name in known_names:  # open_clip omits the default size.
+        return base_name, "webli"
+    return None
+
+
+def _find_release_by_repository(release: str, open_clip: Any) -> tuple[str, str] | None:
+    """Return the open_clip weights that are in the same hub repository as a timm release."""
+    timm_config = timm.get_pretrained_cfg(release, allow_unregistered=True)
+    repository = getattr(timm_config, "hf_hub_id", None)
+    if not repository:
+        return None
+    for model_name, tag in open_clip.list_pretrained():
+        pretrained_config = open_clip.pretrained.get_pretrained_cfg(model_name, tag)
+        if pretrained_config["hf_hub"].strip("/") == repository:
+            return model_name, tag
+    return None

@@ -1,4 +1,4 @@
-"""Models of torchvision, by name."""
+"""Load classifiers, detectors and segmenters of torchvision by their name."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -14,179 +14,243 @@ from torch import nn
 from torchvision.models import WeightsEnum, get_model, get_model_weights, list_models
 
 from pipeline.errors import UsageError
-from pipeline.models import Device, Model, OutputKind, Plugins, build_resize_config
-from pipeline.models.loading import (
-    check_class_count,
-    check_model_settings,
-    hash_weights,
-    prepare_model,
-)
+from pipeline.models.downloads import hold_process_lock
+from pipeline.models.loading import hash_weights, prepare_model
+from pipeline.models.model import Model
+from pipeline.models.preprocessing import build_resize_config
 from pipeline.models.questions import QuestionNetwork
 from pipeline.models.segmenters import Segmenter
+from pipeline.models.settings import (
+    Device,
+    OutputKind,
+    Plugins,
+    check_class_count,
+    check_model_settings,
+)
 from pipeline.models.torchvision_detectors import TorchvisionDetector
 from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import hold_process_lock, read_weights
-from pipeline.system.error_messages import format_one_line
+from pipeline.models.weights import read_weights
+from pipeline.system.error_messages import end_sentence, format_one_line
 
 logger = logging.getLogger(__name__)
 
-ANEW = ("googlenet", "inception_v3")
-"""Networks whose releases were trained by TensorFlow's normalisation, and go over to it inside."""
-
-EXACT = [
-    f"{kind}_resnet50_fpn.COCO_V1"
-    for kind in ("fasterrcnn", "keypointrcnn", "maskrcnn", "retinanet")
+RENORMALISING_NETWORKS = ("googlenet", "inception_v3")
+"""Networks whose releases convert their input to TensorFlow's normalisation internally."""
+ZERO_EPSILON_RELEASES = [
+    f"{detector}_resnet50_fpn.COCO_V1"
+    for detector in ("fasterrcnn", "keypointrcnn", "maskrcnn", "retinanet")
 ]
-"""Releases that were trained with batch norms that add nothing to the variance."""
+"""Releases that were trained with batch norms whose epsilon is zero."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class TorchvisionModel:
-    """How to obtain a model: any classifier, detector or segmenter that
-    `torchvision.models.get_model` knows."""
+    """Loads any classifier, detector or segmenter of `torchvision.models.get_model`."""
 
-    name: str  # such as resnet50
-    # default | a release, such as IMAGENET1K_V2 | <file>.safetensors | <file>.pth | package:<name>
-    # | random
+    # The name of the architecture, such as resnet50.
+    name: str
+    # The source of the weights: default, a release such as IMAGENET1K_V2, a .safetensors or .pth
+    # file, package:<name>, or random.
     weights: str = "default"
-    match: str = "name"  # order: the weights name the same tensors differently
-    # name in rows and figures; null: resnet50.IMAGENET1K_V2 for a release, resnet50@<start of the
-    # weights' hash> for others
+    # How tensors of the weights are paired with the network: by name, or by order if they have
+    # different names.
+    match: str = "name"
+    # The model's name in rows and figures. null gives a name like resnet50.IMAGENET1K_V2 for a
+    # release, and resnet50@<start of the weights' hash> for other weights.
     label: str | None = None
-    cam_layer: str | None = None  # layer that CAM methods read; null: the last feature map
-    # for torchvision.models.get_model, such as {num_classes: 200}
+    # The layer that CAM methods read. null selects the last feature map.
+    cam_layer: str | None = None
+    # Keyword arguments for torchvision.models.get_model, such as {num_classes: 200}.
     kwargs: dict[str, Any] = field(default_factory=dict)
-    # over the release's, the default one's where the weights are none: mean, std, crop_pct,
-    # interpolation, ...
+    # Overrides of the release's input_size, mean, std, crop_pct, crop_mode or interpolation.
+    # Weights that are not a release start from the values of the default release.
     preprocessing: dict[str, Any] = field(default_factory=dict)
-    # softmax | sigmoid: labels that do not exclude each other | scalar: one number
+    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
+    # (one number).
     output: OutputKind = "softmax"
 
     def __post_init__(self):
         check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
         check_class_count(self.kwargs.get("num_classes"), self.output)
-        places = (torchvision.models, torchvision.models.detection, torchvision.models.segmentation)
-        if self.name not in (known := [name for place in places for name in list_models(place)]):
-            close = ", ".join(get_close_matches(self.name, known, 3, 0.4))
+        known_names = [
+            *list_models(torchvision.models),
+            *list_models(torchvision.models.detection),
+            *list_models(torchvision.models.segmentation),
+        ]
+        if self.name not in known_names:
+            similar = ", ".join(get_close_matches(self.name, known_names, 3, 0.4))
             raise UsageError(
-                f"model.name={self.name!r}: torchvision has no such model; close: {close}"
+                f"model.name={self.name!r}: torchvision has no such model. Use a name from "
+                f"torchvision.models.list_models(). Similar names: {similar or 'none'}."
             )
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
-        """Build the module, fit the weights, make it ready; `plugins` may ship weights.
+        """Build the network and load its weights.
 
-        Raises UsageError for weights that do not fit or cannot be downloaded.
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the weights cannot be downloaded or do not fit.
         """
         releases: Any = get_model_weights(self.name)
-        release = releases.DEFAULT if self.weights == "default" else None
-        release = releases.__members__.get(self.weights, release)
-        if release or self.weights == "random":
-            module = self._create_network(release)
+        if self.weights == "default":
+            release = releases.DEFAULT
         else:
-            state = read_weights(self.weights, plugins)
-            module = self._create_network(None, self._unsaid(state))
-            load_matching_weights(module, state, match=self.match, source=self.weights)
-        file = Path(self.weights).name  # a release that was downloaded by hand keeps its name
-        known = next((one for one in releases if Path(one.url).name == file), None)
-        prepared = known or releases.DEFAULT
-        if known and f"{self.name}.{known.name}" in EXACT:
-            for part in module.modules():
-                if isinstance(part, nn.BatchNorm2d):
-                    part.eps = 0.0
-        digest = hash_weights(module)
-        name = f"{self.name}.{release.name}" if release else self.name
-        fixed = (release and not self.kwargs) or self.weights.startswith("package:")
-        if self.name in list_models(torchvision.models.detection):
-            module = TorchvisionDetector(module)
-        elif self.name in list_models(torchvision.models.segmentation):
-            module = Segmenter(module)
-            module.max_trial_side = 256  # it reads images of any size
+            release = releases.__members__.get(self.weights)
+        network = self._create_network_with_weights(release, plugins)
+
+        # A release that was downloaded by hand is recognised by its file name.
+        file_name = Path(self.weights).name
+        file_release = next((item for item in releases if Path(item.url).name == file_name), None)
+        if file_release and f"{self.name}.{file_release.name}" in ZERO_EPSILON_RELEASES:
+            _zero_batch_norm_epsilons(network)
+        closest_release = file_release or releases.DEFAULT
+
+        weights_hash = hash_weights(network)
+        module = self._wrap_for_task(network)
+        preprocessing = _read_release_preprocessing(release or closest_release, module)
         return prepare_model(
             module,
-            name=self.label or (name if fixed else f"{name}@{digest[:8]}"),
-            weights_hash=digest,
-            preprocessing=_read_release_preprocessing(release or prepared, module)
-            | dict(self.preprocessing),
+            name=self.label or self._build_default_label(release, weights_hash),
+            weights_hash=weights_hash,
+            preprocessing=preprocessing | dict(self.preprocessing),
             device=device,
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output,
-            class_names=self._names(module, prepared),
+            class_names=self._read_class_names(module, closest_release),
         )
 
-    def _unsaid(self, state: Mapping[str, Any]) -> dict[str, Any]:
-        """Settings that a release of GoogLeNet or Inception has and no file of its weights holds:
-        images are normalised anew inside. Auxiliary classifiers are there where the file has them.
-        """
-        if self.name not in ANEW:
-            return {}
-        if "transform_input" not in self.kwargs:
-            logger.warning(
-                "model.weights=%s: images are normalised as by the release; for a network trained "
-                "otherwise, +model.kwargs.transform_input=false",
-                self.weights,
-            )
-        aux = any("aux1." in name or "AuxLogits." in name for name in state)
-        return {"transform_input": True, "aux_logits": aux, "init_weights": False}
-
-    def _names(self, module: nn.Module, release: WeightsEnum) -> Sequence[str]:
-        """Of the classes of a detector or segmenter; none where it has others than the release."""
-        names = release.meta["categories"] if isinstance(module, QuestionNetwork) else ()
-        return names if self.kwargs.get("num_classes") in (None, len(names)) else ()
+    def _create_network_with_weights(
+        self, release: WeightsEnum | None, plugins: Plugins
+    ) -> nn.Module:
+        """Build the network with a release's weights, random weights or the weights of a file."""
+        if release or self.weights == "random":
+            return self._create_network(release)
+        state = read_weights(self.weights, plugins)
+        network = self._create_network(None, self._infer_inception_kwargs(state))
+        load_matching_weights(network, state, match=self.match, source=self.weights)
+        return network
 
     def _create_network(
-        self, release: WeightsEnum | None, unsaid: Mapping[str, Any] | None = None
+        self, release: WeightsEnum | None, inferred_kwargs: Mapping[str, Any] | None = None
     ) -> nn.Module:
+        """Call `get_model` with a fixed seed. The user's `kwargs` override `inferred_kwargs`."""
+        kwargs = {**(inferred_kwargs or {}), **self.kwargs}
+        if not release and self.name not in list_models(torchvision.models):
+            # Detectors and segmenters would otherwise download a pretrained backbone.
+            kwargs.setdefault("weights_backbone", None)
         try:
-            with (
-                hold_process_lock() if release else nullcontext(),
-                torch.random.fork_rng(devices=[]),
-            ):
+            lock = hold_process_lock() if release else nullcontext()
+            with lock, torch.random.fork_rng(devices=[]):
                 torch.manual_seed(0)
-                whole = self.name in list_models(torchvision.models)
-                alone = {} if release or whole else {"weights_backbone": None}  # else downloaded
-                given = alone | dict(unsaid or {}) | dict(self.kwargs)
-                module: Any = get_model(self.name, weights=release, **given)
-                if unsaid and "transform_input" not in self.kwargs:  # part of what rows stand on
-                    module.pretrained_cfg = {"architecture": f"{self.name}, transform_input"}
-                return module
+                network: Any = get_model(self.name, weights=release, **kwargs)
         except (TypeError, ValueError) as error:
             raise UsageError(
-                f"model.kwargs do not fit {self.name}: {format_one_line(error)}"
+                f"model.kwargs do not fit {self.name}: {end_sentence(format_one_line(error))} "
+                "Correct or remove that argument."
             ) from None
         except (OSError, RuntimeError) as error:
             raise UsageError(
-                f"model.name={self.name!r}, model.weights={self.weights}: {format_one_line(error)}; if it "
-                "cannot be downloaded, give model.weights=<file>"
+                f"model.name={self.name!r}, model.weights={self.weights}: "
+                f"{end_sentence(format_one_line(error))} If the weights cannot be downloaded, set "
+                "model.weights=<file>."
             ) from None
+        if inferred_kwargs and "transform_input" not in self.kwargs:
+            # No setting records this choice, so the architecture carries it into the fingerprint.
+            network.pretrained_cfg = {"architecture": f"{self.name}, transform_input"}
+        return network
+
+    def _infer_inception_kwargs(self, state: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the arguments of a GoogLeNet or Inception release that a weights file lacks.
+
+        The releases normalise their input again internally. The auxiliary classifiers are built
+        only if the file has their weights. Other networks need no such arguments.
+        """
+        if self.name not in RENORMALISING_NETWORKS:
+            return {}
+        if "transform_input" not in self.kwargs:
+            logger.warning(
+                "model.weights=%s: Images are normalised in the same way as for the release. If "
+                "your network was trained differently, add +model.kwargs.transform_input=false.",
+                self.weights,
+            )
+        has_aux_heads = any("aux1." in name or "AuxLogits." in name for name in state)
+        return {"transform_input": True, "aux_logits": has_aux_heads, "init_weights": False}
+
+    def _wrap_for_task(self, network: nn.Module) -> nn.Module:
+        """Wrap a detector or segmenter in its `QuestionNetwork`. A classifier needs no wrapper."""
+        if self.name in list_models(torchvision.models.detection):
+            return TorchvisionDetector(network)
+        if self.name in list_models(torchvision.models.segmentation):
+            segmenter = Segmenter(network)
+            segmenter.max_trial_side = 256  # These networks read images of any size.
+            return segmenter
+        return network
+
+    def _build_default_label(self, release: WeightsEnum | None, weights_hash: str) -> str:
+        """Name the model. A hash is appended unless the name alone identifies the weights."""
+        name = f"{self.name}.{release.name}" if release else self.name
+        if (release and not self.kwargs) or self.weights.startswith("package:"):
+            return name
+        return f"{name}@{weights_hash[:8]}"
+
+    def _read_class_names(self, module: nn.Module, release: WeightsEnum) -> Sequence[str]:
+        """Return the release's class names, for a detector or segmenter with that many classes."""
+        names = release.meta["categories"] if isinstance(module, QuestionNetwork) else ()
+        return names if self.kwargs.get("num_classes") in (None, len(names)) else ()
+
+
+def _zero_batch_norm_epsilons(network: nn.Module) -> None:
+    """Set the epsilon of every batch norm to zero, in place."""
+    for layer in network.modules():
+        if isinstance(layer, nn.BatchNorm2d):
+            layer.eps = 0.0
 
 
 def _read_release_preprocessing(
     release: WeightsEnum, module: nn.Module | None = None
 ) -> dict[str, Any]:
-    """Resizing, cropping and normalising of a release in timm's words."""
+    """Translate the transforms of a release into a timm data config."""
     if isinstance(module, TorchvisionDetector):
         return read_detector_preprocessing(module.network)
     preset: Any = release.transforms()
-    (resize,) = preset.resize_size
+    (resize_side,) = preset.resize_size
     if isinstance(module, Segmenter):
-        (crop,), mode = preset.resize_size, "squash"
+        crop_side = resize_side
+        crop_mode = "squash"
     else:
-        (crop,), mode = preset.crop_size, "center"
+        (crop_side,) = preset.crop_size
+        crop_mode = "center"
     return {
-        "input_size": (3, crop, crop),
+        "input_size": (3, crop_side, crop_side),
         "interpolation": preset.interpolation.value,
         "mean": tuple(preset.mean),
         "std": tuple(preset.std),
-        "crop_pct": crop / resize,
-        "crop_mode": mode,
+        "crop_pct": crop_side / resize_side,
+        "crop_mode": crop_mode,
     }
 
 
 def read_detector_preprocessing(network: Any) -> dict[str, Any]:
-    """Detectors normalise and resize what they are given; images of one size share batches: a
-    square as the network resizes it, or else the width and height that it is made for."""
-    resizing = network.transform
-    side = min(resizing.min_size[-1], resizing.max_size)
-    width, height = resizing.fixed_size or (side, side)
+    """Build the data config for a torchvision detector, which normalises its input itself.
+
+    Detectors accept any image size, but only images of the same size can share a batch.
+
+    Args:
+        network: A detector of torchvision.
+
+    Returns:
+        A data config that only resizes: to the detector's fixed size if it has one, and otherwise
+        to the size that the detector would give a square image.
+    """
+    transform = network.transform
+    side = min(transform.min_size[-1], transform.max_size)
+    width, height = transform.fixed_size or (side, side)
     return build_resize_config((3, height, width), interpolation="bilinear")

@@ -1,4 +1,7 @@
-"""torchvision's detectors: Faster, Mask and Keypoint R-CNN, RetinaNet, FCOS, SSD and SSDlite."""
+"""Wrap torchvision's detectors: Faster, Mask and Keypoint R-CNN, RetinaNet, FCOS, SSD and SSDlite.
+
+The suffix R counts the region proposals of an R-CNN, and A the anchors of a one-stage detector.
+"""
 
 import copy
 from collections.abc import Callable, Sequence
@@ -17,173 +20,212 @@ from pipeline.models.detectors import (
     compute_box_values,
     select_confident_proposals,
 )
-from pipeline.models.layers import enter_all, override_attribute
+from pipeline.models.layers import override_attribute
 
 DETECTOR_CLASSES = (GeneralizedRCNN, RetinaNet, FCOS, SSD)
-UNSURE = 1e-3
-"""Probability from which a detector reports a box while it is asked; its own threshold, often .05,
-would hide how a detection fades."""
-MOST = 1000
-"""Boxes of the class that it may report then."""
-SHORT = (torch.float16, torch.bfloat16)
-"""Types whose numbers are too short for boxes, which are pixels, and for what chooses among them:
-only the backbone computes in them."""
+QUESTION_SCORE_THRESHOLD = 1e-3
+"""The score threshold for questions. The usual 0.05 would hide how a detection fades."""
+MAX_DETECTIONS_PER_QUESTION = 1000
+HALF_DTYPES = (torch.float16, torch.bfloat16)
+"""Only the backbone uses these dtypes. They are too coarse for pixel coordinates and for NMS."""
 
 
 class TorchvisionDetector(Detector):
-    """Boxes after the network's own suppression of doubles. The network that was given is left as
-    it is. Images go from 0 to 1: such networks normalise themselves."""
+    """Scores the boxes that remain after the network's own non-maximum suppression (NMS).
+
+    Pixel values range from 0 to 1, because these networks normalise their input themselves.
+
+    Args:
+        network: A detector of `DETECTOR_CLASSES`. It is not changed.
+    """
 
     max_trial_side = 256
 
+    def __init__(self, network: nn.Module):
+        super().__init__(_copy_for_single_class_detection(network))
+
     @property
     def n_classes(self) -> int | None:
-        """With the background, where it is one."""
+        """The number of classes, including the background if the network has a class for it."""
         network: Any = self.network
         if hasattr(network, "roi_heads"):
-            scores = getattr(network.roi_heads.box_predictor, "cls_score", None)
-            return getattr(scores, "out_features", None)
+            score_layer = getattr(network.roi_heads.box_predictor, "cls_score", None)
+            return getattr(score_layer, "out_features", None)
         head = getattr(network.head, "classification_head", None)
         return getattr(head, "num_classes", getattr(head, "num_columns", None))
 
-    def __init__(self, network: nn.Module):
-        super().__init__(_asked_for_one_class(network))
-
     def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Any:
-        """What moves and converts tensors; see SHORT."""
+        """Implement `Module.to` and its relatives, but convert only the backbone to 16 bits."""
 
-        def long(one: Tensor) -> Tensor:
-            made = fn(one)
-            return one.to(made.device) if made.dtype in SHORT else made
+        def apply_without_narrowing(tensor: Tensor) -> Tensor:
+            """Apply `fn`, but only move the tensor if the result would have 16 bits."""
+            converted = fn(tensor)
+            return tensor.to(converted.device) if converted.dtype in HALF_DTYPES else converted
 
-        for name, part in self.network.named_children():
-            part._apply(fn if name == "backbone" else long)
+        for name, child in self.network.named_children():
+            child._apply(fn if name == "backbone" else apply_without_narrowing)
         return self
 
-    def detect(self, x_BCHW: Tensor, least: float, prompt: str = "") -> list[Proposals]:
-        """See `Detector`; of all classes, as the network reports them."""
-        place = _reporting(self.network)
-        with override_attribute([place], "score_thresh", min(place.score_thresh, least)):
-            found = self.network(list(x_BCHW))
+    def detect(self, x_BCHW: Tensor, min_probability: float, prompt: str = "") -> list[Proposals]:
+        """Return the network's own detections, lowering its score threshold if necessary."""
+        postprocessor = _get_postprocessor(self.network)
+        threshold = min(postprocessor.score_thresh, min_probability)
+        with override_attribute([postprocessor], "score_thresh", threshold):
+            results = self.network(list(x_BCHW))
         return [
-            select_confident_proposals(one["boxes"], one["scores"], one["labels"], least)
-            for one in found
+            select_confident_proposals(
+                result["boxes"], result["scores"], result["labels"], min_probability
+            )
+            for result in results
         ]
 
-    def values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
-        """See `Detector`."""
-        place = _reporting(self.network)
-        asked_B = torch.tensor([one.label for one in questions], device=x_BCHW.device)
-        least, most = min(place.score_thresh, UNSURE), max(place.detections_per_img, MOST)
-        changes = {"asked_B": asked_B, "score_thresh": least, "detections_per_img": most}
-        with enter_all(override_attribute([place], *change) for change in changes.items()):
-            found = self.network(list(x_BCHW))
-        nothing_B = 0 * x_BCHW[:, 0, 0, 0].float()  # its gradient is 0 as well
-        return torch.stack(
-            [
-                compute_box_values(one["boxes"][None], one["scores"][None], [question])[0]
-                if len(one["boxes"])
-                else nothing
-                for one, question, nothing in zip(found, questions, nothing_B, strict=True)
-            ]
-        )
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
+        """Detect only each question's class, with a low threshold, and score the detections."""
+        postprocessor = _get_postprocessor(self.network)
+        label_B = torch.tensor([question.label for question in questions], device=x_BCHW.device)
+        threshold = min(postprocessor.score_thresh, QUESTION_SCORE_THRESHOLD)
+        max_detections = max(postprocessor.detections_per_img, MAX_DETECTIONS_PER_QUESTION)
+        with (
+            override_attribute([postprocessor], "selected_label_B", label_B),
+            override_attribute([postprocessor], "score_thresh", threshold),
+            override_attribute([postprocessor], "detections_per_img", max_detections),
+        ):
+            results = self.network(list(x_BCHW))
+        zero_B = 0 * x_BCHW[:, 0, 0, 0].float()  # Unlike a constant, it supports a backward pass.
+        values = []
+        for result, question, zero in zip(results, questions, zero_B, strict=True):
+            if len(result["boxes"]):
+                box_1P4 = result["boxes"][None]
+                values.append(compute_box_values(box_1P4, result["scores"][None], [question])[0])
+            else:
+                values.append(zero)
+        return torch.stack(values)
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """What all parts with weights give, before boxes are chosen: choices jump where numbers
-        hardly differ, and a trial has to tell rounding from mistakes."""
+        """Summarise the outputs of all layers with weights, before any boxes are selected.
+
+        The selection can jump when scores differ only by rounding, and a trial must be able to
+        distinguish rounding from real errors.
+        """
         network: Any = self.network
-        maps = network.backbone(x_BCHW)
-        maps = maps if isinstance(maps, dict) else {"0": maps}
+        feature_maps = network.backbone(x_BCHW)
+        if not isinstance(feature_maps, dict):
+            feature_maps = {"0": feature_maps}
+        levels = list(feature_maps.values())
         if not hasattr(network, "roi_heads"):
-            return _squeezed(network.head(list(maps.values())))
-        heads, size = network.roi_heads, x_BCHW.shape[-2:]
-        whole_14 = torch.tensor([[0.0, 0.0, size[1], size[0]]], device=x_BCHW.device)
-        cut = heads.box_roi_pool(maps, [whole_14] * len(x_BCHW), [size] * len(x_BCHW))
-        given = heads.box_predictor(heads.box_head(cut)), network.rpn.head(list(maps.values()))
-        return _squeezed(given)
+            return _summarise_outputs(network.head(levels))
+        heads = network.roi_heads
+        size_hw = x_BCHW.shape[-2:]
+        full_box_14 = torch.tensor([[0.0, 0.0, size_hw[1], size_hw[0]]], device=x_BCHW.device)
+        batch_size = len(x_BCHW)
+        pooled = heads.box_roi_pool(
+            feature_maps, [full_box_14] * batch_size, [size_hw] * batch_size
+        )
+        box_outputs = heads.box_predictor(heads.box_head(pooled))
+        return _summarise_outputs((box_outputs, network.rpn.head(levels)))
 
 
-def _squeezed(given: Any) -> Tensor:
-    """A value (B,) of 0 to 1 that depends on every tensor (B, ...) in something nested."""
-    if isinstance(given, Tensor):
-        return given.float().flatten(1).mean(1).sigmoid()
-    parts = given.values() if isinstance(given, dict) else given
-    return torch.stack([_squeezed(part) for part in parts]).mean(0)
+def _summarise_outputs(outputs: Any) -> Tensor:
+    """Reduce nested tensors (B, ...) to values (B,) from 0 to 1 that depend on all of them."""
+    if isinstance(outputs, Tensor):
+        return outputs.float().flatten(1).mean(1).sigmoid()
+    items = outputs.values() if isinstance(outputs, dict) else outputs
+    return torch.stack([_summarise_outputs(item) for item in items]).mean(0)
 
 
-def _reporting(network: Any) -> Any:
-    """The part of a network that makes boxes of scores."""
+def _get_postprocessor(network: Any) -> Any:
+    """Return the module that turns scores into detections: the RoI heads, or the network itself."""
     return getattr(network, "roi_heads", network)
 
 
-class _OneClass:
-    """Reports boxes of the class `asked_B` in each image, None for all classes: doubles are looked
-    for within a class, so the others change nothing and cost most of the time."""
+class _SingleClassMixin:
+    """Restricts a detector's postprocessing to one class per image.
 
-    asked_B: Tensor | None = None
+    NMS works within each class. The other classes therefore cannot change the result, but they take
+    most of the time.
 
-    def postprocess_detections(self, given: Any, *others: Any) -> Any:
-        """As the network does, of fewer classes; labels are places among these."""
-        if self.asked_B is not None:
-            given, *rest = _narrowed(self.asked_B, given, *others)
-            others = tuple(rest)
-        return super().postprocess_detections(given, *others)  # type: ignore[misc]
+    Attributes:
+        selected_label_B: The class of each image, or None to detect all classes.
+    """
 
+    selected_label_B: Tensor | None = None
 
-def _narrowed(asked_B: Tensor, given: Any, *others: Any) -> tuple[Any, ...]:
-    """What a network makes boxes of, without the classes that nobody asks for."""
-    if isinstance(given, Tensor):  # an R-CNN: logits (R, K), boxes (R, 4 K), regions by image
-        boxes_R4K, regions, *rest = others
-        counts = torch.tensor([len(one) for one in regions], device=asked_B.device)
-        asked_R = asked_B.repeat_interleave(counts, output_size=len(given))
-        boxes_RK4 = boxes_R4K.unflatten(1, (-1, 4))
-        own_R4 = boxes_RK4[torch.arange(len(given), device=asked_B.device), asked_R]
-        return _yes_or_no(given, asked_R), torch.cat([own_R4, own_R4], 1), regions, *rest
-    logits = given["cls_logits"]
-    if isinstance(logits, Tensor):  # SSD: (B, A, K), exclusive
-        logits = _yes_or_no(logits, asked_B[:, None].expand(logits.shape[:2]))
-    else:  # RetinaNet and FCOS: (B, A, K) of each level, each class by itself
-        asked_B11 = asked_B[:, None, None]
-        logits = [one.gather(2, asked_B11.expand(-1, one.shape[1], 1)) for one in logits]
-    return {**given, "cls_logits": logits}, *others
+    def postprocess_detections(self, outputs: Any, *args: Any) -> Any:
+        """Postprocess the selected class only. The resulting labels are not the original ones."""
+        if self.selected_label_B is None:
+            arguments = (outputs, *args)
+        elif isinstance(outputs, Tensor):
+            arguments = _select_rcnn_class(self.selected_label_B, outputs, *args)
+        else:
+            arguments = (_select_one_stage_class(self.selected_label_B, outputs), *args)
+        return super().postprocess_detections(*arguments)  # type: ignore[misc]
 
 
-def _yes_or_no(logits_XK: Tensor, asked_X: Tensor) -> Tensor:
-    """Logits (..., 2) of any other class and of the one that is asked for."""
-    asked_X1 = asked_X[..., None]
-    others_X = logits_XK.scatter(-1, asked_X1, -torch.inf).logsumexp(-1, keepdim=True)
-    return torch.cat([others_X, logits_XK.gather(-1, asked_X1)], -1)
+def _select_rcnn_class(
+    label_B: Tensor, logits_RK: Tensor, regression: Tensor, regions_by_image: Any, *args: Any
+) -> tuple[Any, ...]:
+    """Reduce an R-CNN's logits and box regression (R, 4 K) to the background and one class."""
+    counts_B = torch.tensor([len(regions) for regions in regions_by_image], device=label_B.device)
+    label_R = label_B.repeat_interleave(counts_B, output_size=len(logits_RK))
+    regression_RK4 = regression.unflatten(1, (-1, 4))
+    selected_R4 = regression_RK4[torch.arange(len(logits_RK), device=label_B.device), label_R]
+    regression_R8 = torch.cat([selected_R4, selected_R4], 1)
+    return _reduce_to_binary_logits(logits_RK, label_R), regression_R8, regions_by_image, *args
 
 
-def _asked_for_one_class(network: Any) -> nn.Module:
-    """The same weights in a network that can be `_OneClass`, and finds no masks or keypoints. See
-    SHORT."""
-    changed = _copied(network)
-    for name, part in network.named_children():
-        if name != "backbone" and any(weight.dtype in SHORT for weight in part.parameters()):
-            changed._modules[name] = copy.deepcopy(part).float()
-    changed.backbone = _copied(network.backbone)
-    changed.backbone.register_forward_hook(_long)
+def _select_one_stage_class(label_B: Tensor, head_outputs: dict[str, Any]) -> dict[str, Any]:
+    """Reduce the class logits in the head outputs of SSD, RetinaNet or FCOS to one class."""
+    logits = head_outputs["cls_logits"]
+    if isinstance(logits, Tensor):  # SSD has one tensor (B, A, K), with a softmax over classes.
+        logits = _reduce_to_binary_logits(logits, label_B[:, None].expand(logits.shape[:2]))
+    else:  # RetinaNet and FCOS have one such tensor per level, with a sigmoid for each class.
+        label_B11 = label_B[:, None, None]
+        logits = [
+            level_BAK.gather(2, label_B11.expand(-1, level_BAK.shape[1], 1)) for level_BAK in logits
+        ]
+    return {**head_outputs, "cls_logits": logits}
+
+
+def _reduce_to_binary_logits(logits: Tensor, labels: Tensor) -> Tensor:
+    """Reduce softmax logits (..., K) to (..., 2): all other classes, and the class in `labels`."""
+    indices = labels[..., None]
+    other_logit = logits.scatter(-1, indices, -torch.inf).logsumexp(-1, keepdim=True)
+    return torch.cat([other_logit, logits.gather(-1, indices)], -1)
+
+
+def _copy_for_single_class_detection(network: Any) -> nn.Module:
+    """Return a shallow copy of a detector whose postprocessor has `_SingleClassMixin`.
+
+    The copy predicts no masks or keypoints, and everything after its backbone is in float32.
+    """
+    copied = _copy_shallowly(network)
+    for name, child in network.named_children():
+        if name != "backbone" and any(weight.dtype in HALF_DTYPES for weight in child.parameters()):
+            copied._modules[name] = copy.deepcopy(child).float()
+    copied.backbone = _copy_shallowly(network.backbone)
+    copied.backbone.register_forward_hook(_convert_maps_to_float32)
     if hasattr(network, "roi_heads"):
-        changed.roi_heads = place = _copied(changed.roi_heads)
+        copied.roi_heads = _copy_shallowly(copied.roi_heads)
         for name in ("mask_roi_pool", "keypoint_roi_pool"):
-            if name in place._modules:
-                place._modules[name] = None
-    place = _reporting(changed)
-    if not isinstance(place, _OneClass):
-        place.__class__ = type(type(place).__name__, (_OneClass, type(place)), {})
-    return changed
+            if name in copied.roi_heads._modules:
+                copied.roi_heads._modules[name] = None
+    postprocessor = _get_postprocessor(copied)
+    if not isinstance(postprocessor, _SingleClassMixin):
+        base_class = type(postprocessor)
+        postprocessor.__class__ = type(base_class.__name__, (_SingleClassMixin, base_class), {})
+    return copied
 
 
-def _long(backbone: nn.Module, given: Any, maps: Any) -> Any:
-    """Maps as the rest of a network reads them."""
+def _convert_maps_to_float32(backbone: nn.Module, inputs: Any, maps: Any) -> Any:
+    """Convert a backbone's 16-bit output, a tensor or a dict of tensors, in a forward hook."""
     if isinstance(maps, Tensor):
-        return maps.float() if maps.dtype in SHORT else maps
-    return {name: _long(backbone, given, one) for name, one in maps.items()}
+        return maps.float() if maps.dtype in HALF_DTYPES else maps
+    return {name: _convert_maps_to_float32(backbone, inputs, level) for name, level in maps.items()}
 
 
-def _copied(module: nn.Module) -> Any:
-    """A module that shares all parts."""
-    found = copy.copy(module)
-    found._modules, found._forward_hooks = dict(module._modules), module._forward_hooks.copy()
-    return found
+def _copy_shallowly(module: nn.Module) -> Any:
+    """Return a copy that shares the submodules, but has its own tables of children and hooks."""
+    copied = copy.copy(module)
+    copied._modules = dict(module._modules)
+    copied._forward_hooks = module._forward_hooks.copy()
+    return copied

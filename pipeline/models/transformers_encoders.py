@@ -1,5 +1,4 @@
-"""Image encoders of transformers: those of CLIP and SigLIP with their texts', and those without
-any, like DINOv2."""
+"""Load encoders of transformers: CLIP and SigLIP, and image-only encoders such as DINOv2."""
 
 from pathlib import Path
 from typing import Any
@@ -8,123 +7,181 @@ import torch
 from torch import Tensor, nn
 
 from pipeline.errors import UsageError
-from pipeline.models.embedders import EncoderPair, TextEncoder, build_transformers_text_encoder
+from pipeline.models.downloads import hold_process_lock
 from pipeline.models.image_processors import translate_processor
-from pipeline.models.transformers import (
+from pipeline.models.text_encoders import EncoderPair, TextEncoder, build_transformers_text_encoder
+from pipeline.models.transformers_utils import (
     describe_architecture,
     enable_position_interpolation,
     use_transformers,
 )
-from pipeline.models.weights import hold_process_lock
 from pipeline.system.error_messages import translate_errors
 
-KINDS = {
+CLIP_CLASS_NAMES = {
     "clip": ("CLIPModel", "CLIPVisionModelWithProjection"),
     "siglip": ("SiglipModel", "SiglipVisionModel"),
 }
-"""Classes of transformers by its config's `model_type`: both encoders, that of images alone."""
+"""For each `model_type`, the class with both encoders and the class with only the image encoder."""
 
 
 class ImageEncoder(nn.Module):
-    """Normalised images (B, C, H, W) to embeddings (B, D); `model` is transformers' own."""
+    """Wraps a vision model of transformers so that it returns a tensor of embeddings.
+
+    Args:
+        model: The library's module.
+    """
 
     def __init__(self, model: nn.Module):
         super().__init__()
         self.model = model
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
-        """CLIP's projection; what others pool, or else their class token."""
-        found = self.model(pixel_values=x_BCHW)
-        if "image_embeds" in found:
-            return found.image_embeds
-        pooled = "pooler_output" in found
-        return found.pooler_output.flatten(1) if pooled else found.last_hidden_state[:, 0]
+        """Embed images.
+
+        Args:
+            x_BCHW: Normalised images.
+
+        Returns:
+            Embeddings (B, D): CLIP's projection, or else the pooled output, or else the class
+            token.
+        """
+        output = self.model(pixel_values=x_BCHW)
+        if "image_embeds" in output:
+            return output.image_embeds
+        if "pooler_output" in output:
+            return output.pooler_output.flatten(1)
+        return output.last_hidden_state[:, 0]
 
 
 def is_transformers_name(name: str, weights: str, kwargs: dict[str, Any]) -> bool:
-    """Whether a name is one of transformers, not of timm or open_clip. Raises UsageError for
-    settings that only these have."""
+    """Check whether an encoder's name refers to transformers rather than to timm or open_clip.
+
+    Args:
+        name: The value of `model.name`.
+        weights: The value of `model.weights`.
+        kwargs: The value of `model.kwargs`.
+
+    Returns:
+        True for `<org>/<name>` and for a directory with a config.json.
+
+    Raises:
+        UsageError: If the name refers to transformers, but `weights` or `kwargs` is set. Only timm
+            and open_clip encoders support these settings.
+    """
     if ":" in name or ("/" not in name and not Path(name, "config.json").is_file()):
         return False
     if weights != "hub" or kwargs:
         raise UsageError(
-            f"model.name={name!r} is a model of transformers, which has its own weights "
-            "and settings: leave model.weights and model.kwargs out"
+            f"model.name={name!r} is a model of transformers, which comes with its own weights and "
+            "settings. Remove model.weights and model.kwargs."
         )
     return True
 
 
 def load_image_encoder(name: str) -> tuple[nn.Module, dict[str, Any]]:
-    """That of images, and how these are prepared. Raises UsageError for what is not there."""
+    """Load an image encoder without its text encoder.
+
+    Args:
+        name: A hub repository or a directory.
+
+    Returns:
+        An `ImageEncoder` in eval mode, and its timm data config.
+
+    Raises:
+        UsageError: If the model cannot be loaded, or if it belongs to timm.
+    """
     with use_transformers(name) as transformers:
-        config = _loaded(transformers.AutoConfig, name)
-    if config.model_type in KINDS:
-        both = load_encoder_pair(name)
-        return both.image, both.preprocessing
+        config = _load_pretrained(transformers.AutoConfig, name)
+    if config.model_type in CLIP_CLASS_NAMES:
+        encoders = load_encoder_pair(name)
+        return encoders.image_encoder, encoders.preprocessing
     if config.model_type == "timm_wrapper":
-        source = "local-dir" if Path(name).is_dir() else "hf-hub"
-        raise UsageError(f"model.name={name!r} is a model of timm: give {source}:{name}")
-    # DINO and its like were trained without the layer that these put behind the class token
-    plain = {"add_pooling_layer": False} if config.model_type in ("vit", "deit") else {}
-    network = _network(transformers.AutoModel, name, **plain)
+        scheme = "local-dir" if Path(name).is_dir() else "hf-hub"
+        raise UsageError(f"model.name={name!r} is a model of timm. Use model.name={scheme}:{name}.")
+    # These classes add a pooling layer after the class token. DINO and similar models lack it.
+    kwargs = {"add_pooling_layer": False} if config.model_type in ("vit", "deit") else {}
+    network = _load_complete_network(transformers.AutoModel, name, **kwargs)
     enable_position_interpolation(network)
-    module: Any = ImageEncoder(network).eval()
-    module.pretrained_cfg = {"architecture": describe_architecture(network)}
-    return module, translate_processor(_loaded(transformers.AutoImageProcessor, name))
+    encoder: Any = ImageEncoder(network).eval()
+    encoder.pretrained_cfg = {"architecture": describe_architecture(network)}
+    return encoder, translate_processor(_load_pretrained(transformers.AutoImageProcessor, name))
 
 
 def load_encoder_pair(name: str) -> EncoderPair:
-    """Both encoders. Raises UsageError for what is not there or is neither CLIP nor SigLIP."""
+    """Load the image encoder of a CLIP or SigLIP model, and prepare to load its text encoder.
+
+    Args:
+        name: A hub repository or a directory.
+
+    Returns:
+        The pair of encoders.
+
+    Raises:
+        UsageError: If the model cannot be loaded, or if it is neither CLIP nor SigLIP.
+    """
     with use_transformers(name) as transformers:
-        config = _loaded(transformers.AutoConfig, name)
-    kind = config.model_type
-    if kind not in KINDS:
+        config = _load_pretrained(transformers.AutoConfig, name)
+    model_type = config.model_type
+    if model_type not in CLIP_CLASS_NAMES:
         raise UsageError(
-            f"model.name={name!r} is of the type {kind!r}; model=clip reads {' and '.join(KINDS)} "
-            "(of SigLIP 2 those of a fixed image size)"
+            f"model.name={name!r} is of the type {model_type!r}, but model=clip supports only "
+            f"{' and '.join(CLIP_CLASS_NAMES)}, including SigLIP 2 with a fixed image size. Choose "
+            "such a model, or use model=dual_encoder."
         )
-    both, alone = (getattr(transformers, one) for one in KINDS[kind])
-    vision = config.vision_config
-    if kind == "clip":
-        vision.projection_dim = config.projection_dim  # some configs state it once
+    full_class_name, vision_class_name = CLIP_CLASS_NAMES[model_type]
+    vision_config = config.vision_config
+    if model_type == "clip":
+        # Some configurations have this value only at the top level.
+        vision_config.projection_dim = config.projection_dim
 
-    def text() -> TextEncoder:
-        model = _network(both, name)
-        model.vision_model = model.visual_projection = None
-        return build_transformers_text_encoder(model, _loaded(transformers.AutoTokenizer, name))
+    def load_text_encoder() -> TextEncoder:
+        """Load the full model, and discard its image encoder."""
+        model = _load_complete_network(getattr(transformers, full_class_name), name)
+        model.vision_model = None
+        model.visual_projection = None
+        tokenizer = _load_pretrained(transformers.AutoTokenizer, name)
+        return build_transformers_text_encoder(model, tokenizer)
 
+    vision_class = getattr(transformers, vision_class_name)
+    vision_model = _load_complete_network(vision_class, name, config=vision_config)
     return EncoderPair(
-        image=ImageEncoder(_network(alone, name, config=vision)).eval(),
-        preprocessing=translate_processor(_loaded(transformers.AutoImageProcessor, name)),
-        siglip=kind == "siglip",
-        source=["transformers", transformers.__version__, _stamp(name, config)],
-        architecture=f"{kind}, {vision.hidden_act}, {vision.num_attention_heads} heads, "
-        f"eps {vision.layer_norm_eps:g}",
-        text=text,
+        image_encoder=ImageEncoder(vision_model).eval(),
+        preprocessing=translate_processor(_load_pretrained(transformers.AutoImageProcessor, name)),
+        is_siglip=model_type == "siglip",
+        text_cache_key=["transformers", transformers.__version__, _identify_files(name, config)],
+        architecture=(
+            f"{model_type}, {vision_config.hidden_act}, {vision_config.num_attention_heads} heads, "
+            f"eps {vision_config.layer_norm_eps:g}"
+        ),
+        load_text_encoder=load_text_encoder,
     )
 
 
-def _network(kind: Any, name: str, **given: Any) -> Any:
-    """With its weights, all of them. Raises UsageError where some are not there."""
-    given |= {"dtype": torch.float32, "output_loading_info": True}
-    model, told = _loaded(kind, name, **given)
-    if missing := sorted(told["missing_keys"]) + sorted(map(str, told["mismatched_keys"])):
+def _load_complete_network(model_class: Any, name: str, **kwargs: Any) -> Any:
+    """Load a network in float32. Raises UsageError if any of its tensors would stay random."""
+    model, loading_info = _load_pretrained(
+        model_class, name, **kwargs, dtype=torch.float32, output_loading_info=True
+    )
+    missing = sorted(loading_info["missing_keys"])
+    missing += sorted(map(str, loading_info["mismatched_keys"]))
+    if missing:
         raise UsageError(
-            f"model.name={name!r}: its weights have no {missing[0]}, and {len(missing) - 1} more "
-            f"tensors of {kind.__name__} are missing"
+            f"model.name={name!r}: The weights lack {missing[0]} and {len(missing) - 1} more "
+            f"tensors of {model_class.__name__}. Choose a model whose weights are complete."
         )
     return model
 
 
-def _loaded(kind: Any, name: str, **given: Any) -> Any:
-    """What a class of transformers reads from a folder or the hub, without running its code."""
-    with translate_errors(f"model.name={name!r}"), hold_process_lock(), use_transformers(name):
-        return kind.from_pretrained(name, **given)
+def _load_pretrained(library_class: Any, name: str, **kwargs: Any) -> Any:
+    """Call a class's `from_pretrained` under the download lock, with one-line errors."""
+    fix = "Check that model.name is a hub repository or a directory of transformers."
+    with translate_errors(f"model.name={name!r}", fix), hold_process_lock(), use_transformers(name):
+        return library_class.from_pretrained(name, **kwargs)
 
 
-def _stamp(name: str, config: Any) -> Any:
-    """What changes when the files of a model do: the hub's commit, or sizes and times."""
+def _identify_files(name: str, config: Any) -> Any:
+    """Return a value that changes with a model's files: the hub commit, or sizes and mtimes."""
     if not Path(name).is_dir():
         return [name, getattr(config, "_commit_hash", None)]
-    files = sorted(one for one in Path(name).iterdir() if one.is_file())
-    return [[one.name, one.stat().st_size, one.stat().st_mtime_ns] for one in files]
+    paths = sorted(path for path in Path(name).iterdir() if path.is_file())
+    return [[path.name, path.stat().st_size, path.stat().st_mtime_ns] for path in paths]

@@ -1,4 +1,4 @@
-"""What a model of transformers is for: classes, boxes, ...; and what makes it answer (`asked`)."""
+"""The tasks of transformers models that we support, and how to wrap a model for each task."""
 
 import sys
 from collections.abc import Callable
@@ -7,46 +7,65 @@ from typing import Any, NamedTuple
 from torch import nn
 
 from pipeline.errors import UsageError
-from pipeline.models import image_processors, language_inputs
 from pipeline.models.detectors import PromptedDetector, TransformersDetector
-from pipeline.models.embedders import Embedder, build_text_embedder, build_transformers_text_encoder
+from pipeline.models.embedders import Embedder
+from pipeline.models.image_processors import translate_processor, translate_processor_to_fixed_size
 from pipeline.models.language import LanguageModel
-from pipeline.models.questions import LogitsOf
+from pipeline.models.language_inputs import translate_language_processor
+from pipeline.models.logits_adapter import LogitsOf
 from pipeline.models.segmenters import Segmenter
+from pipeline.models.text_encoders import build_text_embedder, build_transformers_text_encoder
 
 
 class Task(NamedTuple):
-    """`auto`: transformers' class that loads such models; `module`: around a network and its
-    processor, what gives logits; `prepared`: timm's data config of that processor, which is of the
-    class `processor`."""
+    """How to load and wrap the transformers models of one task, such as object detection.
+
+    Attributes:
+        auto_class: The name of the library's class that loads these models.
+        wrap_network: Takes a network and its processor, and returns a module that gives logits.
+        read_preprocessing: Takes the processor, and returns the equivalent timm data config.
+        processor_class: The name of the library's class that loads the processor.
+    """
 
     auto_class: str
     wrap_network: Callable[[Any, Any], nn.Module]
     read_preprocessing: Callable[[Any], dict[str, Any]]
     processor_class: str = "AutoImageProcessor"
 
+    @property
+    def reads_text(self) -> bool:
+        """Whether wrapping a network needs a processor that handles both images and text."""
+        return self.processor_class == "AutoProcessor"
 
-def get_logits(given: Any) -> Any:
-    """Of what a model of transformers returns."""
-    return given.logits
+
+def get_logits(output: Any) -> Any:
+    """Take the logits out of a classifier's output.
+
+    Args:
+        output: The `ModelOutput` of a transformers model.
+
+    Returns:
+        The logits (B, K).
+    """
+    return output.logits
 
 
-def _near_texts(network: Any, processor: Any) -> Embedder:
-    text = build_text_embedder(
-        build_transformers_text_encoder(network, processor.tokenizer), network.device
-    )
-    return Embedder(network, text, "get_image_features")
+def _wrap_image_text_model(network: Any, processor: Any) -> Embedder:
+    """Wrap a CLIP-like model so that it measures the similarity of an image to a text."""
+    text_encoder = build_transformers_text_encoder(network, processor.tokenizer)
+    embed_text = build_text_embedder(text_encoder, network.device)
+    return Embedder(network, embed_text, "get_image_features")
 
 
 CLASSIFICATION_TASK = Task(
     "AutoModelForImageClassification",
     lambda network, _: LogitsOf(network, [get_logits]),
-    image_processors.translate_processor,
+    translate_processor,
 )
 LANGUAGE_TASK = Task(
     "AutoModelForImageTextToText",
     LanguageModel,
-    language_inputs.translate_language_processor,
+    translate_language_processor,
     "AutoProcessor",
 )
 TASKS = (
@@ -54,50 +73,77 @@ TASKS = (
     Task(
         "AutoModelForObjectDetection",
         lambda network, _: TransformersDetector(network),
-        image_processors.translate_processor_to_fixed_size,
+        translate_processor_to_fixed_size,
     ),
     LANGUAGE_TASK,
     Task(
         "AutoModelForZeroShotObjectDetection",
         lambda network, _: PromptedDetector(network),
-        image_processors.translate_processor_to_fixed_size,
+        translate_processor_to_fixed_size,
     ),
     Task(
         "AutoModelForSemanticSegmentation",
         lambda network, _: Segmenter(network),
-        image_processors.translate_processor_to_fixed_size,
+        translate_processor_to_fixed_size,
     ),
     Task(
         "AutoModelForZeroShotImageClassification",
-        _near_texts,
-        lambda processor: image_processors.translate_processor(processor.image_processor),
+        _wrap_image_text_model,
+        lambda processor: translate_processor(processor.image_processor),
         "AutoProcessor",
     ),
 )
+"""All supported tasks. If an architecture supports several tasks, the earlier task is preferred."""
 
 
 def find_network_task(network: Any) -> Task | None:
-    """What a module of transformers is for; None where it is none of TASKS."""
-    package = sys.modules["transformers"]
-    fitting = (one for one in TASKS if isinstance(network, _known(package, one, network.config)))
-    return next(fitting, None)
+    """Find the task of a model that is already loaded.
+
+    Args:
+        network: A model of transformers.
+
+    Returns:
+        The task that the model's class is for, or None if it is not in `TASKS`.
+    """
+    transformers = sys.modules["transformers"]
+    for task in TASKS:
+        if isinstance(network, _get_model_classes(transformers, task, network.config)):
+            return task
+    return None
 
 
-def find_config_task(package: Any, config: Any, name: str) -> Task:
-    """What a configuration's own class is for, or else the first task that its kind can be trained
-    for. Raises UsageError where there is none."""
-    stated = (config.architectures or [""])[0]
-    kinds = {task: [kind.__name__ for kind in _known(package, task, config)] for task in TASKS}
-    fitting = [task for task in TASKS if kinds[task]]
-    if not fitting:
+def find_config_task(transformers: Any, config: Any, name: str) -> Task:
+    """Choose the task for which to load a model.
+
+    Args:
+        transformers: The `transformers` module.
+        config: The model's configuration.
+        name: The value of `model.name`, for the error message.
+
+    Returns:
+        The task of the class that saved the configuration, or else the first task that the
+        architecture supports.
+
+    Raises:
+        UsageError: If the architecture supports none of the tasks.
+    """
+    saved_class_name = config.architectures[0] if config.architectures else ""
+    supported_tasks = []
+    for task in TASKS:
+        model_classes = _get_model_classes(transformers, task, config)
+        if any(model_class.__name__ == saved_class_name for model_class in model_classes):
+            return task
+        if model_classes:
+            supported_tasks.append(task)
+    if not supported_tasks:
         raise UsageError(
-            f"model.name={name!r}: transformers has no image classifier of the kind "
-            f"{config.model_type}; use model=timm or model=dual_encoder"
+            f"model.name={name!r}: transformers has no image classifier of the type "
+            f"{config.model_type}. Use model=timm or model=dual_encoder."
         )
-    return next((task for task in fitting if stated in kinds[task]), fitting[0])
+    return supported_tasks[0]
 
 
-def _known(package: Any, task: Task, config: Any) -> tuple[type, ...]:
-    """Classes of transformers for a task, of the kind that a configuration is of."""
-    found = getattr(package, task.auto_class)._model_mapping.get(type(config), ())
-    return tuple(found) if isinstance(found, list | tuple) else (found,)
+def _get_model_classes(transformers: Any, task: Task, config: Any) -> tuple[type, ...]:
+    """Return the library's classes that implement a task for a configuration's architecture."""
+    classes = getattr(transformers, task.auto_class)._model_mapping.get(type(config), ())
+    return tuple(classes) if isinstance(classes, list | tuple) else (classes,)

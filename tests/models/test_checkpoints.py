@@ -1,4 +1,4 @@
-"""Checkpoints as trainers leave them: the trained weights, or a line on what does not fit."""
+"""Checkpoints of common training frameworks load correctly, or fail with a one-line error."""
 
 import argparse
 import collections
@@ -108,9 +108,9 @@ def test_of_several_networks_the_one_meant_is_named(net, tmp_path, caplog):
     for file in ("run.pt:model_ema", "pair.pt:b", "distilled.pt:teacher"):
         assert torch.equal(bias(file), averaged)
     for file, said in (
-        ("pair.pt", "holds a, b: say which, as in .*pair.pt:a"),
-        ("distilled.pt", "2 such networks: say which, as in .*distilled.pt:student"),
-        ("pair.pt:c", "there is no 'c' in it, but a, b"),
+        ("pair.pt", r"several state dicts: a, b\. Choose one, as in .*pair.pt:a"),
+        ("distilled.pt", r"2 networks that fit .* Choose one, as in .*distilled.pt:student"),
+        ("pair.pt:c", r"has no entry 'c'\. Use one of a, b"),
     ):
         with pytest.raises(UsageError, match=said):
             bias(file)
@@ -119,11 +119,13 @@ def test_of_several_networks_the_one_meant_is_named(net, tmp_path, caplog):
 def test_what_does_not_fit_is_named_with_the_setting(net, tmp_path):
     file, vit = str(tmp_path / "w.pth"), {"depth": 1, "num_classes": 5}
     torch.save({"state_dict": under("module.", net)}, file)
-    with pytest.raises(UsageError, match=r"has 5 classes, the model 1,000: \+model\.kwargs\.num_c"):
+    with pytest.raises(
+        UsageError, match=r"has 5 classes, but the model has 1,000\. Add \+model\.kwargs\.num_c"
+    ):
         TimmModel(name="test_resnet", weights=file).load()
     torch.save(torchvision.models.resnet18(num_classes=2).state_dict(), file)
     with pytest.raises(
-        UsageError, match=r"2 classes, the model 1,000: \+model.kwargs.num_classes=2"
+        UsageError, match=r"2 classes, but the model has 1,000\. Add \+model.kwargs.num_classes=2"
     ):
         TorchvisionModel(name="resnet18", weights=file).load()
     wide = timm.create_model("vit_tiny_patch16_224", img_size=96, in_chans=1, **vit)
@@ -133,7 +135,9 @@ def test_what_does_not_fit_is_named_with_the_setting(net, tmp_path):
     partly = net.state_dict() | {"extra.weight": torch.ones(3)}
     del partly["conv1.0.weight"], partly["fc.bias"]
     torch.save(partly, file)
-    with pytest.raises(UsageError, match=r"misses conv1.0.weight, fc.bias; .*unknown extra.weight"):
+    with pytest.raises(
+        UsageError, match=r"missing conv1.0.weight, fc.bias\. .*unknown tensors extra.weight"
+    ):
         TimmModel(name="test_resnet", weights=file, kwargs=CLASSES).load()
 
 
@@ -145,7 +149,7 @@ def test_a_module_is_refused_with_what_saves_its_weights(net, tmp_path):
         torch.save(content, file)
         with pytest.raises(UsageError, match="a pickled module, which runs code") as caught:
             TimmModel(weights=file, **spec).load()
-        lines = str(caught.value).partition("save its weights: ")[2]
+        lines = str(caught.value).split("`")[1]
         exec(lines.replace("'weights.pth'", repr(str(saved))), {"torch": torch})
         assert TimmModel(weights=str(saved), **spec).load()
     torch.jit.trace(net, torch.zeros(1, 3, 160, 160)).save(file)
@@ -206,4 +210,4 @@ def test_a_downloaded_release_keeps_its_preprocessing(tmp_path, caplog):
         spec = {"weights": f"{tmp_path}/{file}", "kwargs": CLASSES}
         means[file] = TimmModel(name="tf_efficientnet_b0", **spec).load().preprocessing["mean"][0]
     assert list(means.values()) == [0.5, 0.485, 0.485]
-    assert caplog.text.count("differ in mean and std; name yours") == 1
+    assert caplog.text.count("differ in mean and std, and the file does not record them") == 1

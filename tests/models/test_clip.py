@@ -1,4 +1,4 @@
-"""CLIP and SigLIP know classes by their names, with the numbers of the packages they are from."""
+"""CLIP and SigLIP classify by class names, with the same logits as their original libraries."""
 
 import json
 import sys
@@ -26,13 +26,9 @@ from pipeline.masking.token_drop import TokenDrop
 from pipeline.methods.gradcam import GradCam
 from pipeline.models import clip as settings
 from pipeline.models import timm_clip
+from pipeline.models.class_prompts import resolve_class_names, resolve_templates
 from pipeline.models.clip import Clip
-from pipeline.models.prototypes import (
-    TextPrototypes,
-    load_or_compute_prototypes,
-    resolve_class_names,
-    resolve_templates,
-)
+from pipeline.models.text_prototypes import TextPrototypes, load_or_compute_prototypes
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.report.gallery import RunImageReader
 from pipeline.studies import work
@@ -178,7 +174,7 @@ def test_the_text_encoder_runs_once(package, models, cache, monkeypatch):
     (file,) = cache.iterdir()
     whole = file.read_bytes()
     with monkeypatch.context() as patch:
-        patch.setattr(settings, "text_prototypes", None)
+        patch.setattr(settings, "compute_text_prototypes", None)
         for network in (transformers.CLIPModel, transformers.SiglipModel):
             patch.setattr(network, "from_pretrained", None)
         again = Clip(**given).load()
@@ -291,9 +287,11 @@ def test_a_module_and_a_text_are_enough(package, models, open_model, hub_models,
 
 def test_an_encoder_without_a_text_asks_for_one(hub_models, folder):
     image = Image.new("RGB", (40, 50))
-    with pytest.raises(UsageError, match=r"near what\? Give answer\.text \(in Python, prompt=\)"):
+    with pytest.raises(
+        UsageError, match=r"nothing to compare .* Set answer\.text \(prompt= in Python\)"
+    ):
         explain(transformers.AutoModel.from_pretrained(folder / "clip"), image, grid=2)
-    with pytest.raises(UsageError, match="no text encoder is known to belong to test_vit"):
+    with pytest.raises(UsageError, match="No text encoder is known for test_vit"):
         explain(timm.create_model("test_vit"), image, grid=2, prompt="a cat")
 
 
@@ -336,30 +334,39 @@ def test_what_does_not_fit_is_told_in_one_line(models, folder, tmp_path, monkeyp
     transformers.ViTConfig().save_pretrained(tmp_path / "vit")
     (tmp_path / "one.txt").write_text("cat\n")
     for given, said in (
-        ({"classes": ["cat"]}, r"model\.classes=\['cat'\]: 1 classes; .*two or more"),
-        ({"classes": f"{tmp_path}/one.txt"}, "one.txt': 1 classes"),
+        (
+            {"classes": ["cat"]},
+            r"model\.classes=\['cat'\]: .*two classes or more, but this gives 1",
+        ),
+        ({"classes": f"{tmp_path}/one.txt"}, "one.txt': .*but this gives 1"),
         (
             {"classes": "cat,dog"},
-            r"model\.classes=cat,dog: no such file; .*'model.classes=\[cat,dog\]'",
+            r"model\.classes=cat,dog: There is no such file\. .*'model.classes=\[cat,dog\]'",
         ),
-        ({"classes": ["cat", 3]}, "3 is no name"),
-        ({"templates": "a photo"}, r"model\.templates='a photo': give .*\{\}"),
-        ({"templates": []}, r"model\.templates=\[\]: give"),
+        ({"classes": ["cat", 3]}, "3 is not a class name"),
+        (
+            {"templates": "a photo"},
+            r"model\.templates='a photo': This is not a template\. Give .*\{\}",
+        ),
+        ({"templates": []}, r"model\.templates=\[\]: The list is empty\. Give"),
         ({"output": "scalar"}, "two logits"),
-        ({"weights": "openai"}, "leave model.weights"),
-        ({"name": str(tmp_path / "vit")}, "of the type 'vit'; model=clip reads clip and siglip"),
+        ({"weights": "openai"}, "Remove model.weights"),
+        (
+            {"name": str(tmp_path / "vit")},
+            "of the type 'vit', but model=clip supports only clip and siglip",
+        ),
         ({"name": str(tmp_path / "none")}, "model.name=.*none"),
-        ({"name": "open_clip:tiny-klip"}, "knows no such model; close: tiny-clip"),
+        ({"name": "open_clip:tiny-klip"}, "has no such model.*Similar names: tiny-clip"),
         ({"name": f"open_clip:local-dir:{tmp_path}"}, "model.name='open_clip:local-dir.*config"),
-        (models["folder"][0] | {"weights": "openai"}, "has its own; leave it out"),
-        ({"name": "vit_base_patch32_klip"}, "timm knows no such model"),
+        (models["folder"][0] | {"weights": "openai"}, r"its own weights\. Remove model.weights"),
+        ({"name": "vit_base_patch32_klip"}, "timm has no such model"),
         (
             {"name": "test_vit", "weights": "random"},
-            "no text encoder is known to belong to test_vit",
+            "No text encoder is known for test_vit",
         ),
         (
             timms | {"weights": "random"},
-            "weights=random: these embeddings are not those of tiny-clip",
+            "weights=random: The embeddings of this encoder differ from those of tiny-clip",
         ),
     ):
         with pytest.raises(UsageError, match=said) as caught:
@@ -375,5 +382,5 @@ def test_what_does_not_fit_is_told_in_one_line(models, folder, tmp_path, monkeyp
             with pytest.raises(UsageError, match=rf"pip install '?(pixel-quorum\[)?{package}"):
                 Clip(**models[name][0], classes=NAMES, templates="a {}.").load()
     monkeypatch.setitem(sys.modules, "open_clip", None)
-    with pytest.raises(UsageError, match="classes='imagenet' is a list that open_clip ships: pip"):
+    with pytest.raises(UsageError, match=r"classes='imagenet' is a list from open_clip, .*pip"):
         Clip(**clip, classes="imagenet").load()

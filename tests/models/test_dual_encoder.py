@@ -1,4 +1,4 @@
-"""A dual encoder is a classifier like any other: its logits are scaled cosines to prototypes."""
+"""A dual encoder works like any classifier. Its logits are scaled cosines to prototypes."""
 
 import numpy as np
 import pytest
@@ -179,11 +179,11 @@ def test_what_does_not_fit_is_told_in_one_line(spec, tmp_path):
         "flat.npy": r"of shape \(64,\)",
         "one.npy": r"of shape \(1, 64\).*two classes",
         "whole.npy": r"torch\.int64",
-        "zero.npy": "row 3 is zero or not finite",
+        "zero.npy": "Row 3 is zero or not finite",
         "object.npy": "cannot be read: .*allow_pickle",
-        "wide.npy": r"is \(5, 65\), but an embedding of test_vit is \(1, 64\)",
-        "text.pt": "more than tensors",
-        "text.txt": r"\.txt; give a \.npy",
+        "wide.npy": r"shape \(5, 65\), but an embedding of test_vit has shape \(1, 64\)",
+        "text.pt": "values that are not tensors",
+        "text.txt": r"\.txt is not supported\. Give a \.npy",
         "broken.safetensors": "cannot be read",
     }.items():
         with pytest.raises(UsageError, match=rf"model\.prototypes='.*{name}'.*{said}") as caught:
@@ -191,7 +191,7 @@ def test_what_does_not_fit_is_told_in_one_line(spec, tmp_path):
         assert "\n" not in str(caught.value)
     with pytest.raises(UsageError, match=r"model\.scale=-1"):
         DualEncoder(**given | {"scale": -1})
-    with pytest.raises(UsageError, match=r"resnet81.*close"):
+    with pytest.raises(UsageError, match=r"resnet81.*Similar names"):
         DualEncoder(**given | {"name": "resnet81"}).load()
 
 
@@ -209,15 +209,12 @@ def test_open_clip_is_asked_for_by_name(spec):
     with torch.no_grad():
         assert model.logits(torch.randn(1, 3, 224, 224)).shape == (1, CLASSES)
     for wrong, said in (
-        ({"weights": "hub"}, "pretrained tag; there are openai"),
-        ({"name": "open_clip:RN51"}, "knows no such model; close: RN50"),
-        ({"weights": "nothing"}, "'nothing': no such file"),
+        ({"weights": "hub"}, r"pretrained tag\. Tags of this model: openai"),
+        ({"name": "open_clip:RN51"}, r"has no such model\. .*Similar names: RN50"),
+        ({"weights": "nothing"}, "'nothing': There is no such file"),
     ):
         with pytest.raises(UsageError, match=said):
             DualEncoder(**given | wrong).load()
-
-
-POOLED = {"name": "resnet18", "weights": "random", "pooled": True}
 
 
 @pytest.fixture(scope="module")
@@ -241,17 +238,28 @@ def crops(photographs, tmp_path_factory) -> dict[str, str]:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("centre", [True, False])
-def test_prototypes_of_photographs_know_their_crops(centre, crops, tmp_path, capsys):
+@pytest.mark.parametrize(("weights", "min_accuracy"), [("hub", 0.9), ("random", 0.7)])
+def test_prototypes_of_images_recognise_their_crops(
+    weights, min_accuracy, centre, crops, tmp_path, capsys, request
+):
+    """Trained features must classify at least 15 of the 16 held-out crops correctly.
+
+    The random weights keep the job tested on machines without the hub. Their features capture
+    little more than colour and texture, so they need only 12 of 16. Guessing would get 2.
+    """
+    if weights == "hub":
+        request.getfixturevalue("resnet18")  # Skips the test if the weights are unavailable.
+    encoder = {"name": "resnet18.a1_in1k", "weights": weights, "pooled": True}
     out = tmp_path / "prototypes.safetensors"
-    model = [f"model.{key}={str(value).lower()}" for key, value in POOLED.items()]
+    model = [f"model.{key}={str(value).lower()}" for key, value in encoder.items()]
     given = ["dataset.name=crops", f"dataset.shards={crops['train']}", f"out={out}"]
     main.job(main.settings([*model, *given, f"centre={str(centre).lower()}"]))
     assert f"{out}: 8 classes of 512 numbers from 24 images\n" == capsys.readouterr().out
-    classifier = DualEncoder(**POOLED, prototypes=str(out)).load()
+    classifier = DualEncoder(**encoder, prototypes=str(out)).load()
     test = extract_labelled_features(
         classifier, Shards(name="x", shards=crops["test"]), classifier.logits
     )
-    assert (test.features_MD.argmax(1) == test.labels_M).float().mean() > 0.7  # by chance 0.1
+    assert (test.features_MD.argmax(1) == test.labels_M).float().mean() > min_accuracy
     shared = read_prototypes(str(out)).mean(0).norm()
     assert (shared < 0.3) == centre  # centred rows point away from each other
 
@@ -287,7 +295,9 @@ def test_prototypes_need_every_class_and_a_dual_encoder(crops, tmp_path):
     with pytest.raises(UsageError, match="none of its 1 samples is an image with a label"):
         main.job(main.settings([*given[:1], *given[2:], f"dataset.shards={tmp_path}/bare.tar"]))
     two = {"name": "deit_tiny_distilled_patch16_224", "weights": "random", "kwargs": {"depth": 1}}
-    with pytest.raises(UsageError, match=r"model\.pooled=true: .* does not end in one classifier"):
+    with pytest.raises(
+        UsageError, match=r"model\.pooled=true: .* does not end in a single classifier"
+    ):
         DualEncoder(**two, prototypes="x.npy", pooled=True).embedder()
 
 

@@ -1,7 +1,7 @@
-"""One model of each family through Grad-CAM: the map lies as the image does, or is refused.
+"""Run Grad-CAM on one model of each family. Its map must match the image, or be rejected.
 
-Those of transformers are explained too: a mark that their class depends on is found where it is.
-docs/reference/families.md is made here: `python tests/models/test_families.py`.
+The models of transformers are also explained, and the mark that determines their class must be
+found. `python tests/models/test_families.py` generates docs/reference/families.md.
 """
 
 from collections.abc import Callable

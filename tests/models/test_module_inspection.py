@@ -1,5 +1,4 @@
-"""What `explain` says of a module of any making is what a loop over the same masks says, or a
-refusal names the cause."""
+"""For any kind of module, `explain` agrees with a plain loop or names the cause of its error."""
 
 import re
 import warnings
@@ -108,7 +107,7 @@ def small(*first: nn.Module, channels: int = 3) -> nn.Sequential:
     ids=["timm without classes", "a ResNet without its last layer", "maps"],
 )
 def test_features_are_no_classes(encoder):
-    with pytest.raises(UsageError, match=r"features.*no classifier has read"):
+    with pytest.raises(UsageError, match=r"features, not class logits\. Add a classifier"):
         explain(encoder(), torch.randn(3, 32, 32), grid=2)
 
 

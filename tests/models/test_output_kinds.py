@@ -1,4 +1,4 @@
-"""What logits mean: of several classes one, of several labels any, or one number."""
+"""The three meanings of logits: exclusive classes, independent labels and a single number."""
 
 import pyarrow as pa
 import pytest
@@ -81,7 +81,7 @@ def work(network, shard, **methods):
 
 
 def rows_of(job):
-    job.check()
+    job.check_settings()
     refs = list(job.data.index())
     tasks = [job.explain(job.read(ref, job.wanted, {}), job.wanted, {}) for ref in refs]
     found = [row for rows in Engine(job.model).run(tasks, in_flight=2) for row in rows]
@@ -151,7 +151,7 @@ def test_what_reads_what_there_is_not_is_refused_beforehand(output, method, said
 
 def test_outputs_that_cannot_be_are_refused():
     for spec in (TimmModel, TorchvisionModel):
-        with pytest.raises(UsageError, match=r"model\.output='tanh': use one of softmax, sigmoid"):
+        with pytest.raises(UsageError, match=r"model\.output='tanh': Use one of softmax, sigmoid"):
             spec(name="resnet18", weights="random", output="tanh")  # type: ignore[arg-type]
         with pytest.raises(UsageError, match=r"model\.output=scalar: .* 2 outputs"):
             spec(name="resnet18", weights="random", output="scalar", kwargs={"num_classes": 2})

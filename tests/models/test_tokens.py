@@ -1,4 +1,4 @@
-"""Tokens of every family of plain transformers, against the library's own forward."""
+"""Compare the token adapters of all plain transformers with each library's own forward pass."""
 
 from contextlib import ExitStack
 from typing import Any
@@ -159,7 +159,9 @@ def test_a_network_that_ties_tokens_to_places_is_refused_in_one_line():
     for module, name in ((beit, "BeitFor"), (flat, "Flat"), (stem, "VisionTransformer")):
         found = wrap_as_model(module.eval().requires_grad_(False))
         for _ in range(2):
-            with pytest.raises(UsageError, match=rf"^token_drop: {name}\w* is no plain [^\n]*zero"):
+            with pytest.raises(
+                UsageError, match=rf"^token_drop: {name}\w* is not a supported plain [^\n]*zero"
+            ):
                 TokenDrop().begin(found, images()[0], REGIONS_HW)
 
 

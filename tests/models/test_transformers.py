@@ -1,4 +1,4 @@
-"""Image classifiers of transformers, from folders as users save them and as modules."""
+"""Image classifiers of transformers, loaded from saved directories or passed as modules."""
 
 import io
 import json
@@ -18,10 +18,10 @@ from torch.nn.functional import normalize
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.models import ImagePreprocessor
-from pipeline.models import transformers as transformers_models
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.image_processors import translate_processor, translate_processor_to_fixed_size
 from pipeline.models.transformers import TransformersModel
+from pipeline.models.transformers_utils import build_default_preprocessing
 from pipeline.studies.work import get_architecture_name, resolve_target_setting
 from tests.support import small_transformers
 
@@ -84,7 +84,7 @@ def test_images_are_prepared_as_by_the_processor(kind, settings, photographs):
     [
         ("ViT", {"size": {"shortest_edge": 224}}, r"images of one size.*\(3, 224, 298\)"),
         ("MobileViT", {}, "another order of channels"),
-        ("Siglip2", {}, r"images of one size, but \[\(256, 768\)\]"),
+        ("Siglip2", {}, r"images of one size, but of the shapes \[\(256, 768\)\]"),
     ],
 )
 def test_what_timm_s_transforms_cannot_do_is_refused(kind, settings, said):
@@ -168,7 +168,7 @@ def test_files_keep_the_names_of_early_releases(family, tmp_path, caplog):
     torch.save({"state_dict": trained}, tmp_path / "last.ckpt")
     given = {
         "name": str(tmp_path),
-        "preprocessing": transformers_models.build_default_preprocessing(network.config),
+        "preprocessing": build_default_preprocessing(network.config),
     }
     for file in ("model.safetensors", "parts/model.safetensors.index.json", "last.ckpt"):
         model = TransformersModel(**given, weights=f"{tmp_path}/{file}").load()
@@ -176,10 +176,13 @@ def test_files_keep_the_names_of_early_releases(family, tmp_path, caplog):
             torch.testing.assert_close(
                 model.logits(x_BCHW), network(x_BCHW).logits, atol=1e-4, rtol=0
             )
-    assert "left out: loss.weight" in caplog.text
+    assert "that the model does not have: loss.weight" in caplog.text
     for changes, said in (
-        ({"num_labels": 7}, r"the file has 3 classes, the model 7: \+model\.kwargs\.num_labels=3 "),
-        ({"num_hidden_layers": 3}, r"it misses \S*layers?\.2\..*model\.kwargs$"),
+        (
+            {"num_labels": 7},
+            r"3 classes, but the model has 7\. Add \+model\.kwargs\.num_labels=3\. ",
+        ),
+        ({"num_hidden_layers": 3}, r"is missing \S*layers?\.2\..*model\.kwargs\.$"),
     ):
         with pytest.raises(UsageError, match=said):
             TransformersModel(**given, kwargs=changes, weights=f"{tmp_path}/last.ckpt").load()
@@ -190,7 +193,7 @@ def test_a_target_may_be_one_of_the_model_s_classes(folder):
     named = changed(folder, id2label={0: "cat", 1: "dog", 2: "eel"})
     names = TransformersModel(name=named).load().class_names
     assert resolve_target_setting({"target": "eel"}, names) == 2
-    with pytest.raises(UsageError, match="close: dog"):
+    with pytest.raises(UsageError, match="Similar names: dog"):
         resolve_target_setting({"target": "dig"}, names)
 
 
@@ -264,10 +267,10 @@ def test_what_no_model_can_be_made_of_is_said_in_a_line(folder, vit, tmp_path_fa
     assert TransformersModel(name=folder, weights=file).load().has_features
     assert TransformersModel(name=changed(folder, auto_map=own)).load().has_features
     for settings, said in (
-        ({"name": encoder}, r"no trained classifier, its file has no classifier\.bias"),
-        ({"name": bare}, r"no image processor says.*model\.preprocessing\.mean and \.std"),
-        ({"name": wrapped}, rf"give model=timm model\.name=local-dir:{wrapped}$"),
-        ({"name": other}, "no image classifier of the kind dinov3_vit"),
+        ({"name": encoder}, r"not a trained classifier, .* weights lack classifier\.bias"),
+        ({"name": bare}, r"no image processor.*preprocessing\.mean and model\.preprocessing\.std"),
+        ({"name": wrapped}, rf"Use model=timm model\.name=local-dir:{wrapped}\.$"),
+        ({"name": other}, "no image classifier of the type dinov3_vit"),
         ({"name": pickled}, "safetensors.*model.weights=pickled"),
         ({"name": folder, "kwargs": {"depth": 3}}, "ViTConfig has no depth"),
         ({"name": folder, "kwargs": {"num_labels": 5}}, r"model\.name=.*"),

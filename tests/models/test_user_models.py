@@ -1,4 +1,4 @@
-"""Models and images as people have them, by the documented settings; files are small stand-ins."""
+"""Run the documented commands on small stand-ins for typical user models and images."""
 
 import re
 from pathlib import Path

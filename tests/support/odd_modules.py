@@ -1,4 +1,4 @@
-"""Small classifiers of odd making, put together at random, and what they mean."""
+"""Small classifiers assembled at random from unusual parts, with reference probabilities."""
 
 from collections.abc import Callable
 from random import Random
@@ -6,7 +6,7 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.nn import functional as F  # noqa: N812 - as everybody does
+from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
 SIDE, CLASSES = 16, 4
 READS = {
@@ -51,16 +51,16 @@ LABELS: dict[str, Callable[[Tensor], Tensor]] = {
 }
 REFUSED = {
     "rounded": "rounded",
-    "two tasks": "make.*colour.*nothing says which",
+    "two tasks": "make.*colour.*unclear which",
     "an embedding": "features",
     "dropout": "each time",
     "from -1 to 1": "probabilities changed",
 }
-"""What a refusal says of the parts that cannot be explained."""
+"""For each part that cannot be explained, a pattern that the error message must match."""
 
 
 class OddClassifier(nn.Module):
-    """Each part is drawn from a table above; `output`: what `explain` is to be told."""
+    """A classifier whose parts are drawn from the tables above. Pass `output` to `explain`."""
 
     def __init__(self, draw: Random):
         super().__init__()
@@ -84,7 +84,7 @@ class OddClassifier(nn.Module):
         return (GIVES if self.output is None else LABELS)[self.gives](z)
 
     def probabilities(self, x_CHW: Tensor) -> Tensor:
-        """What it means by its answer to one image (K,), computed plainly."""
+        """Compute the probabilities (K,) that the output for one image stands for."""
         x = x_CHW[None].to(self.conv.weight)
         x = x if self.reads == "as it is" else (x - 0.4) / 0.3
         z = self.head(self.norm(self.conv(x)).relu().flatten(1))[0]
@@ -97,9 +97,9 @@ FORMS += ("quantised",)
 
 
 def convert_module(module: OddClassifier, form: str) -> tuple[nn.Module, OddClassifier]:
-    """A module as people have it, and what knows its meaning."""
+    """Return the module in one of `FORMS`, and the classifier that gives its reference values."""
     if form == "module":
-        return module, module  # in training mode, as it was made
+        return module, module  # It is still in training mode.
     if form == "double":
         return module.double(), module
     if form == "compiled":

@@ -1,4 +1,4 @@
-"""Small networks of each family whose tokens can be dropped, 4 x 4 patches of 4 pixels."""
+"""A small network of each family whose tokens can be dropped, with 4 x 4 patches of 4 pixels."""
 
 from typing import Any, NamedTuple
 
@@ -22,8 +22,7 @@ HUGGING |= {"num_hidden_layers": 3, "num_attention_heads": 2, "intermediate_size
 
 
 class Family(NamedTuple):
-    """A network, its attention layers' class, its last norm's path, and how many tokens are no
-    patches."""
+    """A network, its attention class, its last norm's path and its number of prefix tokens."""
 
     module: nn.Module
     attention: str
@@ -56,7 +55,7 @@ def siglip() -> Family:
 
 
 class Classified(nn.Module):
-    """A backbone and a classifier of somebody's own."""
+    """A user-defined classifier on the class token of a backbone."""
 
     def __init__(self, backbone: nn.Module):
         super().__init__()
@@ -67,7 +66,7 @@ class Classified(nn.Module):
 
 
 class Pooled(Classified):
-    """A classifier of what a backbone pools."""
+    """A classifier on the pooled output of a backbone."""
 
     def forward(self, x_BCHW):
         return self.classifier(self.backbone(x_BCHW).pooler_output)
@@ -89,7 +88,7 @@ def clip(kind: str) -> Family:
 
 
 class Normalised(nn.Module):
-    """A network with its normalisation inside."""
+    """A wrapper that normalises images before it calls a network."""
 
     def __init__(self, network: nn.Module):
         super().__init__()
@@ -158,7 +157,7 @@ FAMILIES = {
 
 
 def build_family(name: str) -> Family:
-    """With weights large enough for attention, positions and biases to matter."""
+    """Build a network with weights large enough for attention, positions and biases to matter."""
     with torch.random.fork_rng():
         torch.manual_seed(0)
         found = FAMILIES[name]()
@@ -170,7 +169,7 @@ def build_family(name: str) -> Family:
 
 
 def wrap_as_model(module: nn.Module) -> Model:
-    """As `explain` makes it."""
+    """Wrap a module as a `Model`, in the same way as `explain`."""
     wrapped, output = adapt_module(module, SIZE, None)
     preprocessing = {"input_size": SIZE, "mean": (0.5,) * 3, "std": (0.5,) * 3}
     return Model(module=wrapped, preprocessing=preprocessing, output=output)
@@ -181,7 +180,7 @@ def make_images(n: int) -> torch.Tensor:
 
 
 def assert_heatmaps_match(by_hand, method, module) -> None:
-    """Two images' maps are `by_hand(module, image_1CHW, target)`, the heat of each patch."""
+    """Assert that two heatmaps equal the patch values `by_hand(module, image_1CHW, target)`."""
     x_BCHW, targets = make_images(2), [1, 3]
     found_BHW = method.heatmaps(wrap_as_model(module), x_BCHW, targets)
     for found_HW, image_CHW, target in zip(found_BHW, x_BCHW, targets, strict=True):

@@ -1,4 +1,4 @@
-"""Small encoders of images and texts, with random weights."""
+"""Small CLIP and SigLIP models with random weights."""
 
 from pathlib import Path
 from typing import Any
@@ -11,8 +11,10 @@ SIZE, WIDTH, MERGES = 32, 16, 1000
 
 
 def save_small_models(folder: Path) -> dict[str, Any]:
-    """A small CLIP and SigLIP of transformers, in folders of these names, with a part of
-    open_clip's words."""
+    """Save a small CLIP and SigLIP in `clip/` and `siglip/`, and return both models by name.
+
+    Their tokenizer has a part of open_clip's vocabulary.
+    """
     words = open_clip.tokenizer.SimpleTokenizer()
     known = [*list(words.encoder)[: 512 + MERGES], "<|startoftext|>", "<|endoftext|>"]
     tokenizer = transformers.CLIPTokenizer(
@@ -49,7 +51,7 @@ def save_small_models(folder: Path) -> dict[str, Any]:
 
 
 def randomise_weights(model):
-    """Weights of a size that tells texts apart, and a scale that is nobody's default."""
+    """Set weights large enough to distinguish texts, and a logit scale that is not a default."""
     generator = torch.Generator().manual_seed(0)
     with torch.no_grad():
         for name, weight in model.named_parameters():

@@ -1,5 +1,4 @@
-"""Small convolutional networks of timm, torchvision and transformers, every bias and statistic at
-random."""
+"""Small CNNs of timm, torchvision and transformers, with random biases and running statistics."""
 
 import timm
 import torch
@@ -11,12 +10,12 @@ from tests.support import small_transformers
 TIMM = "byobnet convnext convnext2 efficientnet efficientnet_evos efficientnet_gn nfnet resnet"
 NAMES = [f"test_{name}" for name in TIMM.split()] + ["MobileNetV2", "shufflenet", "ResNet"]
 NAMES += ["ConvNextV2"]
-"""Those in capitals are transformers'."""
+"""Capitalised names are models of transformers."""
 SIDE = 64
 
 
 def build_cnn(name: str) -> nn.Module:
-    """In double precision, for images of SIDE pixels."""
+    """Build a network in double precision, for images with a side of `SIDE` pixels."""
     torch.manual_seed(0)
     if name.startswith("test_"):
         module = timm.create_model(name, num_classes=5)
@@ -35,11 +34,11 @@ def build_cnn(name: str) -> nn.Module:
 
 
 def is_bias(path: str) -> bool:
-    """Of a parameter or a buffer, by its name."""
+    """Return whether the parameter or buffer of this name is added like a bias."""
     return path.endswith(("bias", "running_mean"))
 
 
 def compute_logits(module: nn.Module, x_BCHW: Tensor) -> Tensor:
-    """Of transformers' models as well."""
+    """Return the logits, also for a model of transformers, which wraps them in an object."""
     given = module(x_BCHW)
     return getattr(given, "logits", given)

@@ -1,4 +1,4 @@
-"""Small detectors with random weights, of every kind."""
+"""A small detector with random weights for every supported architecture."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -40,7 +40,7 @@ TRANSFORMERS: dict[str, dict[str, Any]] = {
 
 
 class Backbone(nn.Sequential):
-    """One map, an eighth as wide as the image."""
+    """A backbone that returns one map with a stride of 8."""
 
     out_channels: Any = CHANNELS
 
@@ -50,7 +50,7 @@ class Backbone(nn.Sequential):
 
 
 class Maps(nn.Module):
-    """Two maps, as SSD reads them."""
+    """A backbone that returns two maps, as SSD expects."""
 
     out_channels: Any = [CHANNELS, CHANNELS]
 
@@ -64,7 +64,7 @@ class Maps(nn.Module):
 
 
 def build_torchvision_detector(kind: str, least: float = 0.0) -> Any:
-    """Reports all boxes of a probability above `least`."""
+    """Build a torchvision detector that reports all boxes with a probability above `least`."""
     torch.manual_seed(0)
     if kind == "ssd":
         boxes = DefaultBoxGenerator([[2], [2]])
@@ -95,7 +95,7 @@ def build_torchvision_detector(kind: str, least: float = 0.0) -> Any:
 
 
 def build_transformers_detector(kind: str) -> Any:
-    """transformers' own module."""
+    """Build a detector of transformers."""
     torch.manual_seed(0)
     config = getattr(transformers, f"{kind}Config")
     settings = dict(TRANSFORMERS[kind])
@@ -110,7 +110,7 @@ def build_transformers_detector(kind: str) -> Any:
 
 
 def randomise_weights(made: nn.Module) -> nn.Module:
-    """Weights as large as trained ones: outputs depend on the image. Boxes stay near anchors."""
+    """Enlarge the weights so that outputs depend on the image. Boxes stay near their anchors."""
     generator = torch.Generator().manual_seed(0)
     with torch.no_grad():
         for name, weight in made.named_parameters():
@@ -120,7 +120,7 @@ def randomise_weights(made: nn.Module) -> nn.Module:
 
 
 class Bright(nn.Module):
-    """The mean of each square of 12 pixels."""
+    """A backbone that returns the mean brightness of each 12 x 12 square."""
 
     out_channels: Any = [1]
 
@@ -135,7 +135,7 @@ class Bright(nn.Module):
 
 
 class Sees(nn.Module):
-    """Class 1 where a square is bright; boxes are the anchors."""
+    """A head that predicts class 1 for bright squares, and the anchors as boxes."""
 
     def forward(self, maps: list[Tensor]) -> dict[str, Tensor]:
         logit_BA = (12 * maps[0] - 6).flatten(1).repeat_interleave(2, 1)  # two anchors a square
@@ -144,7 +144,7 @@ class Sees(nn.Module):
 
 
 def build_bright_square_detector(colours: Sequence[float] = (1.0, 1.0, 1.0)) -> Any:
-    """Finds squares of 12 pixels that are bright in these colours."""
+    """Build a detector of 12 x 12 squares that are bright in the given colour channels."""
     boxes = DefaultBoxGenerator([[]], scales=[1 / 8, 1 / 8])
     plain: dict[str, Any] = {"image_mean": [0.0] * 3, "image_std": [1.0] * 3}
     return SSD(Bright(colours), boxes, (SIZE, SIZE), 2, head=Sees(), **plain).eval()

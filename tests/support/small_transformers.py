@@ -1,4 +1,4 @@
-"""Small classifiers of transformers whose class 1 is a mark in a quarter of the image."""
+"""Small classifiers of transformers that predict class 1 if a quarter of the image has a mark."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ import torch
 import transformers
 from torch import Tensor, nn
 
-from pipeline.models.layers import find_classifier_path
+from pipeline.models.classifier_head import find_classifier_path
 
 VIT = {"hidden_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2, "patch_size": 8}
 VIT_MLP = VIT | {"intermediate_size": 64}
@@ -47,17 +47,17 @@ SLOW: dict[str, dict[str, Any]] = {
     "ViTMSN": VIT_MLP,
 }
 LARGE = "Bit EfficientNet MobileNetV1 MobileNetV2 PvtV2 RegNet Segformer SwiftFormer".split()
-"""Families whose last map has several cells only of a larger image."""
+"""The families that need a larger image for their last map to have several cells."""
 HIDDEN, NOISE, MARK = range(3)
 
 
 def get_image_side(family: str) -> int:
-    """Of its images."""
+    """Return the side of a family's input images, in pixels."""
     return 128 if family in LARGE else 64
 
 
 def build_classifier(family: str) -> Any:
-    """transformers' own module, with weights as large as trained ones."""
+    """Build a family's classifier, with random weights of the scale of trained weights."""
     size: Any = [64, 64] if family == "Hiera" else get_image_side(family)
     settings = {"image_size": size, "architectures": []} | (QUICK | SLOW)[family]
     config = getattr(transformers, f"{family}Config")(**settings, num_labels=3)
@@ -73,12 +73,12 @@ def build_classifier(family: str) -> Any:
         if norms:
             module(make_images(torch.ones(16, 4), get_image_side(family)))
     module.eval()
-    _plant(module, get_image_side(family))
+    _fit_head(module, get_image_side(family))
     return module
 
 
 def make_images(quarters_B4: Tensor, length: int) -> Tensor:
-    """Normalised images (B, 3, length, length) of which each quarter is HIDDEN, NOISE or a MARK."""
+    """Create normalised images (B, 3, length, length) with HIDDEN, NOISE or MARK quarters."""
     x_BCHW = torch.randn(
         len(quarters_B4), 3, length, length, generator=torch.Generator().manual_seed(length)
     )
@@ -92,8 +92,8 @@ def make_images(quarters_B4: Tensor, length: int) -> Tensor:
     return (x_BCHW / 2 + mark_CHW * (what_B1HW == MARK)) * (what_B1HW != HIDDEN)
 
 
-def _plant(module: Any, length: int) -> None:
-    """Fit the classifier, by least squares, to pictures with and without a mark."""
+def _fit_head(module: Any, length: int) -> None:
+    """Fit the head by least squares, so that class 1 detects the mark."""
     quarters_B4 = torch.randint(0, 2, (192, 4), generator=torch.Generator().manual_seed(1))
     quarters_B4[torch.arange(96), torch.arange(96) % 4] = MARK
     head, seen = module.get_submodule(find_classifier_path(module)), []

@@ -1,4 +1,4 @@
-"""Vision-language models of transformers with few, random weights, and their processors."""
+"""Tiny vision-language models of transformers with random weights, and their processors."""
 
 from collections.abc import Callable
 from typing import Any
@@ -20,7 +20,7 @@ HALF = {"image_mean": [0.5] * 3, "image_std": [0.25] * 3}
 
 
 def tokenizer(**special: str) -> Any:
-    """Of whole words; `special`: the model's own marks, by their names."""
+    """Build a word-level tokenizer. `special` holds the model's special tokens by name."""
     words = {word: at for at, word in enumerate([*PLAIN, *special.values()])}
     made = Tokenizer(models.WordLevel(words, unk_token="<unk>"))
     made.normalizer = normalizers.Lowercase()  # type: ignore[assignment]
@@ -36,7 +36,7 @@ def tokenizer(**special: str) -> Any:
 
 
 def template(mark: str) -> str:
-    """A dialogue, with the image first."""
+    """Return a chat template in which the image comes before the text."""
     return (
         "{% for message in messages %}<s> {% for part in message['content'] %}"
         "{% if part['type'] == 'image' %}" + mark + " {% else %}{{ part['text'] }} {% endif %}"
@@ -161,8 +161,7 @@ KINDS: dict[str, Callable[[], tuple[Any, Any]]] = {
 
 
 def build_language_model(kind: str) -> tuple[Any, Any]:
-    """The network in eval mode, with larger weights than usual, so that answers depend on images,
-    and its processor."""
+    """Return a network in eval mode and its processor. Large weights make the image matter."""
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         network, processor = KINDS[kind]()

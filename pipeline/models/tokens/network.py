@@ -1,4 +1,7 @@
-"""What is to be known of a library's Vision Transformer to give it tokens instead of an image."""
+"""The interface for running a library's Vision Transformer on tokens instead of an image.
+
+In shape suffixes, `h` counts the attention heads and `d` is the width of a head.
+"""
 
 import copy
 from abc import ABC, abstractmethod
@@ -10,16 +13,19 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import scaled_dot_product_attention
 
-from pipeline.models.balanced_gradients import FunctionOverrides
+from pipeline.models.function_overrides import FunctionOverrides, TensorFunction
 from pipeline.models.layers import enter_all, override_attribute
-
-Keep = Callable[[Tensor], None]
-Example = Callable[[], Tensor]
-"""Gives an image (1, C, H, W) as the network gets it."""
 
 
 class AttentionHeads(NamedTuple):
-    """What attention reads and gives, before its projection, each (B, heads, L, d)."""
+    """The inputs and the output of one attention layer, each with the shape (B, h, L, d).
+
+    Attributes:
+        queries: The queries.
+        keys: The keys.
+        values: The values.
+        output: The weighted sum of the values, before the output projection.
+    """
 
     queries: Tensor
     keys: Tensor
@@ -27,95 +33,196 @@ class AttentionHeads(NamedTuple):
     output: Tensor
 
 
-class TokenNetwork(ABC):
-    """A network without windows, or pooling between its blocks.
+AttentionCallback = Callable[[Tensor], None]
+HeadsCallback = Callable[[AttentionHeads], None]
+ExampleGetter = Callable[[], Tensor]
+"""Returns an example image (1, C, H, W) in the form in which the transformer receives it."""
 
-    `blocks`: attention and then a perceptron each, of tokens (B, L, D), their first input;
-    `prefix`: tokens before those of patches (class, distillation, registers); `patch_hw`: a patch
-    in pixels; `last`: path of the layer whose output the head reads; `pool`: that of an attention
-    that may pool them; `attends`: whether its blocks are softmax attention that can be followed;
-    `rotary`: whether positions belong to patches and not to their tokens; `reads`: as
-    `PlainTransformer.reads`, empty where it is to be measured.
+
+class TokenNetwork(ABC):
+    """An adapter for a Vision Transformer without windows and without pooling between blocks.
+
+    Attributes:
+        module: The library's module.
+        blocks: The blocks, each an attention and an MLP. Their first input is the tokens (B, L, D).
+        n_prefix_tokens: The number of class, distillation and register tokens before the patches.
+        patch_hw: The height and width of a patch, in pixels.
+        last_layer_path: The path of the layer whose output the head reads.
+        pool_path: The path of an attention pool that the head may use, or an empty string.
+        has_softmax_attention: Whether every block has ordinary attention that can be recorded.
+        has_rotary_positions: Whether positions are applied inside attention instead of being added
+            to the tokens. `run_tokens` then needs the index of each patch.
+        head_token_slices: The value for `PlainTransformer.head_token_slices`. It is empty if that
+            value has to be measured.
     """
 
     module: Any
     blocks: Sequence[nn.Module]
-    prefix: int
+    n_prefix_tokens: int
     patch_hw: tuple[int, int]
-    last: str
-    pool: str = ""
+    last_layer_path: str
+    pool_path: str = ""
     has_softmax_attention = True
     has_rotary_positions = False
-    reads: Sequence[slice] = ()
+    head_token_slices: Sequence[slice] = ()
 
     @abstractmethod
     def embed(self, x_BCHW: Tensor) -> Tensor:
-        """Tokens with positions (B, prefix + L, D), as the first block reads them."""
+        """Turn images into the tokens that the first block reads.
+
+        Args:
+            x_BCHW: Images in the form in which the transformer receives them.
+
+        Returns:
+            Tokens (B, L, D) with their position embeddings: the prefix tokens, then the patches.
+        """
 
     @abstractmethod
-    def run(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
-        """What the network gives where these tokens are its image. Without any patches, a mean over
-        patches is zero, and attention over them mixes nothing."""
+    def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
+        """Run the transformer on tokens.
+
+        If there are no patch tokens, a mean over the patches is zero, and attention over the
+        patches contributes nothing.
+
+        Args:
+            x_BLD: The prefix tokens, followed by any number of patch tokens.
+            patch_BL: The grid index of each patch token, if the positions are rotary.
+
+        Returns:
+            The same kind of output as the module's own `forward`.
+        """
 
     @abstractmethod
-    def record_attention(self, keep: Keep) -> AbstractContextManager[None]:
-        """While the network runs, `keep` is given each block's attention (B, heads, L, L), in order
-        and with a graph where gradients are on."""
+    def record_attention(self, callback: AttentionCallback) -> AbstractContextManager[None]:
+        """Record the attention weights of the forward passes inside a `with` block.
+
+        Args:
+            callback: Called for each block in order, with its weights (B, h, L, L). They are part
+                of the autograd graph if gradients are enabled.
+
+        Returns:
+            The context manager.
+        """
 
     @abstractmethod
-    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
-        """The same with each block's `Heads`."""
+    def record_heads(self, callback: HeadsCallback) -> AbstractContextManager[None]:
+        """Record the queries, keys, values and outputs of the passes inside a `with` block.
 
-    def record_pool_attention(self, keep: Keep) -> AbstractContextManager[Any]:
-        """The same for the attention of `pool`, averaged over heads: (B, L) of the last tokens."""
+        Args:
+            callback: Called for each block in order.
+
+        Returns:
+            The context manager.
+        """
+
+    def record_pool_attention(self, callback: AttentionCallback) -> AbstractContextManager[Any]:
+        """Record the weights of the attention pool for the passes inside a `with` block.
+
+        Args:
+            callback: Called with the weight (B, L) of each final token, averaged over the heads.
+
+        Returns:
+            The context manager.
+
+        Raises:
+            NotImplementedError: If this kind of network has no attention pool.
+        """
         raise NotImplementedError
 
-    def grid(self, height: int, width: int) -> tuple[int, int]:
-        """Patches in a column and in a row of an image."""
+    def compute_grid_size(self, height: int, width: int) -> tuple[int, int]:
+        """Compute how an image is divided into patches.
+
+        Args:
+            height: The image's height in pixels.
+            width: The image's width in pixels.
+
+        Returns:
+            The number of rows and columns of patches.
+        """
         return height // self.patch_hw[0], width // self.patch_hw[1]
 
 
 @contextmanager
-def record_unfused_attention(layers: Sequence[Any], switch: str, keep: Keep) -> Iterator[None]:
-    """`TokenNetwork.attention` of layers that have a `switch` for fused attention."""
+def record_unfused_attention(
+    layers: Sequence[Any], switch: str, callback: AttentionCallback
+) -> Iterator[None]:
+    """Implement `TokenNetwork.record_attention` for layers whose fused attention is optional.
 
-    def hand_over(module: nn.Module, inputs: tuple[Tensor, ...]) -> None:
-        keep(inputs[0])
+    Fused attention never forms the weight matrix. The unfused code passes the matrix to its
+    dropout, where a hook can read it.
 
-    # fused attention never forms the matrix; the plain path hands it to its dropout
-    hooks = (layer.attn_drop.register_forward_pre_hook(hand_over) for layer in layers)
+    Args:
+        layers: Attention layers with a submodule `attn_drop`.
+        switch: The name of the layers' boolean attribute that enables fused attention.
+        callback: Called with each layer's attention weights.
+
+    Yields:
+        Nothing.
+    """
+
+    def report_weights(dropout: nn.Module, inputs: tuple[Tensor, ...]) -> None:
+        """Pass the dropout's input to the callback."""
+        callback(inputs[0])
+
+    hooks = (layer.attn_drop.register_forward_pre_hook(report_weights) for layer in layers)
     with override_attribute(layers, switch, False), enter_all(hooks):
         yield
 
 
 @contextmanager
 def record_fused_heads(
-    layers: Sequence[Any], switch: str, keep: Callable[[AttentionHeads], None], value: Any = True
+    layers: Sequence[Any], switch: str, callback: HeadsCallback, value: Any = True
 ) -> Iterator[None]:
-    """`TokenNetwork.heads` of layers that have a `switch` for PyTorch's attention."""
+    """Implement `TokenNetwork.record_heads` by intercepting `scaled_dot_product_attention`.
 
-    def watched(func: Callable[..., Tensor]) -> Callable[..., Tensor]:
-        def call(query: Tensor, key: Tensor, value: Tensor, *more: Any, **named: Any) -> Tensor:
-            found = func(query, key, value, *more, **named)
-            keep(AttentionHeads(query, key, value, found))
-            return found
+    Args:
+        layers: The objects that choose the attention implementation: layers or configurations.
+        switch: The name of their attribute that chooses it.
+        callback: Called with the inputs and the output of each attention call.
+        value: The value of that attribute that selects PyTorch's fused attention.
+
+    Yields:
+        Nothing.
+    """
+
+    def add_recording(attention: TensorFunction) -> TensorFunction:
+        """Override the attention function so that it reports each call."""
+
+        def call(query: Tensor, key: Tensor, value: Tensor, *args: Any, **kwargs: Any) -> Tensor:
+            """Attend, and pass the inputs and the output to the callback."""
+            output = attention(query, key, value, *args, **kwargs)
+            callback(AttentionHeads(query, key, value, output))
+            return output
 
         return call
 
-    with (
-        override_attribute(layers, switch, value),
-        FunctionOverrides({scaled_dot_product_attention: watched}),
-    ):
+    overrides = FunctionOverrides({scaled_dot_product_attention: add_recording})
+    with override_attribute(layers, switch, value), overrides:
         yield
 
 
 def replace_forward(module: nn.Module, forward: Callable) -> Any:
-    """A copy of a module, which shares all of its parts, with another forward."""
+    """Return a shallow copy of a module with another `forward`.
+
+    Args:
+        module: The original, which is not changed.
+        forward: The new function. It does not receive `self`.
+
+    Returns:
+        A copy that shares all parameters and submodules with the original.
+    """
     copied: Any = copy.copy(module)
     copied.forward = forward
     return copied
 
 
 def append_zero_token(x_BLD: Tensor) -> Tensor:
-    """Tokens and a zero behind them, which is the mean over no patches."""
+    """Append a token of zeros, so that a mean over no patches is zero instead of NaN.
+
+    Args:
+        x_BLD: Tokens, possibly none.
+
+    Returns:
+        Tokens (B, L + 1, D).
+    """
     return torch.cat([x_BLD, x_BLD.new_zeros(len(x_BLD), 1, x_BLD.shape[2])], 1)

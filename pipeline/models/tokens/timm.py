@@ -1,6 +1,5 @@
-"""timm's `VisionTransformer` and `Eva` (EVA-02, DINOv3, Perception Encoder) as tokens."""
+"""Token adapters for timm's `VisionTransformer` and `Eva` (EVA-02, DINOv3, Perception Encoder)."""
 
-from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -13,158 +12,244 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
 from pipeline.models.tokens.network import (
-    AttentionHeads,
-    Example,
-    Keep,
+    AttentionCallback,
+    ExampleGetter,
+    HeadsCallback,
     TokenNetwork,
     append_zero_token,
     record_fused_heads,
     record_unfused_attention,
 )
 
+SOFTMAX_ATTENTION_CLASSES = (Attention, AttentionRope, EvaAttention)
+
 
 class TimmNetwork(TokenNetwork):
-    """What both share."""
+    """The parts that the adapters for `VisionTransformer` and `Eva` share."""
 
-    last = "norm"
+    last_layer_path = "norm"
 
     def __init__(self, vit: Any):
-        self.module, self.blocks, self.prefix = vit, vit.blocks, vit.num_prefix_tokens
+        self.module = vit
+        self.blocks = vit.blocks
+        self.n_prefix_tokens = vit.num_prefix_tokens
         self.patch_hw = vit.patch_embed.patch_size
         if isinstance(vit.attn_pool, AttentionPoolLatent):
-            self.pool = "attn_pool"
-        kinds = (Attention, AttentionRope, EvaAttention)
+            self.pool_path = "attn_pool"
         self.has_softmax_attention = all(
-            isinstance(getattr(one, "attn", None), kinds) for one in vit.blocks
+            isinstance(getattr(block, "attn", None), SOFTMAX_ATTENTION_CLASSES)
+            for block in vit.blocks
         )
 
-    def record_attention(self, keep: Keep) -> AbstractContextManager[None]:
-        return record_block_attention(self.module, keep)
+    def record_attention(self, callback: AttentionCallback) -> AbstractContextManager[None]:
+        """Switch to unfused attention, and report its weights."""
+        return record_block_attention(self.module, callback)
 
-    def record_heads(self, keep: Callable[[AttentionHeads], None]) -> AbstractContextManager[None]:
-        return record_fused_heads([block.attn for block in self.blocks], "fused_attn", keep)
+    def record_heads(self, callback: HeadsCallback) -> AbstractContextManager[None]:
+        """Switch to fused attention, and report its calls."""
+        return record_fused_heads([block.attn for block in self.blocks], "fused_attn", callback)
 
-    def record_pool_attention(self, keep: Keep) -> AbstractContextManager[Any]:
+    def record_pool_attention(self, callback: AttentionCallback) -> AbstractContextManager[Any]:
+        """Recompute the pool's weights from its input, and report them."""
         return self.module.attn_pool.register_forward_pre_hook(
-            lambda pool, inputs: keep(compute_pool_attention(pool, inputs[0]))
+            lambda pool, inputs: callback(compute_pool_attention(pool, inputs[0]))
         )
 
-    def grid(self, height: int, width: int) -> tuple[int, int]:
+    def compute_grid_size(self, height: int, width: int) -> tuple[int, int]:
+        """Ask the patch embedding, which may pad the image."""
         return tuple(self.module.patch_embed.dynamic_feat_size((height, width)))
 
 
 class TimmVit(TimmNetwork):
-    """ViT, DeiT, AugReg, DINO, CLIP, SigLIP: positions are added to tokens."""
+    """Adapts ViT, DeiT, AugReg, DINO, CLIP and SigLIP, which add positions to their tokens.
+
+    Attributes:
+        can_freeze_tokens: Whether the head reads only prefix tokens and all blocks are plain, as
+            `pipeline.searches.probes.frozen_tokens` requires.
+    """
 
     def __init__(self, vit: Any):
         super().__init__(vit)
-        self._reads_prefix = vit.global_pool == "token" and vit.attn_pool is None
-        self._plain_end = self._reads_prefix and is_plain_block(vit.blocks[-1])
-        self.can_freeze_tokens = self._reads_prefix and all(
-            is_plain_block(block) for block in vit.blocks
-        )
-        if vit.global_pool and vit.attn_pool is None:
-            first = 0 if self._reads_prefix or vit.pool_include_prefix else self.prefix
-            self.reads = [slice(first, 1 if self._reads_prefix else None)]
+        reads_prefix_only = vit.global_pool == "token" and vit.attn_pool is None
+        self._can_shorten_last_block = reads_prefix_only and is_plain_block(vit.blocks[-1])
+        self.can_freeze_tokens = reads_prefix_only and all(map(is_plain_block, vit.blocks))
+        if reads_prefix_only:
+            self.head_token_slices = [slice(0, 1)]
+        elif vit.global_pool and vit.attn_pool is None:
+            first_pooled = 0 if vit.pool_include_prefix else self.n_prefix_tokens
+            self.head_token_slices = [slice(first_pooled, None)]
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
+        """Apply the patch embedding, the position embedding and the norm before the blocks."""
         vit = self.module
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW)))
 
-    def run(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
-        """A classifier that reads prefix tokens only needs no others from its last block."""
+    def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
+        """Run the blocks and the head. The last block skips the tokens that the head ignores.
+
+        Raises:
+            ValueError: If there are no patches, and the network has a pool that needs some.
+        """
         vit: Any = self.module
-        if x_BLD.shape[1] == self.prefix and vit.global_pool != "token":
+        if x_BLD.shape[1] == self.n_prefix_tokens and vit.global_pool != "token":
             if vit.attn_pool is None:
-                # an average over no patches: nothing is seen, so the pooled feature is zero
+                # Nothing is visible, so the average over the patches is defined as zero.
                 return vit.head(vit.fc_norm(x_BLD.new_zeros(len(x_BLD), x_BLD.shape[2])))
             if not isinstance(vit.attn_pool, AttentionPoolLatent):
-                raise ValueError("the model has nothing to pool where every patch is dropped")
+                raise ValueError(
+                    "The model's pooling layer has nothing to pool when every patch is dropped. "
+                    "Use a masking that replaces pixels, such as masking=zero."
+                )
         x_BLD = vit.blocks[:-1](x_BLD)
-        last = vit.blocks[-1]
-        x_BLD = (
-            run_block_on_first_tokens(last, x_BLD, self.prefix) if self._plain_end else last(x_BLD)
-        )
+        last_block = vit.blocks[-1]
+        if self._can_shorten_last_block:
+            x_BLD = run_block_on_first_tokens(last_block, x_BLD, self.n_prefix_tokens)
+        else:
+            x_BLD = last_block(x_BLD)
         return vit.forward_head(vit.norm(x_BLD))
 
 
 class TimmEva(TimmNetwork):
-    """Positions are turned into patches' queries and keys in every block, added to tokens, or both;
-    the turns of mixed ones (`rope_mixed`) differ by block and head."""
+    """Adapts `Eva`, whose positions are rotary, added to the tokens, or both.
+
+    Rotary positions rotate the queries and keys of the patches in every block. With `rope_mixed`,
+    each block and head has its own rotations.
+
+    Args:
+        vit: timm's module.
+        x_1CHW: An example input of the module.
+    """
 
     def __init__(self, vit: Any, x_1CHW: Tensor):
         super().__init__(vit)
         with torch.no_grad():
-            _, self._turns = vit._pos_embed(vit.patch_embed(x_1CHW))
-        self.has_rotary_positions = self._turns is not None
+            _, self._rotary_table = vit._pos_embed(vit.patch_embed(x_1CHW))
+        self.has_rotary_positions = self._rotary_table is not None
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
+        """Apply the patch embedding, any absolute positions and the norm before the blocks."""
         vit = self.module
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW))[0])
 
-    def run(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
-        vit, turns = self.module, None
-        if self.has_rotary_positions:
-            assert patch_BL is not None
-            turns = apply_keep_indices_nlc(x_BLD, self._turns, patch_BL)
-            turns = turns.transpose(0, 1) if vit.rope_mixed else turns[:, None]
+    def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
+        """Run the blocks with the rotations of the remaining patches, and then the head."""
+        vit = self.module
+        rotations_by_block = self._select_rotations(x_BLD, patch_BL)
         if x_BLD.shape[1]:
-            for i, block in enumerate(vit.blocks):
-                x_BLD = block(
-                    x_BLD, rope=turns[i] if turns is not None and vit.rope_mixed else turns
-                )
+            for index, block in enumerate(vit.blocks):
+                x_BLD = block(x_BLD, rope=rotations_by_block[index])
         x_BLD = vit.norm(x_BLD)
-        if x_BLD.shape[1] == self.prefix and not self.pool:
+        if x_BLD.shape[1] == self.n_prefix_tokens and not self.pool_path:
             x_BLD = append_zero_token(x_BLD)
         return vit.forward_head(x_BLD)
 
+    def _select_rotations(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
+        """Return the `rope` argument of each block for the patches with the indices `patch_BL`."""
+        if not self.has_rotary_positions:
+            return [None] * len(self.blocks)
+        assert patch_BL is not None
+        rotations = apply_keep_indices_nlc(x_BLD, self._rotary_table, patch_BL)
+        if self.module.rope_mixed:
+            return rotations.transpose(0, 1)
+        return [rotations[:, None]] * len(self.blocks)
 
-def adapt_network(module: nn.Module, example: Example) -> TimmNetwork | None:
-    """The network, if it is one of these with a forward of its class."""
-    own: Any = getattr(type(module), "forward_features", None)
-    if isinstance(module, VisionTransformer) and own is VisionTransformer.forward_features:
+
+def adapt_network(module: nn.Module, get_example: ExampleGetter) -> TimmNetwork | None:
+    """Build the adapter for a module, if it is a supported Vision Transformer of timm.
+
+    Args:
+        module: Any module.
+        get_example: Returns an example input of the module.
+
+    Returns:
+        The adapter, or None for any other module.
+    """
+    # A subclass with its own forward_features may compute anything, so it is not supported.
+    forward: Any = getattr(type(module), "forward_features", None)
+    if isinstance(module, VisionTransformer) and forward is VisionTransformer.forward_features:
         return TimmVit(module)
-    return TimmEva(module, example()) if own is Eva.forward_features else None
+    if forward is Eva.forward_features:
+        return TimmEva(module, get_example())
+    return None
 
 
 def is_plain_block(block: Any) -> bool:
-    """Whether a block is timm's own, with its own attention and no gate."""
-    plain = type(block) is Block and type(block.attn) is Attention
-    return plain and getattr(block.attn, "gate", None) is None
+    """Check whether a block can be recomputed from its layers by `run_block_on_first_tokens`.
+
+    Args:
+        block: A block of a timm Vision Transformer.
+
+    Returns:
+        True for timm's standard block with its standard attention and no gate.
+    """
+    is_standard = type(block) is Block and type(block.attn) is Attention
+    return is_standard and getattr(block.attn, "gate", None) is None
 
 
 def run_block_on_first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
-    """What a block in eval mode makes of its first `count` tokens, which attend to all of them."""
+    """Compute a block's output for only the first tokens, which still attend to all tokens.
+
+    Args:
+        block: A plain block in eval mode; see `is_plain_block`.
+        x_BLD: The block's input.
+        count: The number of tokens to compute.
+
+    Returns:
+        The output (B, count, D), which equals `block(x_BLD)[:, :count]`.
+    """
     attn = block.attn
-    D = attn.qkv.weight.shape[0] // 3
-    bias_Q, bias_KV = (None, None) if attn.qkv.bias is None else attn.qkv.bias.split([D, 2 * D])
+    width = attn.qkv.weight.shape[0] // 3
+    query_bias = key_value_bias = None
+    if attn.qkv.bias is not None:
+        query_bias, key_value_bias = attn.qkv.bias.split([width, 2 * width])
 
-    def heads(y_BLD: Tensor) -> Tensor:
-        return y_BLD.unflatten(2, (attn.num_heads, -1)).transpose(1, 2)
-
-    y_BLD, x_BLD = block.norm1(x_BLD), x_BLD[:, :count]
-    q_BLD = linear(y_BLD[:, :count], attn.qkv.weight[:D], bias_Q)
-    k_BLD, v_BLD = linear(y_BLD, attn.qkv.weight[D:], bias_KV).chunk(2, 2)
-    seen_BHLd = scaled_dot_product_attention(
-        attn.q_norm(heads(q_BLD)), attn.k_norm(heads(k_BLD)), heads(v_BLD)
+    normed_BLD = block.norm1(x_BLD)
+    q_BLD = linear(normed_BLD[:, :count], attn.qkv.weight[:width], query_bias)
+    k_BLD, v_BLD = linear(normed_BLD, attn.qkv.weight[width:], key_value_bias).chunk(2, 2)
+    attended_BhLd = scaled_dot_product_attention(
+        attn.q_norm(_split_heads(q_BLD, attn.num_heads)),
+        attn.k_norm(_split_heads(k_BLD, attn.num_heads)),
+        _split_heads(v_BLD, attn.num_heads),
     )
-    seen_BLD = seen_BHLd.transpose(1, 2).flatten(2)
-    x_BLD = x_BLD + block.ls1(attn.proj(attn.norm(seen_BLD)))
+    attended_BLD = attended_BhLd.transpose(1, 2).flatten(2)
+    x_BLD = x_BLD[:, :count] + block.ls1(attn.proj(attn.norm(attended_BLD)))
     return x_BLD + block.ls2(block.mlp(block.norm2(x_BLD)))
 
 
-def record_block_attention(vit: Any, keep: Keep) -> AbstractContextManager[None]:
-    """While the model runs, `keep` is given each layer's attention (B, heads, L, L), in order."""
-    return record_unfused_attention([block.attn for block in vit.blocks], "fused_attn", keep)
+def record_block_attention(vit: Any, callback: AttentionCallback) -> AbstractContextManager[None]:
+    """Record the attention weights of a timm Vision Transformer inside a `with` block.
+
+    Args:
+        vit: timm's module.
+        callback: Called for each block in order, with its weights (B, h, L, L).
+
+    Returns:
+        The context manager.
+    """
+    return record_unfused_attention([block.attn for block in vit.blocks], "fused_attn", callback)
 
 
 def compute_pool_attention(pool: Any, x_BLD: Tensor) -> Tensor:
-    """How a pool weighs its tokens (B, L), averaged over heads, and over queries where it averages
-    their answers."""
-    x_BLD = x_BLD if pool.pos_embed is None else x_BLD + pool.pos_embed
-    q_1hQd = pool.q(pool.latent).unflatten(2, (pool.num_heads, -1)).transpose(1, 2)
+    """Compute the weights that an attention pool gives to its input tokens.
+
+    Args:
+        pool: timm's `AttentionPoolLatent`, which has Q learned queries.
+        x_BLD: The pool's input.
+
+    Returns:
+        Weights (B, L), averaged over the heads. They are those of the first query, or the average
+        over all queries if the pool averages their outputs.
+    """
+    if pool.pos_embed is not None:
+        x_BLD = x_BLD + pool.pos_embed
+    q_1hQd = _split_heads(pool.q(pool.latent), pool.num_heads)
     k_BLD, _ = pool.kv(x_BLD).chunk(2, 2)
-    k_BhLd = k_BLD.unflatten(2, (pool.num_heads, -1)).transpose(1, 2)
+    k_BhLd = _split_heads(k_BLD, pool.num_heads)
     weight_BhQL = (pool.q_norm(q_1hQd) * pool.scale @ pool.k_norm(k_BhLd).mT).softmax(-1)
     weight_BQL = weight_BhQL.float().mean(1)
     return weight_BQL.mean(1) if pool.pool == "avg" else weight_BQL[:, 0]
+
+
+def _split_heads(x_BLD: Tensor, n_heads: int) -> Tensor:
+    """Reshape tokens to (B, h, L, d), with a separate axis for the attention heads."""
+    return x_BLD.unflatten(2, (n_heads, -1)).transpose(1, 2)

@@ -1,0 +1,68 @@
+"""Adapt a network with unusual inputs or outputs, so that it maps a batch of images to logits."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+OutputStep = Callable[[Any], Any]
+"""One step from a network's output towards logits, such as selecting a key or taking the log."""
+
+
+class LogitsOf(nn.Module):
+    """Calls a network in a way that it supports, and converts its output to logits.
+
+    Args:
+        network: The network.
+        steps: The functions that are applied to the network's output, in order.
+        copy_input: Whether to pass a contiguous copy of the images. A network needs a copy if it
+            changes its input in place or calls `view` on it.
+        one_at_a_time: Whether to call the network separately for each image.
+        detach_input: Whether to detach the images, for a network that passes no gradient back.
+        input_dtype: The dtype of the network's input, if it differs from that of the weights.
+    """
+
+    def __init__(
+        self,
+        network: nn.Module,
+        steps: Sequence[OutputStep],
+        *,
+        copy_input: bool = False,
+        one_at_a_time: bool = False,
+        detach_input: bool = False,
+        input_dtype: torch.dtype | None = None,
+    ):
+        super().__init__()
+        self.network = network
+        self.steps = tuple(steps)
+        self.copy_input = copy_input
+        self.one_at_a_time = one_at_a_time
+        self.detach_input = detach_input
+        self.input_dtype = input_dtype
+        self.training = getattr(network, "training", False)
+
+    def forward(self, x_BCHW: Tensor) -> Tensor:
+        """Run the network and the output steps.
+
+        Args:
+            x_BCHW: Normalised images.
+
+        Returns:
+            The logits (B, K), or the logit maps (B, K, h, w) of a segmenter.
+        """
+        if self.one_at_a_time and len(x_BCHW) > 1:
+            return torch.cat([self(x_1CHW) for x_1CHW in x_BCHW.split(1)])
+        if self.detach_input:
+            x_BCHW = x_BCHW.detach()
+        if self.copy_input:
+            x_BCHW = x_BCHW.to(copy=True, memory_format=torch.contiguous_format)
+        if self.input_dtype is not None:
+            x_BCHW = x_BCHW.to(self.input_dtype)
+        output = self.network(x_BCHW)
+        for step in self.steps:
+            output = step(output)
+        if output.ndim == 4 and min(output.shape[2:]) > 1:
+            return output
+        # Some networks return (B, K, 1, 1), or (K,) for a single image.
+        return output.reshape(len(x_BCHW), -1)

@@ -1,0 +1,80 @@
+"""Describe where the spatial grid of an image lies in the output tensor of a layer."""
+
+import math
+from collections.abc import Callable
+from typing import Literal, NamedTuple
+
+import torch
+from torch import Tensor
+
+Axes = Literal["BDhw", "BhwD", "BLD", "LBD", "BDL"]
+"""The axes of a layer's output, as a shape suffix. `h` and `w` count the cells of a feature map."""
+
+_PERMUTATIONS_TO_BDL = {"BLD": (0, 2, 1), "LBD": (1, 2, 0), "BDL": (0, 1, 2)}
+
+
+class MapLayout(NamedTuple):
+    """The position of the image's grid in a layer's output, when it is the same for all images.
+
+    Attributes:
+        axes: The order of the output's axes.
+        grid_hw: The number of rows and columns of the grid.
+        prefix: For a sequence of tokens, the number of tokens before the grid, such as a class
+            token. The grid's tokens follow row by row.
+    """
+
+    axes: Axes
+    grid_hw: tuple[int, int]
+    prefix: int = 0
+
+    @property
+    def n_tokens(self) -> int:
+        """The number of prefix tokens plus the number of grid cells."""
+        return self.prefix + math.prod(self.grid_hw)
+
+    def to_maps(self, output: Tensor) -> Tensor:
+        """Rearrange a layer's output into feature maps.
+
+        Args:
+            output: A tensor with this layout.
+
+        Returns:
+            The feature maps (B, D, h, w).
+        """
+        if self.axes == "BDhw":
+            return output
+        if self.axes == "BhwD":
+            return output.permute(0, 3, 1, 2)
+        output_BDL = output.permute(_PERMUTATIONS_TO_BDL[self.axes])
+        return output_BDL[:, :, self.prefix : self.n_tokens].unflatten(2, self.grid_hw)
+
+
+class ImageTokenLayout(NamedTuple):
+    """The position of the image's tokens in a language model's sequence, which varies by prompt.
+
+    Attributes:
+        grid_hw: The number of rows and columns of the grid. Its tokens are stored row by row.
+        find_starts: Takes the size of the current batch, and returns the index of the first image
+            token for each sample.
+        axes: The order of the output's axes.
+    """
+
+    grid_hw: tuple[int, int]
+    find_starts: Callable[[int], list[int]]
+    axes: str = "BLD"
+
+    def to_maps(self, output: Tensor) -> Tensor:
+        """Extract the image's tokens from a decoder layer's output.
+
+        Args:
+            output: The output (B, L, D) for the current batch.
+
+        Returns:
+            The feature maps (B, D, h, w).
+        """
+        starts = self.find_starts(len(output))
+        maps = [
+            MapLayout("BLD", self.grid_hw, start).to_maps(output_1LD)
+            for output_1LD, start in zip(output.split(1), starts, strict=True)
+        ]
+        return torch.cat(maps)

@@ -1,0 +1,202 @@
+"""The `Model` class, through which all other packages use a network."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+import torch
+from PIL import Image
+from torch import Tensor, nn
+
+from pipeline.errors import UsageError
+from pipeline.models.classifier_head import BodyAndHead, split_classifier
+from pipeline.models.feature_maps import FeatureMap, find_feature_map
+from pipeline.models.layers import get_module_dtype, make_example_image
+from pipeline.models.preprocessing import ImagePreprocessor
+from pipeline.models.questions import QuestionNetwork
+from pipeline.models.settings import OutputKind
+from pipeline.models.tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
+
+
+@dataclass(frozen=True, kw_only=True)
+class Model:
+    """A classifier in eval mode, with frozen weights, on one device.
+
+    Attributes:
+        module: The network. It maps normalised images (B, C, H, W) to logits (B, K).
+        preprocessing: A timm data config: input_size, interpolation, mean, std, crop_pct and
+            crop_mode.
+        device: The device that holds the weights.
+        name: The name in rows and figures. It identifies the weights, as `resnet18.a1_in1k` does.
+        weights_hash: A hash of the weights, which is part of every row's fingerprint.
+        cam_layer: The layer that CAM methods read. None selects the last feature map, or the last
+            block of a Vision Transformer.
+        output: The meaning of the logits.
+        verified: Whether a search may rank candidates in reduced precision, and then verify the
+            best candidates in the model's own precision.
+        class_names: The names by class index. Empty if the model does not provide them.
+    """
+
+    module: nn.Module
+    preprocessing: dict[str, Any]
+    device: torch.device = field(default_factory=lambda: torch.device("cpu"))
+    name: str = ""
+    weights_hash: str = ""
+    cam_layer: str | None = None
+    output: OutputKind = "softmax"
+    verified: bool = False
+    class_names: Sequence[str] = ()
+
+    def encode(self, x_BCHW: Tensor) -> Tensor:
+        """Compute the features that the classifier head reads.
+
+        Args:
+            x_BCHW: Normalised images on the model's device.
+
+        Returns:
+            The features (B, D). If `has_features` is False, they are the logits.
+        """
+        return self._parts.body(x_BCHW)
+
+    def classify(self, features_BD: Tensor) -> Tensor:
+        """Apply the classifier head.
+
+        Args:
+            features_BD: A result of `encode`.
+
+        Returns:
+            The logits (B, K).
+        """
+        return self._parts.head(features_BD)
+
+    def logits(self, x_BCHW: Tensor) -> Tensor:
+        """Run the whole network.
+
+        Args:
+            x_BCHW: Normalised images on the model's device.
+
+        Returns:
+            The logits (B, K), which equal the output of `module`.
+        """
+        return self.classify(self.encode(x_BCHW))
+
+    def probabilities(self, logits_BK: Tensor) -> Tensor:
+        """Convert logits to probabilities with a softmax or a sigmoid, depending on `output`.
+
+        Args:
+            logits_BK: Logits of this model.
+
+        Returns:
+            The probability of each class (B, K). The result is differentiable.
+
+        Raises:
+            UsageError: If the model's output is a scalar.
+        """
+        if self.output == "scalar":
+            raise UsageError(
+                "model.output=scalar: The model's output is a number, not a probability. Read the "
+                "logit or the log-odds instead; both hold that number."
+            )
+        return logits_BK.softmax(1) if self.output == "softmax" else logits_BK.sigmoid()
+
+    def normalise(self, colour: float) -> Tensor:
+        """Convert a grey level to the model's normalised pixel values.
+
+        Args:
+            colour: The grey level, from 0 (black) to 1 (white).
+
+        Returns:
+            A tensor (C, 1, 1). It is on the CPU, because creating it on a GPU would wait for all
+            queued work there.
+        """
+        mean_C11 = torch.tensor(self.preprocessing["mean"])[:, None, None]
+        std_C11 = torch.tensor(self.preprocessing["std"])[:, None, None]
+        return (colour - mean_C11) / std_C11
+
+    @property
+    def has_features(self) -> bool:
+        """Whether the network splits into a feature extractor and a single linear head."""
+        return self._parts.body is not self.module
+
+    @property
+    def body(self) -> nn.Module:
+        """The network without its head, or the whole network if `has_features` is False."""
+        return self._parts.body
+
+    @cached_property
+    def n_classes(self) -> int:
+        """The number of logits, measured with one forward pass."""
+        x_1CHW = self._make_example_image()
+        with torch.inference_mode():
+            return self.logits(x_1CHW).shape[1]
+
+    @cached_property
+    def n_features(self) -> int:
+        """The number of features that the head reads, measured with one forward pass."""
+        x_1CHW = self._make_example_image()
+        with torch.inference_mode():
+            return self.encode(x_1CHW).shape[1]
+
+    @property
+    def dtype(self) -> torch.dtype:
+        """The dtype in which the model computes."""
+        return get_module_dtype(self.module)
+
+    @property
+    def input_hw(self) -> tuple[int, int]:
+        """The height and width of the input, in pixels."""
+        return tuple(self.preprocessing["input_size"][1:])
+
+    @cached_property
+    def transform(self) -> Callable[[Image.Image | np.ndarray], Tensor]:
+        """The evaluation transform from an image to a normalised tensor (C, H, W).
+
+        It takes an RGB image, or an array (H, W, C) with values from 0 to 1.
+        """
+        return ImagePreprocessor(self.preprocessing)
+
+    @property
+    def feature_layer(self) -> str:
+        """The name of the layer that CAM methods read: `cam_layer`, or the last feature map.
+
+        In a Vision Transformer, the default is the first layer norm of the last block, as in the
+        code of MoXI's authors.
+        """
+        return self.feature_map.layer
+
+    @cached_property
+    def feature_map(self) -> FeatureMap:
+        """The layer that CAM methods read, with the spatial layout of its output.
+
+        Reading this property raises UsageError if the network has no such layer.
+        """
+        like = torch.empty(0, device=self.device, dtype=self.dtype)
+        return find_feature_map(self.module, self.preprocessing["input_size"], self.cam_layer, like)
+
+    @property
+    def transformer(self) -> PlainTransformer | None:
+        """The plain Vision Transformer inside the network, or None if there is no supported one."""
+        if isinstance(self.module, QuestionNetwork):
+            return None
+        with TRIAL_LOCK:
+            return self._transformer
+
+    @cached_property
+    def _transformer(self) -> PlainTransformer | None:
+        """The cached value of `transformer`. The caller must hold `TRIAL_LOCK`."""
+        like = torch.empty(0, device=self.device, dtype=self.dtype)
+        return find_plain_transformer(self.body, self.preprocessing["input_size"], like)
+
+    @cached_property
+    def _parts(self) -> BodyAndHead:
+        """The body and the head. Raises UsageError if a random image yields no logits."""
+        if isinstance(self.module, QuestionNetwork):
+            return BodyAndHead(self.module, nn.Identity())
+        min_classes = 1 if self.output == "scalar" else 2
+        return split_classifier(self.module, self._make_example_image(), min_classes)
+
+    def _make_example_image(self) -> Tensor:
+        """Return a fixed random input (1, C, H, W) with the model's device and dtype."""
+        return make_example_image(self.preprocessing["input_size"]).to(self.device, self.dtype)

@@ -1,0 +1,129 @@
+"""Resize, crop and normalise images for a model.
+
+The preprocessing of every model is described by a timm data config, whichever library the model
+comes from. A data config is a dictionary with the keys in `PREPROCESSING_KEYS`.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, cast
+
+import numpy as np
+import torch
+from PIL import Image
+from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD, create_transform
+from torch import Tensor
+from torchvision.transforms import Compose, Grayscale
+
+from pipeline.errors import UsageError
+
+PREPROCESSING_KEYS = ("input_size", "interpolation", "mean", "std", "crop_pct", "crop_mode")
+
+
+def build_resize_config(
+    size: Sequence[int], mean: float = 0.0, std: float = 1.0, interpolation: str = "bicubic"
+) -> dict[str, Any]:
+    """Build a data config that resizes the whole image, without cropping it.
+
+    Args:
+        size: The model's input size (C, H, W).
+        mean: The value that is subtracted from every channel. Pixels range from 0 to 1.
+        std: The value by which every channel is then divided.
+        interpolation: The name of a Pillow resampling filter.
+
+    Returns:
+        A timm data config.
+    """
+    n_channels = size[0]
+    return {
+        "input_size": tuple(size),
+        "interpolation": interpolation,
+        "mean": (mean,) * n_channels,
+        "std": (std,) * n_channels,
+        "crop_pct": 1.0,
+        "crop_mode": "squash",
+    }
+
+
+class ImagePreprocessor(Compose):
+    """Turns an image into a normalised tensor, as timm's evaluation transform does.
+
+    A PIL image is converted to greyscale if the model reads one channel. An array of floats can
+    have any number of channels, and is not rounded to 8 bits.
+
+    Args:
+        preprocessing: A timm data config.
+
+    Attributes:
+        channels: The number of channels that the model reads.
+        transforms: The steps for a PIL image. Empty unless the model reads 1 or 3 channels.
+
+    Raises:
+        UsageError: If the mean or the std has neither one value nor one value per channel.
+    """
+
+    def __init__(self, preprocessing: Mapping[str, Any]):
+        self.channels = preprocessing["input_size"][0]
+        self._mean_C11 = self._read_channel_values(preprocessing, "mean", IMAGENET_DEFAULT_MEAN)
+        self._std_C11 = self._read_channel_values(preprocessing, "std", IMAGENET_DEFAULT_STD)
+        # Each channel has its own steps, because borders are padded with the channel's mean.
+        # The last step, which normalises, is left out.
+        self._steps_by_channel = [
+            _create_timm_steps({**preprocessing, "mean": (channel_mean,), "std": (1.0,)})[:-1]
+            for channel_mean in self._mean_C11.flatten().tolist()
+        ]
+        pil_steps: list[Callable] = [Grayscale()] if self.channels == 1 else []
+        if self.channels in (1, 3):
+            pil_steps += _create_timm_steps(preprocessing)
+        super().__init__(pil_steps)
+
+    def __call__(self, img: Image.Image | np.ndarray) -> Tensor:
+        """Preprocess one image.
+
+        Args:
+            img: An RGB image, or an array (H, W, C) with values from 0 (black) to 1 (white).
+
+        Returns:
+            The normalised image (C, H, W).
+
+        Raises:
+            UsageError: If the model reads a different number of channels.
+        """
+        if isinstance(img, np.ndarray):
+            n_channels = img.shape[2]
+            if n_channels == self.channels:
+                return self._preprocess_array(img)
+        else:
+            n_channels = len(img.getbands())
+            if self.transforms:
+                return cast(Tensor, super().__call__(img))
+        raise UsageError(
+            f"The image has {n_channels} channels, but the model reads {self.channels}. Use images "
+            "and a model with the same number of channels."
+        )
+
+    def _read_channel_values(
+        self, preprocessing: Mapping[str, Any], key: str, default: Sequence[float]
+    ) -> Tensor:
+        """Return the mean or the std of a data config as a tensor (C, 1, 1)."""
+        if key in preprocessing and len(preprocessing[key]) not in (1, self.channels):
+            raise UsageError(
+                f"model.preprocessing.{key} has {len(preprocessing[key])} values, but the model "
+                f"reads {self.channels} channels. Give one value per channel."
+            )
+        return torch.tensor(preprocessing.get(key, default)).expand(self.channels)[:, None, None]
+
+    def _preprocess_array(self, pixels_HWC: np.ndarray) -> Tensor:
+        """Resize and crop each channel separately in floating point, then normalise the image."""
+        channels_CHW = 255 * np.moveaxis(pixels_HWC.astype(np.float32), 2, 0)
+        resized_channels = [
+            cast(Tensor, Compose(steps)(Image.fromarray(channel_HW)))
+            for steps, channel_HW in zip(self._steps_by_channel, channels_CHW, strict=True)
+        ]
+        # Resizing can overshoot black and white. It is clamped, as it is in an 8-bit image.
+        image_CHW = (torch.cat(resized_channels) / 255).clamp(0, 1)
+        return (image_CHW - self._mean_C11) / self._std_C11
+
+
+def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
+    """Return the steps of timm's evaluation transform for a data config."""
+    return cast(Compose, create_transform(**preprocessing, is_training=False)).transforms

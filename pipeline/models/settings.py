@@ -1,0 +1,80 @@
+"""Types and checks of the settings that all model loaders share."""
+
+from collections.abc import Collection
+from typing import Any, Literal, get_args
+
+import torch
+
+from pipeline.errors import UsageError
+from pipeline.models.preprocessing import PREPROCESSING_KEYS
+
+PRECISION_DTYPES = {
+    "fp32": torch.float32,
+    "tf32": torch.float32,
+    "bf16": torch.bfloat16,
+    "verified": torch.float32,
+}
+"""The dtype of a model's weights for each value of `engine.precision`."""
+
+Device = torch.device | str
+
+Plugins = Collection[str]
+"""The user's packages that may be imported to build a network or to find its weights."""
+
+OutputKind = Literal["softmax", "sigmoid", "scalar"]
+"""The meaning of the logits: mutually exclusive classes, independent labels, or a single number."""
+
+OUTPUT_KINDS: tuple[OutputKind, ...] = get_args(OutputKind)
+
+
+def check_model_settings(
+    *, match: str, preprocessing: Collection[str], output: str = "softmax"
+) -> None:
+    """Reject settings that are invalid for every model, before any weights are loaded.
+
+    Args:
+        match: The value of `model.match`.
+        preprocessing: The keys of `model.preprocessing`.
+        output: The value of `model.output`.
+
+    Raises:
+        UsageError: If a value or a preprocessing key is unknown.
+    """
+    if output not in OUTPUT_KINDS:
+        raise UsageError(f"model.output={output!r}: Use one of {', '.join(OUTPUT_KINDS)}.")
+    if match not in ("name", "order"):
+        raise UsageError(f"model.match={match!r}: Use 'name' or 'order'.")
+    if unknown_keys := set(preprocessing) - set(PREPROCESSING_KEYS):
+        raise UsageError(
+            f"model.preprocessing: The keys {sorted(unknown_keys)} are unknown. The valid keys are "
+            f"{', '.join(PREPROCESSING_KEYS)}."
+        )
+
+
+def check_class_count(count: Any, output: str = "softmax") -> None:
+    """Check that a number of model outputs suits the output kind.
+
+    A softmax needs at least two outputs, a sigmoid at least one, and a scalar exactly one.
+
+    Args:
+        count: The number of outputs. None means that it is not known yet, and always passes.
+        output: The value of `model.output`.
+
+    Raises:
+        UsageError: If the number does not suit the output kind.
+    """
+    if count is None:
+        return
+    if output == "scalar":
+        if count != 1:
+            raise UsageError(
+                f"model.output=scalar: The model has {count} outputs, but a scalar model must have "
+                "exactly one. Use softmax or sigmoid for a classifier."
+            )
+        return
+    min_count = 1 if output == "sigmoid" else 2
+    if not isinstance(count, int) or count < min_count:
+        raise UsageError(
+            f"model.kwargs.num_classes={count!r}: Log-odds need at least two classes. Give an "
+            "integer of 2 or more."
+        )

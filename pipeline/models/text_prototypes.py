@@ -1,0 +1,127 @@
+"""Compute class prototypes from text prompts, and cache them in the user's cache directory.
+
+A cache file holds a checksum, one line of JSON, and the prototypes as raw float32 values.
+"""
+
+import hashlib
+import json
+import logging
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from pipeline.data.tar_index import get_cache_directory, prepend_checksum, strip_checksum
+from pipeline.models.class_prompts import fill_templates
+from pipeline.models.downloads import hold_process_lock
+from pipeline.models.loading import hash_weights
+from pipeline.models.settings import Device
+from pipeline.models.text_encoders import TextEncoder
+from pipeline.system.files import write_atomically
+
+logger = logging.getLogger(__name__)
+
+CACHE_FORMAT_VERSION = 1
+"""Part of every cache key. Increase it when a change of the code alters the prototypes."""
+
+
+class TextPrototypes(NamedTuple):
+    """The head of a zero-shot classifier.
+
+    Attributes:
+        rows_KD: One unit vector per class, in float32.
+        scale: The factor of the logits.
+        bias: The offset of the logits, if the model has one.
+        digest: A hash of the text encoder and the tokens. The vectors themselves are not hashed,
+            because their last bits depend on the machine.
+    """
+
+    rows_KD: Tensor
+    scale: float
+    bias: float | None
+    digest: str
+
+
+def compute_text_prototypes(
+    encoder: TextEncoder, names: Sequence[str], templates: Sequence[str], device: Device
+) -> TextPrototypes:
+    """Compute each class's prototype as the mean direction of the embeddings of its prompts.
+
+    Args:
+        encoder: The text encoder.
+        names: The class names.
+        templates: Texts with `{}` in place of the class name.
+        device: The device on which the encoder runs.
+
+    Returns:
+        The prototypes, on the CPU.
+    """
+    tokens_TL = encoder.tokenize(fill_templates(names, templates))
+    digest = hashlib.sha256(f"{hash_weights(encoder.module)} {encoder.activation}".encode())
+    digest.update(f"{len(names)} {tuple(tokens_TL.shape)}".encode())
+    digest.update(tokens_TL.long().numpy().tobytes())
+    rows_KD = encoder.embed_classes(tokens_TL, device, len(templates))
+    return TextPrototypes(rows_KD, encoder.scale, encoder.bias, digest.hexdigest())
+
+
+def load_or_compute_prototypes(key: Any, compute: Callable[[], TextPrototypes]) -> TextPrototypes:
+    """Read prototypes from the cache, or compute and cache them.
+
+    If several processes of a machine need the same prototypes, one process computes them while the
+    other processes wait.
+
+    Args:
+        key: JSON-serialisable values that cover everything on which the prototypes depend.
+        compute: Computes the prototypes if they are not cached.
+
+    Returns:
+        The prototypes.
+    """
+    encoded_key = json.dumps([CACHE_FORMAT_VERSION, key]).encode()
+    file_name = hashlib.blake2b(encoded_key, digest_size=16).hexdigest()
+    path = get_cache_directory("prototypes") / file_name
+    prototypes = _read_cache_file(path)
+    if prototypes is not None:
+        return prototypes
+    with hold_process_lock("-prototypes"):
+        prototypes = _read_cache_file(path)  # Another process may have written it meanwhile.
+        if prototypes is None:
+            prototypes = compute()
+            _write_cache_file(path, prototypes)
+    return prototypes
+
+
+def _write_cache_file(path: Path, prototypes: TextPrototypes) -> None:
+    """Write prototypes to the cache, or log a warning if the cache is not writable."""
+    header = {
+        "scale": prototypes.scale,
+        "bias": prototypes.bias,
+        "digest": prototypes.digest,
+        "shape": prototypes.rows_KD.shape,
+    }
+    content = json.dumps(header).encode() + b"\n" + prototypes.rows_KD.numpy().tobytes()
+    try:
+        write_atomically(str(path), prepend_checksum(content))
+    except OSError:
+        logger.warning(
+            "%s cannot be written, so every process encodes the class prompts again. Set "
+            "PIXEL_QUORUM_CACHE to a writable directory.",
+            path.parent,
+        )
+
+
+def _read_cache_file(path: Path) -> TextPrototypes | None:
+    """Return the prototypes in a cache file, or None if the file is missing or damaged."""
+    try:
+        content = strip_checksum(path.read_bytes())
+    except OSError:
+        return None
+    if content is None:
+        return None
+    header_line, _, matrix_bytes = bytes(content).partition(b"\n")
+    header = json.loads(header_line)
+    rows_KD = torch.from_numpy(np.frombuffer(matrix_bytes, np.float32).copy()).view(header["shape"])
+    return TextPrototypes(rows_KD, header["scale"], header["bias"], header["digest"])

@@ -1,0 +1,144 @@
+"""Trace which operations compute a network's output from its input image.
+
+Operations are observed where PyTorch dispatches them to the device. Tracing therefore also works
+for networks without gradients, and for compiled, exported, frozen and quantised networks.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils._pytree import tree_leaves
+
+LAYER_NAME_PATTERN = re.compile("conv|mm|^linear|_linear(_|$)|mv|dot|attention")
+"""Matches the names of operations that compute a weighted sum over channels or positions."""
+PROBABILITY_OPERATIONS = {"sigmoid", "hardsigmoid", "_softmax", "softmax"}
+
+
+class Operation(NamedTuple):
+    """A node in the graph of the operations that depend on the image.
+
+    Attributes:
+        name: PyTorch's name of the operation. It is empty for the image itself.
+        inputs: The operations that produced the image-dependent arguments.
+        passes_gradient: Whether a gradient flows back through the operation.
+    """
+
+    name: str = ""
+    inputs: tuple["Operation", ...] = ()
+    passes_gradient: bool = True
+
+    @property
+    def is_gate(self) -> bool:
+        """Whether the operation multiplies or divides two tensors that both depend on the image."""
+        return self.name in ("mul", "div") and len(self.inputs) > 1
+
+    @property
+    def is_layer(self) -> bool:
+        """Whether the operation weights channels or positions, as a convolution or a gate does."""
+        return self.is_gate or LAYER_NAME_PATTERN.search(self.name) is not None
+
+
+class OperationTracer(TorchDispatchMode):
+    """A context manager that tags each tensor computed from an image with its `Operation`.
+
+    Args:
+        image: The tensor that will be passed to the network.
+        forced_probability: If set, every sigmoid and softmax returns this value everywhere.
+
+    Attributes:
+        first_layer_input: A copy of the input of the first layer, once a layer has run.
+        is_random: Whether any operation drew random numbers.
+    """
+
+    def __init__(self, image: Tensor, forced_probability: float | None = None):
+        super().__init__()
+        self.forced_probability = forced_probability
+        self.first_layer_input: Tensor | None = None
+        self.is_random = False
+        image._producer = Operation()  # type: ignore[attr-defined]
+
+    def __torch_dispatch__(
+        self, func: Any, types: Any, args: tuple[Any, ...] = (), kwargs: Any = None
+    ) -> Any:
+        """Run one operation, and tag its results if any of its arguments is tagged."""
+        kwargs = kwargs or {}
+        traced_inputs = [arg for arg in tree_leaves((args, kwargs)) if hasattr(arg, "_producer")]
+        name = func._schema.name.partition("::")[2].rstrip("_")
+        producers = tuple(tensor._producer for tensor in traced_inputs)
+        operation = Operation(name, producers, _passes_gradient(func))
+        if traced_inputs and self.first_layer_input is None and operation.is_layer:
+            self.first_layer_input = traced_inputs[0].detach().clone()
+        result = func(*args, **kwargs)
+        # Fused attention has the tag because it supports dropout, even if its dropout is off.
+        if torch.Tag.nondeterministic_seeded in func.tags and "attention" not in name:
+            self.is_random = True
+        if not traced_inputs:
+            return result
+        if self.forced_probability is not None and name in PROBABILITY_OPERATIONS:
+            result = torch.full_like(result, self.forced_probability)
+        for leaf in tree_leaves(result):
+            if isinstance(leaf, Tensor):
+                leaf._producer = operation  # type: ignore[attr-defined]
+        return result
+
+
+def _passes_gradient(func: Any) -> bool:
+    """Return whether a gradient flows through a dispatched operator in the current grad mode."""
+    has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
+    is_differentiable = func.namespace == "aten" or has_kernel(func.name(), "Autograd")
+    return torch.is_grad_enabled() and is_differentiable and "detach" not in func.name()
+
+
+def iter_last_operations(
+    tensor: Tensor, is_boundary: Callable[[Operation], bool] = lambda operation: operation.is_layer
+) -> Iterator[Operation]:
+    """Walk backwards through the operations that produced a tensor.
+
+    Args:
+        tensor: A tensor that was computed under an `OperationTracer`.
+        is_boundary: Selects the operations whose inputs are not followed. By default, the walk
+            ends at the network's last layers.
+
+    Yields:
+        Each operation once, starting with the last. Nothing is yielded if the tensor was computed
+        outside PyTorch.
+    """
+    pending = [tensor._producer] if hasattr(tensor, "_producer") else []
+    seen_ids: set[int] = set()
+    while pending:
+        operation = pending.pop()
+        if id(operation) in seen_ids:
+            continue
+        seen_ids.add(id(operation))
+        yield operation
+        if not is_boundary(operation):
+            pending += operation.inputs
+
+
+def iter_all_operations(tensor: Tensor) -> Iterator[Operation]:
+    """Walk backwards through all operations between a tensor and the image.
+
+    Args:
+        tensor: A tensor that was computed under an `OperationTracer`.
+
+    Returns:
+        An iterator over the operations, starting with the last.
+    """
+    return iter_last_operations(tensor, lambda _: False)
+
+
+def has_gradient(tensor: Tensor) -> bool:
+    """Check whether a gradient can flow from a tensor back to the image.
+
+    Args:
+        tensor: A tensor that was computed under an `OperationTracer`.
+
+    Returns:
+        True if at least one path to the image has only differentiable operations.
+    """
+    reachable = iter_last_operations(tensor, lambda operation: not operation.passes_gradient)
+    return any(not operation.name for operation in reachable)

@@ -1,0 +1,206 @@
+"""Import the optional package transformers, and read facts from its models and configurations."""
+
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from inspect import signature
+from pathlib import Path
+from typing import Any
+
+from torch import nn
+
+from pipeline.components import compute_fingerprint
+from pipeline.errors import UsageError
+from pipeline.models.downloads import silence_hub_requests
+from pipeline.models.preprocessing import build_resize_config
+from pipeline.models.settings import OutputKind
+
+OUTPUT_KIND_BY_PROBLEM_TYPE: dict[str | None, OutputKind] = {
+    "single_label_classification": "softmax",
+    "multi_label_classification": "sigmoid",
+    "regression": "scalar",
+}
+INTERPOLATION_ARGUMENT = "interpolate_pos_encoding"
+IRRELEVANT_CONFIG_KEYS = (
+    "_name_or_path",
+    "architectures",
+    "dtype",
+    "id2label",
+    "label2id",
+    "transformers_version",
+)
+"""The keys of a configuration that have no effect on the numbers that we compute with the model."""
+
+
+@contextmanager
+def use_transformers(name: str) -> Iterator[Any]:
+    """Import transformers, and switch off its log messages and progress bars inside the block.
+
+    Args:
+        name: The value of `model.name`, for the error message.
+
+    Yields:
+        The `transformers` module.
+
+    Raises:
+        UsageError: If transformers is not installed.
+    """
+    try:
+        import transformers
+        from transformers.utils import logging
+    except ImportError:
+        raise UsageError(
+            f"model.name={name!r} needs the package transformers. Run "
+            "`pip install 'pixel-quorum[transformers]'`."
+        ) from None
+    # Otherwise the library asks a bot on the hub to add safetensors to repositories without them.
+    os.environ.setdefault("DISABLE_SAFETENSORS_CONVERSION", "1")
+    previous_verbosity = logging.get_verbosity()
+    had_progress_bars = logging.is_progress_bar_enabled()
+    logging.set_verbosity_error()
+    logging.disable_progress_bar()
+    try:
+        with silence_hub_requests():
+            yield transformers
+    finally:
+        logging.set_verbosity(previous_verbosity)
+        if had_progress_bars:
+            logging.enable_progress_bar()
+
+
+def is_transformers_model(module: nn.Module) -> bool:
+    """Check whether a module is a model of transformers, without importing the package.
+
+    Args:
+        module: Any module.
+
+    Returns:
+        True for an instance of `PreTrainedModel`.
+    """
+    transformers: Any = sys.modules.get("transformers")
+    return transformers is not None and isinstance(module, transformers.PreTrainedModel)
+
+
+def enable_position_interpolation(network: Any) -> None:
+    """Let a Vision Transformer read other image sizes by interpolating its position embeddings.
+
+    timm's models do this too. A model of transformers rejects such images unless every call passes
+    `interpolate_pos_encoding=True`, so a hook adds that argument.
+
+    Args:
+        network: A model of transformers. It is left unchanged if it does not have the argument.
+    """
+    embeddings = getattr(network.base_model, "embeddings", None)
+    if embeddings is None:
+        return
+    if INTERPOLATION_ARGUMENT in signature(embeddings.forward).parameters:
+        embeddings.register_forward_pre_hook(_add_interpolation_argument, with_kwargs=True)
+
+
+def _add_interpolation_argument(
+    module: nn.Module, args: Any, kwargs: dict[str, Any]
+) -> tuple[Any, dict[str, Any]]:
+    """Return the arguments of a forward call with position interpolation switched on."""
+    return args, kwargs | {INTERPOLATION_ARGUMENT: True}
+
+
+def read_output_kind(network: Any) -> OutputKind | None:
+    """Read the meaning of a model's logits from the `problem_type` of its configuration.
+
+    Args:
+        network: A model of transformers.
+
+    Returns:
+        The output kind, or None if the configuration does not specify one.
+    """
+    return OUTPUT_KIND_BY_PROBLEM_TYPE.get(network.config.problem_type)
+
+
+def load_image_processor(network: Any) -> Any:
+    """Load the image processor from the directory or repository that a model was loaded from.
+
+    Args:
+        network: A model of transformers.
+
+    Returns:
+        The image processor, or None if there is no usable one.
+    """
+    import huggingface_hub
+
+    location = network.config.name_or_path
+    if not location:
+        return None
+    is_directory = Path(location).is_dir()
+    if not is_directory and not huggingface_hub.try_to_load_from_cache(location, "config.json"):
+        return None  # It may be a deleted directory, which must not be looked up on the hub.
+    try:
+        with use_transformers(location) as transformers:
+            processor_class = transformers.AutoImageProcessor
+            return processor_class.from_pretrained(location, trust_remote_code=False)
+    except Exception:  # The caller warns that there is no processor.
+        return None
+
+
+def build_default_preprocessing(config: Any) -> dict[str, Any]:
+    """Build the usual preprocessing, for a model that has no image processor.
+
+    Args:
+        config: The model's configuration.
+
+    Returns:
+        A data config that resizes to the model's image size and scales pixels to -1..1.
+    """
+    vision_config = getattr(config, "vision_config", config)
+    size = getattr(vision_config, "image_size", 224)
+    channels = getattr(vision_config, "num_channels", 3)
+    height, width = (size, size) if isinstance(size, int) else size
+    return build_resize_config((channels, height, width), mean=0.5, std=0.5)
+
+
+def read_class_names(config: Any) -> list[str]:
+    """Read the class names from a model's configuration.
+
+    Args:
+        config: The configuration.
+
+    Returns:
+        The names by class index. The list is empty if they are the placeholders `LABEL_<i>`.
+    """
+    names = [str(config.id2label.get(index, "")) for index in range(config.num_labels)]
+    are_placeholders = all(name == f"LABEL_{index}" for index, name in enumerate(names))
+    return [] if are_placeholders else names
+
+
+def describe_architecture(network: Any) -> str:
+    """Identify what a model computes apart from its weights, for the fingerprint of its rows.
+
+    The result is the same for copies of a model in different directories. It differs for equal
+    weights with a different configuration.
+
+    Args:
+        network: A model of transformers.
+
+    Returns:
+        The class name and a hash of the configuration's non-default values.
+    """
+    config = network.config
+    changed_values = _find_non_default_values(config.to_dict(), type(config)().to_dict())
+    return f"{type(network).__name__} {compute_fingerprint(changed_values)}"
+
+
+def _find_non_default_values(
+    values: Mapping[str, Any], defaults: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the nested values that differ from their defaults.
+
+    Defaults are left out because later releases of the library may add keys.
+    """
+    changed_values = {}
+    for key, value in values.items():
+        default = defaults.get(key)
+        if key in IRRELEVANT_CONFIG_KEYS or value == default:
+            continue
+        is_nested = isinstance(value, dict) and isinstance(default, dict)
+        changed_values[key] = _find_non_default_values(value, defaults[key]) if is_nested else value
+    return changed_values
