@@ -1,2 +1,2 @@
-# A detector's box: v = max over what it finds of IoU(box, found) * p(class). model=transformers model.name=facebook/detr-resnet-50
+# A detector's box. The value is the maximum over all detections of IoU times class probability. Example: model=transformers model.name=facebook/detr-resnet-50
 _target_: pipeline.answers.box.Box

@@ -1,2 +1,2 @@
-# What a function of your own says of an image, 0 to 1: model=function model.function=mypkg.scores.sharpness
+# The number from 0 to 1 that your own function returns for an image. Example: model=function model.function=mypkg.scores.sharpness
 _target_: pipeline.answers.score.Score

@@ -1,2 +1,2 @@
-# How near an image is to a text or another image: v = (1 + cosine) / 2. model=clip model.classes=null answer.text='a cat'
+# The similarity of an image to a text or another image. The value is (1 + cosine) / 2. Example: model=clip model.classes=null answer.text='a cat'
 _target_: pipeline.answers.similarity.Similarity

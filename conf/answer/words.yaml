@@ -1,2 +1,2 @@
-# Words of a vision-language model: v = mean probability of their tokens. model=transformers model.name=llava-hf/llava-1.5-7b-hf
+# Words in the reply of a vision-language model. The value is the mean probability of their tokens. Example: model=transformers model.name=llava-hf/llava-1.5-7b-hf
 _target_: pipeline.answers.words.Words

@@ -1,4 +1,4 @@
-"""A box of a detector: is it still found there, and as what?"""
+"""Explain one box of a detector: is the object still detected there, with the same class?"""
 
 import json
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 from torchvision.ops import box_iou
 
-from pipeline.answers import AnswerInput, AnswerTarget
+from pipeline.answers.base import AnswerInput, AnswerTarget
 from pipeline.components import limits
 from pipeline.components.limits import at_least, between, setting
 from pipeline.errors import UsageError
@@ -20,23 +20,31 @@ from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
 
 @dataclass(frozen=True, kw_only=True)
 class Box:
-    """Which box: of `target` (the surest detection, the surest of a class, or a labelled one) the
-    one at place `rank`. Labelled boxes lie in a sample's json, as the judge `pointing` reads them.
+    """Selects the box to explain.
+
+    The setting `target` chooses among all detections, the detections of one class, or the labelled
+    boxes. `rank` then picks one box. Labelled boxes are in the sample's JSON, in the same format as
+    for the metric `pointing`.
     """
 
     component_id: ClassVar[str] = "pipeline.answers.box.Box"
 
-    # left, top, right, bottom as shares of the image, such as [0.1, 0.2, 0.5, 1]; null: one that is
-    # found there, or labelled
+    # A fixed box: left, top, right and bottom as fractions of the image, such as
+    # [0.1, 0.2, 0.5, 1]. null selects a detected or labelled box.
     at: Sequence[float] | None = setting(None, later=True)
-    # place among the boxes that target= allows, the surest first: 0, 1, ...
+    # The index among the boxes that target allows. 0 is the most confident detection.
     rank: int = setting(0, at_least(0))
-    least: float = setting(0.3, between(0, 1))  # detections that are less probable do not count
-    # for detectors that take words: what to look for, such as 'a cat. a dog.'; target=1: the dog
+    # The minimum probability of a detection. Less probable detections are ignored.
+    least: float = setting(0.3, between(0, 1))
+    # The objects to find, for a detector that takes text, such as 'a cat. a dog.'. In this example,
+    # target=1 selects the dog.
     prompt: str = ""
-    field: str = "boxes"  # target=label: field of the sample's json with boxes, four numbers each
-    labels: str = "labels"  # and the one with their classes, as the model numbers them
-    # xyxy: left, top, right, bottom | xywh: left, top, width, height
+    # For target=label: the field of the sample's JSON that lists the boxes, with four numbers each.
+    field: str = "boxes"
+    # For target=label: the field that lists the class of each box, as the model's class index.
+    labels: str = "labels"
+    # The format of labelled boxes: xyxy (left, top, right, bottom) or xywh (left, top, width,
+    # height).
     form: Literal["xyxy", "xywh"] = "xyxy"
 
     version: ClassVar[int] = 1
@@ -45,86 +53,126 @@ class Box:
 
     def __post_init__(self):
         limits.check_limits(self, "answer")
-        if self.at is not None:  # of a list, which has no hash
-            object.__setattr__(self, "at", tuple(self.at))
-        left, top, right, bottom = [*(self.at or []), 0, 0, 1, 1][:4]
-        if not (0 <= left < right <= 1 and 0 <= top < bottom <= 1):
-            raise UsageError(f"answer.at={self.at}: give left, top, right, bottom from 0 to 1")
+        if self.at is None:
+            return
+        object.__setattr__(self, "at", tuple(self.at))  # A list would make the object unhashable.
+        if not _is_relative_box(self.at):
+            raise UsageError(
+                f"answer.at={self.at}: Give left, top, right, bottom from 0 to 1, with left < "
+                "right and top < bottom."
+            )
 
     def fits(self, model: Model) -> None:
-        """Raise UsageError for a prompt too many or too few."""
-        network: Any = model.module
-        if network.needs_prompt and not split_prompt(self.prompt):
-            raise UsageError(f"answer.prompt: say what {model.name} looks for, such as 'a cat.'")
-        if self.prompt and not network.needs_prompt:
-            raise UsageError(f"answer.prompt: {model.name} takes no words; leave it out")
+        """Check that there is a prompt if and only if the detector takes one.
 
-    def question(self, model: Model, whole: AnswerInput) -> BoxQuestion:
-        """Raises ValueError where there is no such box."""
-        network: Any = model.module
-        (found,) = network.detect(whole.image_CHW[None], self.least, self.prompt)
+        Args:
+            model: A detector.
+
+        Raises:
+            UsageError: If the prompt is missing or superfluous.
+        """
+        detector: Any = model.module
+        if detector.needs_prompt and not split_prompt(self.prompt):
+            raise UsageError(
+                f"answer.prompt: {model.name} needs a prompt. Name the objects to find, as in "
+                "answer.prompt='a cat.'."
+            )
+        if self.prompt and not detector.needs_prompt:
+            raise UsageError(
+                f"answer.prompt: {model.name} does not take a prompt. Remove answer.prompt."
+            )
+
+    def question(self, model: Model, source: AnswerInput) -> BoxQuestion:
+        """Run the detector and select the box. Raises ValueError if there is no such box."""
+        detector: Any = model.module
+        (detections,) = detector.detect(source.image_CHW[None], self.least, self.prompt)
         if self.at is not None:
-            box_4, label = self._given(found, whole)
-        elif whole.target == "label":
-            box_4, label = self._labelled(model, whole)
-            count = len(split_prompt(self.prompt)) if self.prompt else network.n_classes
-            if label < 0 or label >= (count or label + 1):
-                raise ValueError(
-                    f"the box is labelled {label}, the model has classes 0 to {(count or 1) - 1}"
-                )
+            box_4, label = self._select_fixed_box(detections, source)
+        elif source.target == "label":
+            box_4, label = self._select_labelled_box(model, source)
+            self._check_label(label, detector)
         else:
-            box_4, label = self._found(found, whole.target)
-        said = {
+            box_4, label = self._select_detected_box(detections, source.target)
+        columns = {
             "answer": self.kind,
             "box": box_4.tolist(),
             "target": label,
-            "prediction": int(found.label_P[0]) if len(found.label_P) else None,
+            "prediction": int(detections.label_P[0]) if len(detections.label_P) else None,
         }
         if self.prompt:
-            said |= {"prompt": self.prompt, "phrase": split_prompt(self.prompt)[label]}
+            columns |= {"prompt": self.prompt, "phrase": split_prompt(self.prompt)[label]}
         box_4 = box_4.to(model.device)
-        return BoxQuestion(box_4=box_4, label=label, prompt=self.prompt, columns=said)
+        return BoxQuestion(box_4=box_4, label=label, prompt=self.prompt, columns=columns)
 
-    def _given(self, found: Proposals, whole: AnswerInput) -> tuple[Tensor, int]:
-        """The class of a box that somebody has drawn is that of what is found nearest to it."""
-        height, width = whole.image_CHW.shape[1:]
-        sides = torch.tensor([width, height, width, height])
-        box_4 = (torch.tensor(self.at or ()) * sides).float()
-        if isinstance(whole.target, int):
-            return box_4, whole.target
-        overlap_P = box_iou(found.box_P4.float().cpu(), box_4[None])[:, 0]
-        if not overlap_P.any():
-            raise ValueError("the model finds nothing in this box; give the class, target=<name>")
-        return box_4, int(found.label_P[overlap_P.argmax()])
-
-    def _found(self, found: Proposals, target: AnswerTarget) -> tuple[Tensor, int]:
-        right_P = found.label_P == (found.label_P if target == "prediction" else target)
-        places = right_P.nonzero()[:, 0]
-        if self.rank >= len(places):
-            of = "" if target == "prediction" else f" of class {target}"
+    def _select_fixed_box(self, detections: Proposals, source: AnswerInput) -> tuple[Tensor, int]:
+        """Return `at` in pixels, with the target class or that of the most overlapping box."""
+        height, width = source.image_CHW.shape[1:]
+        scale_4 = torch.tensor([width, height, width, height])
+        box_4 = (torch.tensor(self.at or ()) * scale_4).float()
+        if isinstance(source.target, int):
+            return box_4, source.target
+        iou_P = box_iou(detections.box_P4.float().cpu(), box_4[None])[:, 0]
+        if not iou_P.any():
             raise ValueError(
-                f"the model finds {len(places)} boxes{of} with a probability of {self.least:g} or "
-                f"more (answer.least), so none for answer.rank={self.rank}"
+                "The model detects nothing in the box answer.at, so its class is unknown. Give the "
+                "class with target=<name>."
             )
-        place = places[self.rank]
-        return found.box_P4[place].float(), int(found.label_P[place])
+        return box_4, int(detections.label_P[iou_P.argmax()])
 
-    def _labelled(self, model: Model, whole: AnswerInput) -> tuple[Tensor, int]:
-        sample = whole.sample
+    def _select_detected_box(
+        self, detections: Proposals, target: AnswerTarget
+    ) -> tuple[Tensor, int]:
+        """Return the box and class of the detection at `rank`, among those that `target` allows."""
+        labels = detections.label_P.tolist()
+        indices = [index for index, label in enumerate(labels) if target in ("prediction", label)]
+        if self.rank >= len(indices):
+            class_filter = "" if target == "prediction" else f" of class {target}"
+            raise ValueError(
+                f"The model finds {len(indices)} boxes{class_filter} with a probability of "
+                f"{self.least:g} or more, so there is none for answer.rank={self.rank}. Lower "
+                "answer.least or answer.rank."
+            )
+        index = indices[self.rank]
+        return detections.box_P4[index].float(), labels[index]
+
+    def _select_labelled_box(self, model: Model, source: AnswerInput) -> tuple[Tensor, int]:
+        """Return the sample's labelled box at `rank`, in pixels of the input, and its class."""
+        sample = source.sample
         if sample is None:
-            raise UsageError("target: labelled boxes are of a data set's samples")
+            raise UsageError(
+                "target: Labelled boxes exist only for the samples of a dataset. Use the "
+                "prediction or a class as the target."
+            )
         boxes = read_sample_boxes(sample, self.field, "answer")
         labels = json.loads(sample.members["json"]).get(self.labels)
         if not isinstance(labels, list) or len(labels) != len(boxes):
             raise ValueError(
-                f"{sample.key}: its json holds no class for each box in {self.labels!r} "
-                "(answer.labels)"
+                f"{sample.key}: The field {self.labels!r} of its JSON does not list one class for "
+                "each box. Set answer.labels to the field that does."
             )
         if self.rank >= len(boxes):
             raise ValueError(
-                f"{sample.key} has {len(boxes)} boxes, none for answer.rank={self.rank}"
+                f"{sample.key} has {len(boxes)} boxes, so there is none for "
+                f"answer.rank={self.rank}. Lower answer.rank."
             )
         inside_HW = rasterise_boxes([boxes[self.rank]], self.form, sample, model.preprocessing)
         rows, columns = inside_HW.nonzero().T
         corners = [columns.min(), rows.min(), columns.max() + 1, rows.max() + 1]
         return torch.stack(corners).float(), int(labels[self.rank])
+
+    def _check_label(self, label: int, detector: Any) -> None:
+        """Raise ValueError if a labelled box has a class that the detector does not have."""
+        n_classes = len(split_prompt(self.prompt)) if self.prompt else detector.n_classes
+        if label < 0 or (n_classes and label >= n_classes):
+            raise ValueError(
+                f"The box is labelled {label}, but the model has classes 0 to "
+                f"{(n_classes or 1) - 1}. Label the boxes with the model's class indices."
+            )
+
+
+def _is_relative_box(corners: Sequence[float]) -> bool:
+    """Return whether the values are the left, top, right and bottom of a box within 0 to 1."""
+    if len(corners) != 4:
+        return False
+    left, top, right, bottom = corners
+    return 0 <= left < right <= 1 and 0 <= top < bottom <= 1

@@ -1,4 +1,4 @@
-"""A region of a segmenter: is it still of its class?"""
+"""Explain one region of a segmenter: is the region still assigned to its class?"""
 
 import io
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.answers import AnswerInput
+from pipeline.answers.base import AnswerInput
 from pipeline.components import limits
 from pipeline.components.limits import at_least, setting
 from pipeline.errors import UsageError
@@ -17,25 +17,30 @@ from pipeline.models.segmenters import MaskQuestion, compute_cell_weights, predi
 from pipeline.players import View
 from pipeline.players.label_maps import read_class_map
 
-BACKGROUND = ("background", "__background__", "unlabeled", "unlabelled", "void")
-"""Names of classes that are no object."""
+BACKGROUND_NAMES = ("background", "__background__", "unlabeled", "unlabelled", "void")
+"""The usual names of the class that is not an object."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Mask:
-    """Which region: of `target` (the class with the largest region, a class, or a labelled one),
-    whatever the model itself gives it, the class at place `rank` by size."""
+    """Selects the region to explain, which consists of all pixels of one class.
+
+    If the setting `target` names a class, the region is the pixels that the model assigns to that
+    class. Otherwise, `rank` picks a class by the size of its predicted or labelled region.
+    """
 
     component_id: ClassVar[str] = "pipeline.answers.mask.Mask"
 
-    # place of the class among those that target= allows, the largest region first: 0, 1, ...
+    # The index among the classes that target allows. 0 is the class with the largest region.
     rank: int = setting(0, at_least(0))
-    # the class that is no object; null: the one that the model calls so, 0 where classes have no
-    # names
+    # The index of the background class. null finds it by its name, or takes 0 if the classes have
+    # no names.
     background: int | None = None
-    # target=label: <key>.mask.png in the tar, a class at each pixel, as the model numbers them
+    # For target=label: the sample's file <key>.<member>, which holds the model's class index for
+    # each pixel.
     member: str = "mask.png"
-    ignored: int = 255  # its value for no class
+    # The value in that file for pixels without a class.
+    ignored: int = 255
 
     version: ClassVar[int] = 1
     kind: ClassVar[str] = "mask"
@@ -45,74 +50,93 @@ class Mask:
 
     @property
     def members(self) -> tuple[str, ...]:
-        """Read where `target=label`; extensions of indexes are in lower case."""
+        """The extension that `target=label` reads, in lower case as a shard's index stores it."""
         return (self.member.lower(),)
 
-    def question(self, model: Model, whole: AnswerInput) -> MaskQuestion:
-        """Raises ValueError where there is no such region."""
-        network: Any = model.module
-        (logits_Khw,) = network.compute_logit_maps(whole.image_CHW[None])
-        class_HW = found_HW = predict_pixel_classes(logits_Khw, whole.image_CHW.shape[1:])
-        if whole.target == "label":
-            class_HW = self._labelled(model, whole, len(logits_Khw)).to(found_HW.device)
-        nothing = self._background(model)
-        label = whole.target
-        if isinstance(label, str):
-            label = self._largest(class_HW, nothing)
+    def question(self, model: Model, source: AnswerInput) -> MaskQuestion:
+        """Run the segmenter and select the region. Raises ValueError if there is no such region."""
+        segmenter: Any = model.module
+        (logits_Khw,) = segmenter.compute_logit_maps(source.image_CHW[None])
+        predicted_HW = predict_pixel_classes(logits_Khw, source.image_CHW.shape[1:])
+        if source.target == "label":
+            class_HW = self._read_labels(model, source, len(logits_Khw)).to(predicted_HW.device)
+        else:
+            class_HW = predicted_HW
+        background = self._find_background_class(model)
+        if isinstance(source.target, str):
+            label = self._select_class_by_size(class_HW, background)
+        else:
+            label = source.target
         region_HW = class_HW == label
         if not region_HW.any():
-            raise ValueError(f"the model gives no pixel to class {label}")
-        corner, share_hw = compute_cell_weights(region_HW, logits_Khw.shape[1:])
-        ranked = _by_size(found_HW, nothing)
-        said = {
-            "answer": self.kind,
-            "region": _packed(region_HW),
-            "target": label,
-            "prediction": ranked[0] if ranked else None,
-        }
-        return MaskQuestion(corner=corner, weights_hw=share_hw, label=label, columns=said)
-
-    def _largest(self, class_HW: Tensor, background: int | None) -> int:
-        ranked = _by_size(class_HW, background)
-        if self.rank >= len(ranked):
             raise ValueError(
-                f"the image has regions of {len(ranked)} classes besides the background, none for "
-                f"answer.rank={self.rank}"
+                f"The model assigns no pixel to class {label}. Choose another target, or use "
+                "target=prediction."
             )
-        return ranked[self.rank]
+        corner, weights_hw = compute_cell_weights(region_HW, logits_Khw.shape[1:])
+        predicted_classes = _rank_classes_by_size(predicted_HW, background)
+        columns = {
+            "answer": self.kind,
+            "region": _encode_png(region_HW),
+            "target": label,
+            "prediction": predicted_classes[0] if predicted_classes else None,
+        }
+        return MaskQuestion(corner=corner, weights_hw=weights_hw, label=label, columns=columns)
 
-    def _background(self, model: Model) -> int | None:
+    def _select_class_by_size(self, class_HW: Tensor, background: int | None) -> int:
+        """Return the class at `rank` by region size. Raises ValueError if there are too few."""
+        classes = _rank_classes_by_size(class_HW, background)
+        if self.rank >= len(classes):
+            raise ValueError(
+                f"The image has regions of {len(classes)} classes besides the background, so there "
+                f"is none for answer.rank={self.rank}. Lower answer.rank, or check "
+                "answer.background."
+            )
+        return classes[self.rank]
+
+    def _find_background_class(self, model: Model) -> int | None:
+        """Return the index of the background, or None if no class name denotes a background."""
         if self.background is not None:
             return self.background
-        names = [name.lower() for name in model.class_names]
-        return next((i for i, name in enumerate(names) if name in BACKGROUND), None if names else 0)
+        if not model.class_names:
+            return 0
+        for index, name in enumerate(model.class_names):
+            if name.lower() in BACKGROUND_NAMES:
+                return index
+        return None
 
-    def _labelled(self, model: Model, whole: AnswerInput, count: int) -> Tensor:
-        """The class of each pixel of the model's input (H, W), -1 for none."""
-        if whole.sample is None:
-            raise UsageError("target: labelled masks are of a data set's samples")
-        view = View(whole.image_CHW, model.preprocessing, whole.sample)
+    def _read_labels(self, model: Model, source: AnswerInput, n_classes: int) -> Tensor:
+        """Return the labelled class of each input pixel (H, W), with -1 for ignored pixels."""
+        if source.sample is None:
+            raise UsageError(
+                "target: Labelled masks exist only for the samples of a dataset. Use the "
+                "prediction or a class as the target."
+            )
+        view = View(source.image_CHW, model.preprocessing, source.sample)
         class_HW = read_class_map(self.member.lower(), view)
         class_HW = torch.where(class_HW == self.ignored, -1, class_HW)
-        if (highest := int(class_HW.max())) >= count:
+        highest_class = int(class_HW.max())
+        if highest_class >= n_classes:
             raise ValueError(
-                f"{whole.sample.key}: its {self.member} holds class {highest}, the model has "
-                f"classes 0 to {count - 1} (answer.ignored={self.ignored} is none)"
+                f"{source.sample.key}: Its {self.member} holds class {highest_class}, but the "
+                f"model has classes 0 to {n_classes - 1}. Label the pixels with the model's class "
+                f"indices, or change answer.ignored={self.ignored} if this value means no class."
             )
         return class_HW
 
 
-def _by_size(class_HW: Tensor, background: int | None) -> list[int]:
-    """Classes other than the background, those of most pixels first; -1 is none."""
-    pixels_K = (class_HW.flatten() + 1).bincount()[1:]
-    if background is not None and background < len(pixels_K):
-        pixels_K[background] = 0
-    order_K = pixels_K.argsort(descending=True, stable=True)
-    return order_K[: int((pixels_K > 0).sum())].tolist()
+def _rank_classes_by_size(class_HW: Tensor, background: int | None) -> list[int]:
+    """Return the classes in a map, the largest region first, without the background and -1."""
+    pixel_counts_K = (class_HW.flatten() + 1).bincount()[1:]
+    if background is not None and background < len(pixel_counts_K):
+        pixel_counts_K[background] = 0
+    order_K = pixel_counts_K.argsort(descending=True, stable=True)
+    n_present = int((pixel_counts_K > 0).sum())
+    return order_K[:n_present].tolist()
 
 
-def _packed(region_HW: Tensor) -> bytes:
-    """A PNG of black and white, the region white."""
+def _encode_png(region_HW: Tensor) -> bytes:
+    """Encode a boolean map as a black-and-white PNG in which the region is white."""
     buffer = io.BytesIO()
     Image.fromarray(region_HW.cpu().numpy()).save(buffer, "PNG", optimize=True)
     return buffer.getvalue()

@@ -1,16 +1,16 @@
-"""What a function of an image says of it, a number of 0 to 1."""
+"""Explain the number from 0 to 1 that a function returns for an image."""
 
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline.answers import AnswerInput
+from pipeline.answers.base import AnswerInput
 from pipeline.models import Model
 from pipeline.models.questions import Question
 
 
 @dataclass(frozen=True, kw_only=True)
 class Score:
-    """There is nothing to choose."""
+    """Explains the result of a function. It has no settings, because there is only one result."""
 
     component_id: ClassVar[str] = "pipeline.answers.score.Score"
 
@@ -18,6 +18,6 @@ class Score:
     kind: ClassVar[str] = "score"
     members: ClassVar[tuple[str, ...]] = ()
 
-    def question(self, model: Model, whole: AnswerInput) -> Question:
-        """The same for every image."""
+    def question(self, model: Model, source: AnswerInput) -> Question:
+        """Return an empty question, which is the same for every image."""
         return Question(columns={"answer": self.kind})

@@ -1,4 +1,4 @@
-"""How near an image is to a text, or to another image, by their embeddings."""
+"""Explain how similar an image's embedding is to the embedding of a text or of another image."""
 
 import hashlib
 from collections.abc import Mapping
@@ -7,23 +7,27 @@ from functools import cached_property
 from typing import Any, ClassVar
 
 import fsspec
+from torch import Tensor
 
-from pipeline.answers import AnswerInput
+from pipeline.answers.base import AnswerInput
 from pipeline.data.images import read_image
 from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.embedders import SimilarityQuestion
-from pipeline.system.error_messages import format_one_line
+from pipeline.system.error_messages import end_sentence, format_one_line
 
 
 @dataclass(frozen=True, kw_only=True)
 class Similarity:
-    """Near what: a text, an image, or the text in each sample's txt."""
+    """Selects the reference to compare with: a text, an image, or each sample's own text."""
 
     component_id: ClassVar[str] = "pipeline.answers.similarity.Similarity"
 
-    text: str = ""  # with neither and target=label: the txt member of each sample
-    image: str = ""  # a path or fsspec URL
+    # The reference text. If text and image are both empty, target=label uses each sample's txt
+    # file.
+    text: str = ""
+    # The path or fsspec URL of a reference image.
+    image: str = ""
 
     version: ClassVar[int] = 1
     kind: ClassVar[str] = "similarity"
@@ -31,58 +35,83 @@ class Similarity:
 
     def __post_init__(self):
         if self.text and self.image:
-            raise UsageError("answer: give answer.text or answer.image, not both")
+            raise UsageError("answer: Set answer.text or answer.image, not both.")
 
     @property
     def identity(self) -> Mapping[str, Any]:
-        """Rows stand on what the image holds, wherever it lies."""
-        held = hashlib.sha256(self._encoded).hexdigest() if self.image else ""
-        return {"text": self.text, "image": held}
+        """The values for the fingerprint, which depends on the image's content, not its path."""
+        image_hash = hashlib.sha256(self._image_bytes).hexdigest() if self.image else ""
+        return {"text": self.text, "image": image_hash}
 
     def fits(self, model: Model) -> None:
-        """Raise UsageError for a model without texts, and an image that cannot be read."""
-        network: Any = model.module
-        if network.text is None and not self.image:
-            raise UsageError(f"answer=similarity: {model.name} reads no texts; give answer.image")
-        if self.image:
-            self._near(model)
+        """Check that the model can embed the reference.
 
-    def question(self, model: Model, whole: AnswerInput) -> SimilarityQuestion:
-        """Raises ValueError for a sample without a text."""
-        network: Any = model.module
-        said = {"answer": self.kind}
-        if self.image:
-            near_D = network.embed_images(self._near(model)[None].to(model.device, model.dtype))[0]
-            return SimilarityQuestion(reference_D=near_D, columns=said | {"prompt": self.image})
-        text = self.text or self._written(whole)
-        near_D = network.text(text).to(model.device)
-        return SimilarityQuestion(reference_D=near_D, columns=said | {"prompt": text})
+        Args:
+            model: An encoder.
 
-    def _written(self, whole: AnswerInput) -> str:
-        if whole.sample is None or whole.target != "label":
+        Raises:
+            UsageError: If the reference is a text and the model has no text encoder, or if the
+                reference image cannot be read.
+        """
+        embedder: Any = model.module
+        if self.image:
+            self._load_reference_image(model)
+        elif embedder.embed_text is None:
             raise UsageError(
-                "answer=similarity: near what? Give answer.text (in Python, prompt=) or "
-                "answer.image, or target=label for the txt of each sample"
+                f"answer=similarity: {model.name} has no text encoder. Set answer.image to compare "
+                "with an image."
             )
-        found = whole.sample.members.get("txt", b"").decode().strip()
-        if not found:
-            raise ValueError(f"{whole.sample.key} has no text in a member txt")
-        return found
 
-    def _near(self, model: Model) -> Any:
-        """The other image (C, H, W) as the model reads it."""
+    def question(self, model: Model, source: AnswerInput) -> SimilarityQuestion:
+        """Embed the reference. Raises ValueError if it is a sample's text and that is missing."""
+        embedder: Any = model.module
+        if self.image:
+            prompt = self.image
+            x_1CHW = self._load_reference_image(model)[None].to(model.device, model.dtype)
+            reference_D = embedder.embed_images(x_1CHW)[0]
+        else:
+            prompt = self.text or _read_sample_text(source)
+            reference_D = embedder.embed_text(prompt).to(model.device)
+        columns = {"answer": self.kind, "prompt": prompt}
+        return SimilarityQuestion(reference_D=reference_D, columns=columns)
+
+    def _load_reference_image(self, model: Model) -> Tensor:
+        """Return the reference image (C, H, W), preprocessed for the model."""
+        channels = model.preprocessing["input_size"][0]
+        image_bytes = self._image_bytes
         try:
-            image = read_image(
-                self._encoded, channels=model.preprocessing["input_size"][0], exif=None
-            )
-            return model.transform(image)
+            return model.transform(read_image(image_bytes, channels=channels, exif=None))
         except ValueError as error:
-            raise UsageError(f"answer.image={self.image!r}: {format_one_line(error)}") from None
+            raise self._build_image_error(error) from None
 
     @cached_property
-    def _encoded(self) -> bytes:
+    def _image_bytes(self) -> bytes:
+        """The content of the reference image's file."""
         try:
             with fsspec.open(self.image, "rb") as file:
                 return file.read()  # type: ignore[union-attr]
         except Exception as error:
-            raise UsageError(f"answer.image={self.image!r}: {format_one_line(error)}") from None
+            raise self._build_image_error(error) from None
+
+    def _build_image_error(self, cause: Exception) -> UsageError:
+        """Return the error for a reference image that cannot be read or decoded."""
+        return UsageError(
+            f"answer.image={self.image!r}: {end_sentence(format_one_line(cause))} Give the path or "
+            "URL of a readable image."
+        )
+
+
+def _read_sample_text(source: AnswerInput) -> str:
+    """Return the content of the sample's txt file, which is the reference for `target=label`."""
+    if source.sample is None or source.target != "label":
+        raise UsageError(
+            "answer=similarity: There is nothing to compare the image with. Set answer.text "
+            "(prompt= in Python) or answer.image, or use target=label for each sample's txt file."
+        )
+    text = source.sample.members.get("txt", b"").decode().strip()
+    if not text:
+        raise ValueError(
+            f"{source.sample.key} has no text in a txt file. Add that file to the sample, or set "
+            "answer.text."
+        )
+    return text

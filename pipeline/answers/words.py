@@ -1,4 +1,4 @@
-"""Words of a vision-language model's answer: how probable are they still?"""
+"""Explain words in the reply of a vision-language model: how probable are they still?"""
 
 import json
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from typing import Any, ClassVar, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.answers import AnswerInput
+from pipeline.answers.base import AnswerInput
 from pipeline.components import limits
 from pipeline.components.limits import at_least, inside, setting
 from pipeline.data.labels import PHRASE_SEPARATOR, find_phrase_span
@@ -19,7 +19,13 @@ from pipeline.models.language_inputs import LanguageInputs
 
 
 class Dialogue(NamedTuple):
-    """`reply` and `phrase`: None for the model's own, and for all of it."""
+    """The texts that define what to explain for one image.
+
+    Attributes:
+        prompt: The user's prompt.
+        reply: The reply, or None to let the model generate it.
+        phrase: The part of the reply to explain, or None for the whole reply.
+    """
 
     prompt: str
     reply: str | None
@@ -28,20 +34,26 @@ class Dialogue(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Words:
-    """Which words: those of `phrase` in the answer to `prompt`, as given or as a sample's json
-    says."""
+    """Selects the tokens to explain: those of `phrase` in the reply to `prompt`.
+
+    The texts come from these settings, or with `target=label` from each sample's JSON.
+    """
 
     component_id: ClassVar[str] = "pipeline.answers.words.Words"
 
-    # the question; null: json.prompt of the sample (target=label), or else "Describe the image."
+    # The prompt. null uses the sample's json.prompt with target=label, and otherwise "Describe the
+    # image.".
     prompt: str | None = None
-    # part of the answer that is explained; null: json.phrase (target=label), or else all of it
+    # The part of the reply to explain. null uses the sample's json.phrase with target=label, and
+    # otherwise the whole reply.
     phrase: str | None = None
-    # the answer; null: the model's own (target=prediction), or json.answer (target=label)
+    # The reply. null uses the model's own reply with target=prediction, and the sample's
+    # json.answer with target=label.
     reply: str | None = None
-    longest: int = setting(64, at_least(1))  # tokens of the model's own answer
-    # only tokens that the image makes more probable by this, which leaves out words like "the"
-    # (EAGLE: 0.2); null: all
+    # The maximum number of tokens in the model's own reply.
+    longest: int = setting(64, at_least(1))
+    # Explain only the tokens whose probability the image raises by more than this, which leaves out
+    # words like "the". EAGLE uses 0.2. null explains all tokens.
     gain: float | None = setting(None, inside(0, 1))
 
     version: ClassVar[int] = 2
@@ -51,84 +63,135 @@ class Words:
     def __post_init__(self):
         limits.check_limits(self, "answer")
 
-    def question(self, model: Model, whole: AnswerInput) -> WordsQuestion:
-        """Raises ValueError where the answer does not hold the phrase, or nothing."""
+    def question(self, model: Model, source: AnswerInput) -> WordsQuestion:
+        """Get the reply and select its tokens.
+
+        Raises:
+            ValueError: If the reply is empty, contains an image token or lacks the phrase.
+        """
         network: Any = model.module
-        asked = self._asked(whole)
-        prompt = network.prompt(asked.prompt, whole.image_CHW[None])
-        if asked.reply is None:
-            ids = network.reply(whole.image_CHW, prompt, self.longest)
+        dialogue = self._resolve_dialogue(source)
+        prompt = network.build_prompt(dialogue.prompt, source.image_CHW[None])
+        if dialogue.reply is None:
+            reply_ids = network.generate_reply(source.image_CHW, prompt, self.longest)
         else:
-            ids = network.inputs.tokens(asked.prompt, asked.reply)
-        said, ends = network.inputs.words(ids), compute_token_offsets(network.inputs, ids)
-        if not set(ids).isdisjoint(network.marks):
-            raise ValueError(f"the answer {asked.reply!r} holds the model's mark of an image")
-        if not said.strip():
-            raise ValueError(f"the answer to {asked.prompt!r} is empty; ask something else")
-        chosen = find_phrase_tokens(said, ends, asked.phrase)
-        heard_T = torch.tensor(ids[: chosen[-1] + 1])  # what is said later changes nothing
-        posed = WordsQuestion(prompt=prompt, reply_T=heard_T, chosen=tuple(chosen))
+            reply_ids = network.inputs.tokenize_reply(dialogue.prompt, dialogue.reply)
+        reply_text = network.inputs.decode(reply_ids)
+        if not set(reply_ids).isdisjoint(network.image_token_ids):
+            raise ValueError(
+                f"The reply {dialogue.reply!r} contains the model's placeholder token for an "
+                "image. Remove that token from the reply."
+            )
+        if not reply_text.strip():
+            raise ValueError(f"The reply to {dialogue.prompt!r} is empty. Try another prompt.")
+
+        offsets = compute_token_offsets(network.inputs, reply_ids)
+        chosen = find_phrase_tokens(reply_text, offsets, dialogue.phrase)
+        # Later tokens cannot change the probability of the chosen tokens.
+        reply_T = torch.tensor(reply_ids[: chosen[-1] + 1])
+        question = WordsQuestion(prompt=prompt, reply_T=reply_T, chosen=tuple(chosen))
         if self.gain is not None:
-            posed = self._seen(network, posed, whole.image_CHW)
-        runs = _runs(posed.chosen)
+            question = self._keep_image_dependent_tokens(network, question, source.image_CHW)
+
+        runs = _find_consecutive_runs(question.chosen)
+        phrases = [reply_text[offsets[first] : offsets[last + 1]].strip() for first, last in runs]
         columns = {
             "answer": self.kind,
-            "prompt": asked.prompt,
-            "reply": said.strip(),
-            "phrase": PHRASE_SEPARATOR.join(
-                said[ends[first] : ends[last + 1]].strip() for first, last in runs
-            ),
-            "span": [end for run in runs for end in run],
+            "prompt": dialogue.prompt,
+            "reply": reply_text.strip(),
+            "phrase": PHRASE_SEPARATOR.join(phrases),
+            "span": [index for run in runs for index in run],
         }
-        return replace(posed, columns=columns)
+        return replace(question, columns=columns)
 
-    def _seen(self, network: Any, posed: WordsQuestion, image_CHW: Tensor) -> WordsQuestion:
-        """About the words that owe their probability to the image."""
-        both_BCHW = torch.stack([image_CHW, torch.zeros_like(image_CHW)])
-        seen_T, unseen_T = network.probabilities(both_BCHW, [posed] * 2)[0]
-        gained = (seen_T - unseen_T > self.gain).tolist()
-        if not any(gained):
-            raise ValueError(f"no word gains more than answer.gain={self.gain} from the image")
-        chosen = tuple(one for one, seen in zip(posed.chosen, gained, strict=True) if seen)
-        return replace(posed, chosen=chosen)
-
-    def _asked(self, whole: AnswerInput) -> Dialogue:
-        """What the settings say, and the sample."""
-        if whole.target not in ("prediction", "label"):
-            raise UsageError(
-                f"target={whole.target}: words are no classes; use target=prediction for the "
-                "model's own answer, target=label for that of the data set"
-            )
-        if whole.target == "prediction" or self.reply is not None:
-            return Dialogue(self.prompt or DEFAULT_PROMPT, self.reply, self.phrase)
-        if whole.sample is None:
-            raise UsageError("target: labelled answers are of a data set's samples")
-        found = json.loads(whole.sample.members.get("json") or "{}")
-        if not isinstance(found, dict) or not isinstance(found.get("answer"), str):
+    def _keep_image_dependent_tokens(
+        self, network: Any, question: WordsQuestion, image_CHW: Tensor
+    ) -> WordsQuestion:
+        """Keep the tokens that are more probable, by `gain`, than with a blank image."""
+        image_and_blank_2CHW = torch.stack([image_CHW, torch.zeros_like(image_CHW)])
+        probability_2K, _ = network.compute_token_probabilities(
+            image_and_blank_2CHW, [question] * 2
+        )
+        has_gain = (probability_2K[0] - probability_2K[1] > self.gain).tolist()
+        if not any(has_gain):
             raise ValueError(
-                f"{whole.sample.key}: its json holds no text 'answer', which target=label explains"
+                f"No word gains more than answer.gain={self.gain} in probability from the image. "
+                "Lower answer.gain, or set it to null."
             )
-        prompt, phrase = self.prompt or found.get("prompt"), self.phrase or found.get("phrase")
-        return Dialogue(prompt or DEFAULT_PROMPT, found["answer"], phrase)
+        chosen = [index for index, keep in zip(question.chosen, has_gain, strict=True) if keep]
+        return replace(question, chosen=tuple(chosen))
+
+    def _resolve_dialogue(self, source: AnswerInput) -> Dialogue:
+        """Combine the settings with the sample's JSON. The settings take precedence."""
+        if source.target not in ("prediction", "label"):
+            raise UsageError(
+                f"target={source.target}: A language model has no classes. Use target=prediction "
+                "for the model's own reply, or target=label for the reply in the dataset."
+            )
+        if source.target == "prediction" or self.reply is not None:
+            return Dialogue(self.prompt or DEFAULT_PROMPT, self.reply, self.phrase)
+        if source.sample is None:
+            raise UsageError(
+                "target: Labelled replies exist only for the samples of a dataset. Use the "
+                "prediction as the target, or give the reply."
+            )
+        fields = json.loads(source.sample.members.get("json") or "{}")
+        if not isinstance(fields, dict) or not isinstance(fields.get("answer"), str):
+            raise ValueError(
+                f"{source.sample.key}: Its JSON has no text field 'answer', which target=label "
+                "explains. Add that field, or use target=prediction."
+            )
+        return Dialogue(
+            prompt=self.prompt or fields.get("prompt") or DEFAULT_PROMPT,
+            reply=fields["answer"],
+            phrase=self.phrase or fields.get("phrase"),
+        )
 
 
-def find_phrase_tokens(said: str, ends: Sequence[int], phrase: str | None) -> range:
-    """Tokens of a phrase in what was said, all without one; `ends`: see `ends_of`. Raises
-    ValueError where it is not there."""
-    found = find_phrase_span(said, said if phrase is None else phrase)
-    if found is None:
-        raise ValueError(f"the answer does not hold the phrase {phrase!r}: {said.strip()!r}")
-    start, end = found
-    first = ends.index(max(one for one in ends if one <= start))
-    return range(first, next(count for count, one in enumerate(ends) if one >= end))
+def find_phrase_tokens(text: str, offsets: Sequence[int], phrase: str | None) -> range:
+    """Find the tokens that cover a phrase in a reply.
+
+    Args:
+        text: The decoded reply.
+        offsets: The result of `compute_token_offsets` for the reply.
+        phrase: The phrase, or None for the whole reply.
+
+    Returns:
+        The indices of the tokens.
+
+    Raises:
+        ValueError: If the reply does not contain the phrase.
+    """
+    span = find_phrase_span(text, text if phrase is None else phrase)
+    if span is None:
+        raise ValueError(
+            f"The reply {text.strip()!r} does not contain the phrase {phrase!r}. Choose a phrase "
+            "that is part of the reply."
+        )
+    start, end = span
+    first_token = offsets.index(max(offset for offset in offsets if offset <= start))
+    stop_token = next(index for index, offset in enumerate(offsets) if offset >= end)
+    return range(first_token, stop_token)
 
 
 def compute_token_offsets(inputs: LanguageInputs, ids: list[int]) -> list[int]:
-    """Characters that so many tokens have said; several may make one, a mark until then."""
-    return [len(inputs.words(ids[:count]).rstrip("\ufffd")) for count in range(len(ids) + 1)]
+    """Compute the character offset at which each token starts in the decoded text.
+
+    One character can take several tokens. It counts only when it is complete; until then it decodes
+    to the replacement character.
+
+    Args:
+        inputs: Provides the tokenizer.
+        ids: The token IDs of a reply.
+
+    Returns:
+        For each n from 0 to `len(ids)`, the number of characters in the first n tokens.
+    """
+    return [len(inputs.decode(ids[:count]).rstrip("\ufffd")) for count in range(len(ids) + 1)]
 
 
-def _runs(tokens: Sequence[int]) -> list[tuple[int, int]]:
-    """First and last of those that stand side by side."""
-    firsts = [one for one in tokens if one - 1 not in tokens]
-    return list(zip(firsts, [one for one in tokens if one + 1 not in tokens], strict=True))
+def _find_consecutive_runs(indices: Sequence[int]) -> list[tuple[int, int]]:
+    """Return the first and last index of each run of consecutive values in sorted indices."""
+    firsts = [index for index in indices if index - 1 not in indices]
+    lasts = [index for index in indices if index + 1 not in indices]
+    return list(zip(firsts, lasts, strict=True))

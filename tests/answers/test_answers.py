@@ -1,4 +1,4 @@
-"""What is explained of networks that are no classifiers: each image is asked its own question."""
+"""When a network is not a classifier, each image in a batch gets its own question."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from pipeline.answers import AnswerInput, check_answer_fits_model
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.models import Model
-from pipeline.models.layers import split_classifier
+from pipeline.models.classifier_head import split_classifier
 from pipeline.models.questions import Question, QuestionNetwork
 
 SIZE = 16
@@ -36,7 +36,7 @@ class Brightness(QuestionNetwork):
         super().__init__(nn.Linear(1, 1))
         self.batches: list[int] = []
 
-    def values(self, x_BCHW: Tensor, questions: Sequence[Grey]) -> Tensor:
+    def compute_values(self, x_BCHW: Tensor, questions: Sequence[Grey]) -> Tensor:
         self.batches.append(len(x_BCHW))
         pixels = [
             x_CHW[0, *one.place] * one.unit for x_CHW, one in zip(x_BCHW, questions, strict=True)
@@ -108,9 +108,9 @@ def test_an_image_without_an_answer_fails_alone():
 def test_what_does_not_fit_is_said():
     classifier = nn.Sequential(nn.Flatten(), nn.Linear(3 * SIZE * SIZE, 2))
     plain = Model(module=classifier, preprocessing={"input_size": (3, SIZE, SIZE)}, name="plain")
-    with pytest.raises(UsageError, match="plain is a classifier; leave answer out"):
+    with pytest.raises(UsageError, match=r"plain is a classifier\. Remove the setting answer"):
         check_answer_fits_model(Whitest(), plain)
-    with pytest.raises(UsageError, match="brightness gives no classes: add answer=grey"):
+    with pytest.raises(UsageError, match=r"brightness is not a classifier\. Set answer=grey"):
         check_answer_fits_model(None, model())
     check_answer_fits_model(None, plain)
 

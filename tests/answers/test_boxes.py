@@ -1,4 +1,4 @@
-"""A detector's box: how far it is still found, of every kind of detector."""
+"""Explain a detected box, for every supported kind of detector."""
 
 import copy
 from types import SimpleNamespace
@@ -106,8 +106,10 @@ def test_16_bits_find_the_boxes_of_32(kind, dtype):
     ours = TorchvisionDetector(copy.deepcopy(network)).to(dtype)
     theirs = copy.deepcopy(network).to(dtype)
     for detector in (ours, TorchvisionDetector(theirs)):
-        value_B = detector.values(x_BCHW.to(dtype), asked)
-        np.testing.assert_allclose(value_B, [float(one.p_P[0]) for one in surest], atol=0.03)
+        value_B = detector.compute_values(x_BCHW.to(dtype), asked)
+        np.testing.assert_allclose(
+            value_B, [float(one.probability_P[0]) for one in surest], atol=0.03
+        )
     assert {weight.dtype for weight in theirs.parameters()} == {dtype}
 
 
@@ -146,11 +148,11 @@ def test_an_image_in_which_nothing_is_found_gives_0(kind):
     head.register_forward_hook(unsure)
     detector, x_BCHW = TorchvisionDetector(network), images(2)
     with torch.no_grad():
-        assert all(len(found.p_P) == 0 for found in detector.detect(x_BCHW, 0.01))
+        assert all(len(found.probability_P) == 0 for found in detector.detect(x_BCHW, 0.01))
         question = BoxQuestion(box_4=torch.tensor([0.0, 0.0, 90.0, 90.0]), label=1)
-        assert detector.values(x_BCHW, [question, question]).tolist() == [0, 0]
+        assert detector.compute_values(x_BCHW, [question, question]).tolist() == [0, 0]
     x_BCHW.requires_grad_(True)
-    detector.values(x_BCHW, [question, question]).sum().backward()  # as on a way from black
+    detector.compute_values(x_BCHW, [question, question]).sum().backward()  # as on a way from black
     assert x_BCHW.grad is not None and not x_BCHW.grad.any()
 
 
@@ -192,9 +194,9 @@ def test_a_box_is_given_by_its_corners():
     network, drawn = build_bright_square_detector(), (56, 20, 76, 40)
     found = explain(network, image_CHW, box=drawn, method="moxi_insertion", grid=4)
     assert found.said[0]["box"] == pytest.approx(drawn) and found.order[0][0] == 1 * 4 + 2
-    with pytest.raises(ValueError, match=r"finds nothing in this box; give the class"):
+    with pytest.raises(ValueError, match=r"detects nothing in the box .* Give the class"):
         explain(network, image_CHW, box=(0, 60, 20, 90), grid=4)
-    with pytest.raises(UsageError, match="give left, top, right, bottom"):
+    with pytest.raises(UsageError, match=r"[Gg]ive left, top, right, bottom"):
         explain(network, image_CHW, box=(20, 60, 20, 90), grid=4)
     with pytest.raises(UsageError, match="it lies in one image"):
         explain(network, images(), box=drawn, grid=4)
@@ -233,7 +235,7 @@ def test_a_detector_finds_what_it_is_told_to_look_for(tmp_path):
     model = TransformersModel(name=str(tmp_path)).load()
     x_BCHW = images(2)
     settings: dict[str, Any] = {"method": "random_0", "grid": 2}
-    with pytest.raises(UsageError, match=r"answer.prompt: say what .* looks for"):
+    with pytest.raises(UsageError, match=r"answer.prompt: .* needs a prompt\. Name the objects"):
         explain(model, x_BCHW, **settings)
     asked = Box(prompt="a cat. a dog.", least=0.0)
     found = explain(model, x_BCHW, target=1, answer=asked, **settings)

@@ -1,4 +1,4 @@
-"""A segmenter's region: how far its pixels are still of its class, for every kind of segmenter."""
+"""Explain a segmented region, for every supported kind of segmenter."""
 
 import io
 from typing import Any

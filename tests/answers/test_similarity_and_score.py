@@ -1,4 +1,4 @@
-"""How near an image is to a text or another image, and what any function says of one."""
+"""Explain an image's similarity to a text or an image, and the result of any function."""
 
 import numpy as np
 import pytest
@@ -48,7 +48,7 @@ def test_an_image_is_near_a_text_or_an_image(clip, tmp_path):
 
 def test_near_what_has_to_be_said(clip):
     model = Clip(name=str(clip[1]), classes=None).load()
-    with pytest.raises(UsageError, match=r"near what\? Give answer.text"):
+    with pytest.raises(UsageError, match=r"nothing to compare the image with\. Set answer.text"):
         explain(model, picture(), **SETTINGS)
     with pytest.raises(UsageError, match=r"answer.image='gone.png': .*No such file"):
         explain(model, picture(), answer=Similarity(image="gone.png"), **SETTINGS)
@@ -78,8 +78,8 @@ def test_any_function_of_an_image_is_explained():
 @pytest.mark.parametrize(
     ("function", "settings", "said"),
     [
-        (lambda image: 3.0, {}, "gives 3, not a number from 0 to 1; .* output='scalar'"),
-        (lambda image: "cat", {}, "it gives str, not a number"),
+        (lambda image: 3.0, {}, r"returns 3, not a number from 0 to 1\. .* output='scalar'"),
+        (lambda image: "cat", {}, "function returns str, not a number"),
         (white, {"method": "saliency"}, "needs gradients, and what the model says has none"),
         (white, {"method": "gradcam"}, "a function has no layers"),
     ],

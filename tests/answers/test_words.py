@@ -1,4 +1,4 @@
-"""Words of a vision-language model: their probability, whatever kind of model says them."""
+"""Explain the probability of words in a reply, for every supported vision-language model."""
 
 import json
 import re
@@ -64,7 +64,7 @@ def by_hand(asked: Model, image: Image.Image, prompt: str, reply: str) -> torch.
     size = {"do_resize": False}
     if hasattr(processor.image_processor, "do_image_splitting"):
         size["do_image_splitting"] = False
-    text = network.prompt(prompt, torch.zeros(1, 3, *asked.input_hw)).text
+    text = network.build_prompt(prompt, torch.zeros(1, 3, *asked.input_hw)).text
     count = len(reply.split())
     if asked.name == "paligemma":  # its processor puts an end behind
         given = processor(images=image, text=text, suffix=reply, return_tensors="pt", **size)
@@ -100,13 +100,13 @@ def test_the_value_is_that_of_the_model_called_with_its_own_processor(kind):
     long = by_hand(asked, pictures[1], *longer)
     wanted = torch.stack([short.mean(), short[:2].mean(), long.mean(), short[0]]).float()
     rows = x_BCHW[[0, 0, 1, 0]]
-    together = network.values(rows, posed)
-    alone = [network.values(x[None], [one]) for x, one in zip(rows, posed, strict=True)]
+    together = network.compute_values(rows, posed)
+    alone = [network.compute_values(x[None], [one]) for x, one in zip(rows, posed, strict=True)]
     torch.testing.assert_close(together, wanted, atol=1e-5, rtol=0)
     torch.testing.assert_close(torch.cat(alone), wanted, atol=1e-5, rtol=0)
     assert abs(float(wanted[0] - wanted[2])) > 1e-4  # or a mixed batch would prove nothing
     seen_BCHW = x_BCHW[:1].requires_grad_()
-    network.values(seen_BCHW, posed[:1]).sum().backward()
+    network.compute_values(seen_BCHW, posed[:1]).sum().backward()
     assert seen_BCHW.grad is not None and (seen_BCHW.grad != 0).float().mean() > 0.9
 
 
@@ -115,19 +115,21 @@ def test_its_own_answer_is_the_likeliest_token_at_a_time(kind):
     asked = model(kind)
     network: Any = asked.module
     x_CHW = asked.transform(picture(asked))
-    prompt = network.prompt(ASKED, x_CHW[None])
-    reply = network.reply(x_CHW, prompt, longest=4)
+    prompt = network.build_prompt(ASKED, x_CHW[None])
+    reply = network.generate_reply(x_CHW, prompt, max_tokens=4)
     assert 1 <= len(reply) <= 4
-    assert network.marks
+    assert network.image_token_ids
     for count in range(len(reply)):
         given = {"input_ids": torch.cat([prompt.ids_L, torch.tensor(reply[:count]).long()])}
         given |= {
             name: torch.cat([mark, mark.new_full((count,), int(kind == "paligemma"))])
-            for name, mark in prompt.marks.items()
+            for name, mark in prompt.token_types.items()
         }
-        given = {name: one[None] for name, one in given.items()} | dict(prompt.sizes)
-        logits = network.network(pixel_values=network.inputs.pixels(x_CHW[None]), **given).logits
-        logits[..., network.marks] = -torch.inf  # an untrained model may want to say them
+        given = {name: one[None] for name, one in given.items()} | dict(prompt.image_metadata)
+        logits = network.network(
+            pixel_values=network.inputs.arrange_pixels(x_CHW[None]), **given
+        ).logits
+        logits[..., network.image_token_ids] = -torch.inf  # an untrained model may want to say them
         assert int(logits[0, -1].argmax()) == reply[count]
 
 
@@ -142,9 +144,9 @@ def test_a_phrase_is_its_tokens_and_rows_say_which():
         "phrase": "the mat",
         "span": [3, 4],
     }
-    with pytest.raises(ValueError, match=r"does not hold the phrase 'dog': 'a cat on the mat'"):
+    with pytest.raises(ValueError, match=r"'a cat on the mat' does not contain the phrase 'dog'"):
         questions(asked, x_CHW, Words(prompt=ASKED, reply=SAID, phrase="dog"))
-    with pytest.raises(ValueError, match="holds the model's mark of an image"):
+    with pytest.raises(ValueError, match="contains the model's placeholder token for an image"):
         questions(asked, x_CHW, Words(prompt=ASKED, reply=f"a <image> {SAID}"))
     with pytest.raises(ValueError, match="is empty"):
         questions(asked, x_CHW, Words(prompt=ASKED, reply=" "))
@@ -174,7 +176,7 @@ def test_words_that_do_not_need_the_image_are_left_out():
     x_CHW = asked.transform(picture(asked))
     both_BCHW = torch.stack([x_CHW, torch.zeros_like(x_CHW)])
     each = questions(asked, x_CHW, *(Words(reply=SAID, phrase=word) for word in SAID.split()))
-    p_BT = torch.stack([network.values(both_BCHW, [one] * 2) for one in each], 1)
+    p_BT = torch.stack([network.compute_values(both_BCHW, [one] * 2) for one in each], 1)
     gain_T = p_BT[0] - p_BT[1]
     order = gain_T.argsort(descending=True).tolist()
     assert gain_T[order[1]] > 0
@@ -184,9 +186,9 @@ def test_words_that_do_not_need_the_image_are_left_out():
     assert kept[1] - kept[0] > 1  # with a gap, or there is less to tell
     assert posed.columns["span"] == [kept[0], kept[0], kept[1], kept[1]]
     assert posed.columns["phrase"] == PHRASE_SEPARATOR.join(SAID.split()[at] for at in kept)
-    value = network.values(x_CHW[None], [posed])
+    value = network.compute_values(x_CHW[None], [posed])
     torch.testing.assert_close(value[0], p_BT[0, kept].mean(), atol=1e-6, rtol=0)
-    with pytest.raises(ValueError, match=r"no word gains more than answer\.gain=0\.99"):
+    with pytest.raises(ValueError, match=r"No word gains more than answer\.gain=0\.99"):
         questions(asked, x_CHW, Words(reply=SAID, gain=0.99))
 
 
@@ -238,9 +240,9 @@ def test_a_data_set_says_what_is_explained():
     whole = AnswerInput(x_CHW, sample(prompt=ASKED, answer=SAID, phrase="cat"), "label")
     assert Words().question(asked, whole).columns["span"] == [1, 1]
     assert Words(phrase="mat").question(asked, whole).columns["span"] == [4, 4]
-    with pytest.raises(ValueError, match="k: its json holds no text 'answer'"):
+    with pytest.raises(ValueError, match="k: Its JSON has no text field 'answer'"):
         Words().question(asked, whole._replace(sample=sample(caption=SAID)))
-    with pytest.raises(UsageError, match="words are no classes"):
+    with pytest.raises(UsageError, match="A language model has no classes"):
         Words().question(asked, whole._replace(target=3))
 
 
@@ -295,7 +297,7 @@ def test_cam_methods_read_the_image_where_each_prompt_has_it(kind):
     network: Any = asked.module
     x_CHW = asked.transform(picture(asked))
     question, reply = talk(kind)
-    usual = network.prompt(question, x_CHW[None])
+    usual = network.build_prompt(question, x_CHW[None])
     given = [Words(prompt=one, reply=reply) for one in (question, f"{question} {usual.text}")]
     posed = questions(asked, x_CHW, *given)
     found = asked.feature_map
@@ -305,7 +307,7 @@ def test_cam_methods_read_the_image_where_each_prompt_has_it(kind):
     place_BLD = torch.arange(most).expand(2, -1)[..., None]
     with network.use_questions(posed):
         place_Bhw = found.layout.to_maps(place_BLD)[:, 0]
-    wanted = [[at for at, one in enumerate(row) if one in network.marks] for row in ids]
+    wanted = [[at for at, one in enumerate(row) if one in network.image_token_ids] for row in ids]
     assert place_Bhw.flatten(1).tolist() == wanted
     assert wanted[0][0] < wanted[1][0] and place_Bhw.shape[1] == place_Bhw.shape[2]
     order = explain(asked, x_CHW[None], method="gradcam", grid=2, answer=given[0]).order[0]
@@ -319,8 +321,8 @@ def test_a_wholly_hidden_image_is_an_image():
     posed = questions(asked, x_CHW, Words(prompt=ASKED, reply=SAID))
     network: Any = asked.module
     hidden_CHW = torch.zeros_like(x_CHW)
-    mixed_2 = network.values(torch.stack([hidden_CHW, x_CHW]), posed * 2)
-    alone = [network.values(one[None], posed) for one in (hidden_CHW + 1e-5, x_CHW)]
+    mixed_2 = network.compute_values(torch.stack([hidden_CHW, x_CHW]), posed * 2)
+    alone = [network.compute_values(one[None], posed) for one in (hidden_CHW + 1e-5, x_CHW)]
     torch.testing.assert_close(mixed_2, torch.cat(alone), atol=1e-5, rtol=0)
     assert abs(float(mixed_2[0] - mixed_2[1])) > 1e-5
 
@@ -330,7 +332,7 @@ def test_log_probabilities_are_of_32_bits():
     x_CHW = asked.transform(picture(asked))
     posed = questions(asked, x_CHW, Words(prompt=ASKED, reply=SAID))
     network: Any = asked.module
-    exact = network.values(x_CHW[None], posed)
-    rough = network.to(torch.bfloat16).values(x_CHW[None].bfloat16(), posed)
+    exact = network.compute_values(x_CHW[None], posed)
+    rough = network.to(torch.bfloat16).compute_values(x_CHW[None].bfloat16(), posed)
     assert rough.dtype == torch.float32
     torch.testing.assert_close(rough, exact, atol=0.03, rtol=0)
