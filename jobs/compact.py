@@ -68,7 +68,7 @@ def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object
     parts_after, rows_after = count_parts_and_rows(run)
     print(
         f"{run.kind.folder}: {parts_before} parts became {parts_after}. They hold {rows_after:,} "
-        f"rows, and {rows_before - rows_after:,} duplicates were removed."
+        f"rows. Duplicate rows removed: {rows_before - rows_after:,}."
     )
 
 

@@ -34,7 +34,7 @@ def normalize_split_words(split: str) -> tuple[str, ...]:
         The words, such as `("coco", "validation")`.
     """
     words = re.findall(r"[^\W_]+", split.casefold())
-    return tuple(_SPLIT_BY_WORD.get(word.rstrip("0123456789"), word) for word in words)
+    return tuple(_SPLIT_BY_WORD.get(word.rstrip("0123456789")) or word for word in words)
 
 
 def is_same_split(name: object, other: str) -> bool:

@@ -90,16 +90,16 @@ def test_as_many_channels_as_the_model_has_are_read_in_either_order():
 @pytest.mark.parametrize(
     ("encoded", "channels", "said"),
     [
-        (npy(HU_HW), 1, r"int16 values from -10\d\d to 29\d\d do not state .*dataset.window"),
-        (npy(HU_HW.astype("f4")), 3, "do not state"),
+        (npy(HU_HW), 1, r"int16 values from -10\d\d to 29\d\d, so it is unclear .*dataset.window"),
+        (npy(HU_HW.astype("f4")), 3, "unclear which value is white"),
         (npy(np.full((4, 4), np.nan)), 1, "NaN"),
-        (npy(BANDS_HWC), 4, "the image has 5 channels, the model reads 4"),
-        (encode(Image.fromarray(PIXELS)), 4, "the image has 3 channels, the model reads 4"),
-        (npy(np.zeros(3)), 1, r"shape \(3,\) is no image"),
-        (npy(PIXELS)[:-1], 3, "npy file that cannot be read"),
+        (npy(BANDS_HWC), 4, "The image has 5 channels, but the model takes 4"),
+        (encode(Image.fromarray(PIXELS)), 4, "The image has 3 channels, but the model takes 4"),
+        (npy(np.zeros(3)), 1, r"shape \(3,\) is not an image"),
+        (npy(PIXELS)[:-1], 3, "npy file cannot be read"),
         (npy(np.array([[None]])), 1, "Python objects"),
-        (b"\x93NUMPY\1", 1, "npy file that cannot be read"),
-        (b"II*\0\x08\0\0\0\xff", 5, "TIFF that cannot be read"),
+        (b"\x93NUMPY\1", 1, "npy file cannot be read"),
+        (b"II*\0\x08\0\0\0\xff", 5, "TIFF cannot be read"),
     ],
 )
 def test_what_cannot_be_read_says_why(encoded, channels, said):
@@ -111,7 +111,7 @@ def test_what_cannot_be_read_says_why(encoded, channels, said):
 def test_a_window_is_refused_where_a_file_is_read_in_8_bits():
     levels = np.round(np.linspace(0, 4095, 600)).astype(">u2")
     content = b"P5 30 20 4095\n" + levels.tobytes()
-    with pytest.raises(ValueError, match=r"PPM of this depth.*dataset.window"):
+    with pytest.raises(ValueError, match=r"PPM of this bit depth.*dataset.window"):
         read_image(content, channels=1, window=[2000, 100])
     for wrong in ([40], [40, 0], [40, -1], ["a", 2], [40, float("nan")]):
         with pytest.raises(UsageError, match=r"dataset.window=.*\[level,width\]"):

@@ -66,42 +66,48 @@ def seen_by(named):
     ],
 )
 def test_classes_that_count_alike(names, count, seen_by):
-    assert seen_by(names, count).places is None and not seen_by(names, count).warning
+    assert seen_by(names, count).model_indices is None and not seen_by(names, count).warning
 
 
 @pytest.mark.parametrize(
     ("names", "places", "said"),
     [
         (["Egyptian_cat", "espresso", "n02123045"], [285, 967, 281], ""),
-        (["coffee mug", "kuvasz", "my dog"], [504, 222, None], "2 of the data set's 3 .* my dog"),
-        (["cat", "spoon"], [None, None], "none of the data set's 2 classes"),
+        (["coffee mug", "kuvasz", "my dog"], [504, 222, None], "2 of the dataset's 3 .* my dog"),
+        (["cat", "spoon"], [None, None], "None of the dataset's 2 classes"),
         (["Cardigan", "cardigan", "crane bird"], [264, 474, 134], ""),
-        (["7", "2019"], [7, None], "1 of the data set's 2"),
+        (["7", "2019"], [7, None], "1 of the dataset's 2"),
         (["n02085620-Chihuahua", "207.golden-retriever", "St. Bernard"], [151, 207, 247], ""),
         (["jack_o_lantern", "tench, Tinca tinca", "GoldenRetriever"], [607, 0, 207], ""),
     ],
 )
 def test_names_say_which_of_imagenets_classes_is_meant(names, places, said, seen_by):
     found = seen_by(names, 1000)
-    assert [(*found.places[i], None)[0] for i in range(len(names))] == places
+    assert [(*found.model_indices[i], None)[0] for i in range(len(names))] == places
     assert re.search(said, found.warning) and bool(found.warning) == bool(said)
 
 
 def test_names_say_which_of_a_models_own_classes_is_meant(seen_by):
     known = ["fox", "cat, house cat", "dog"]
-    assert seen_by(["cat", "dog", "fox"], 3, known).places == {0: (1,), 1: (2,), 2: (0,)}
+    assert seen_by(["cat", "dog", "fox"], 3, known).model_indices == {0: (1,), 1: (2,), 2: (0,)}
     found = seen_by(["dog", "House Cat", "wolf"], 3, known)
-    assert found.places == {0: (2,), 1: (1,), 2: ()} and "images of wolf count" in found.warning
+    assert (
+        found.model_indices == {0: (2,), 1: (1,), 2: ()}
+        and "mages of wolf are treated as unlabelled" in found.warning
+    )
     found = seen_by(["Kätzchen", "12", "3.5"], 3, ["1.2", "35", "katzchen"])
-    assert found.places == {0: (2,), 1: (), 2: ()}  # no point is lost between digits
-    assert seen_by(["2", "3"], 3, ["1", "2", "3"]).places == {0: (1,), 1: (2,)}
-    assert seen_by(["cat", "dog"], 2, ["0", "1"]).places is None  # which names nothing
+    assert found.model_indices == {0: (2,), 1: (), 2: ()}  # no point is lost between digits
+    assert seen_by(["2", "3"], 3, ["1", "2", "3"]).model_indices == {0: (1,), 1: (2,)}
+    assert seen_by(["cat", "dog"], 2, ["0", "1"]).model_indices is None  # which names nothing
     found = seen_by(["cat", "dog", "owl"], 5)
-    assert found.places is None and "dataset.class_names=<file> lists" in found.warning
+    assert (
+        found.model_indices is None
+        and "dataset.class_names=<file> to a file that lists" in found.warning
+    )
 
 
 def test_of_two_classes_of_one_name_the_predicted_one_is_right(seen_by):
-    places = seen_by(["crane", "kite"], 1000).places
+    places = seen_by(["crane", "kite"], 1000).model_indices
     sample = remap_sample_label(
         Sample(shard="x", key="a", encoded=b"", label=0, content="1"), places
     )
@@ -132,9 +138,12 @@ def test_a_run_says_so_before_its_first_image(named, model, caplog):
     work = MasksWork(data=data, model=model, classes=match_classes(data, model), **parts)
     refs = list(data.index())
     work.check_labels(refs)
-    assert "labels: none of the data set's 2 classes is one of the model's 1,000" in caplog.text
+    assert (
+        "labels: None of the dataset's 2 classes can be found among the model's 1,000"
+        in caplog.text
+    )
     assert work.read_sample(refs[0]).label is None
-    with pytest.raises(UsageError, match=r"^target=label: none of the data set's 2 classes"):
+    with pytest.raises(UsageError, match=r"^target=label: None of the dataset's 2 classes"):
         replace(work, target="label").check_labels(refs)
     data = named(["kuvasz", "spoon"])
     work = replace(work, target="label", data=data, classes=match_classes(data, model))
@@ -152,7 +161,10 @@ def test_a_class_to_explain_is_the_models(named, model):
         "engine": {"precision": "fp32"},
     }
     assert open_dataset_for_model(settings | {"target": "Kuvasz"}, model)[2]["target"] == 222
-    for name, said in {"spoon": "close: wooden spoon", "crane": "classes 134 and 517"}.items():
+    for name, said in {
+        "spoon": "Similar names: wooden spoon",
+        "crane": "classes 134 and 517",
+    }.items():
         with pytest.raises(UsageError, match=said):
             open_dataset_for_model(settings | {"target": name}, model)
 
@@ -160,7 +172,7 @@ def test_a_class_to_explain_is_the_models(named, model):
 def test_the_check_warns_and_takes_no_channels_for_it(named, model):
     data = named(["cat", "spoon"])
     found = check_model_and_data(model, data, data.index(), maskings=[Zero()], images=1)
-    assert any("none of the data set's 2 classes" in said for said in found.warnings)
+    assert any("None of the dataset's 2 classes" in said for said in found.warnings)
     assert "p of prediction" in found.tables[-1]
 
 

@@ -58,7 +58,11 @@ def test_a_tar_cut_behind_an_image_does_not_lose_the_label_silently(tar):
     for end in (place - 512, place - 300):
         tar.write_bytes(tar.read_bytes()[:end])
         assert [(k, r.error) for k, r in refs(tar).items() if r.error] == [
-            ("d", "shard is cut off inside this sample: it has no cls")
+            (
+                "d",
+                "The shard is cut off inside this sample: it has no cls. "
+                "Copy or pack the shard again.",
+            )
         ]
 
 
@@ -83,7 +87,7 @@ def test_an_empty_file_says_so_each_time(tmp_path, caplog):
     with caplog.at_level(logging.WARNING):
         for _ in range(2):
             assert load_tar_index(str(tmp_path / "x.tar"), "x.tar").problems == (
-                "empty: a file of 0 bytes",
+                "The shard is empty (0 bytes). Copy or pack it again.",
             )
     assert len(caplog.records) == 2
 
@@ -116,7 +120,7 @@ def test_sparse_members_are_called_sparse(tmp_path):
 
 def test_a_fifo_is_refused_at_once(tmp_path):
     os.mkfifo(tmp_path / "x.tar")
-    with pytest.raises(UsageError, match="no regular file"):
+    with pytest.raises(UsageError, match="not a regular file"):
         load_tar_index(str(tmp_path / "x.tar"), "x.tar")
 
 
@@ -133,7 +137,7 @@ def test_the_cache_is_used_and_rebuilt(tar, tmp_path, monkeypatch):
     (kept,) = indexing.get_cache_directory("index").iterdir()
     walks = Counter()
     scanned = indexing.scan_tar
-    monkeypatch.setattr(indexing, "is_scanned", lambda url, f: walks.update("w") or scanned(url, f))
+    monkeypatch.setattr(indexing, "scan_tar", lambda url, f: walks.update("w") or scanned(url, f))
     assert load_tar_index(str(tar), "x.tar").samples.equals(first.samples) and not walks
     whole = kept.read_bytes()
     for damaged in (b"", whole[:-9], whole[:50] + b"\x99" + whole[51:], b"\x80\x04."):
@@ -153,7 +157,7 @@ def test_shards_of_one_name_get_the_folders_that_differ():
         "val/000.tar",
         "1.tar",
     ]
-    with pytest.raises(UsageError, match="named twice"):
+    with pytest.raises(UsageError, match="listed twice"):
         derive_shard_names(["x.tar", "./x.tar"])
 
 
@@ -192,7 +196,7 @@ def test_what_is_no_class_index_is_told(raw):
     for held in (b'{"y": 1.5}', b'{"y": "cat"}', b"[1]", b"[" * 9000):
         with pytest.raises(ValueError, match="no class index"):
             parse_label(held, "json.y")
-    with pytest.raises(ValueError, match="no field 'nope'; the fields there are: y"):
+    with pytest.raises(ValueError, match=r"no field 'nope'\. Its fields are: y\."):
         parse_label(b'{"y": 1}', "json.nope")
 
 
@@ -228,8 +232,11 @@ def test_a_shard_that_is_away_for_a_moment_is_waited_for(tar, monkeypatch):
     ("options", "said"),
     [
         ({"keys": "{}"}, "dataset.keys: .* Is a directory"),
-        ({"shards": "s4://x/y.tar"}, "protocol that is not known"),
-        ({"shards": "http://127.0.0.1:1/x.tar"}, "127.0.0.1:1/x.tar (.*onnect|needs a package)"),
+        ({"shards": "s4://x/y.tar"}, "has an unknown protocol"),
+        (
+            {"shards": "http://127.0.0.1:1/x.tar"},
+            "127.0.0.1:1/x.tar (.*onnect|needs a missing package)",
+        ),
         ({"shards": "x-{9..1}.tar"}, "x-9.tar does not exist"),
     ],
 )

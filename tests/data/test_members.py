@@ -32,9 +32,9 @@ def test_the_photograph_is_the_image_wherever_its_mask_stands(tmp_path, order, c
     data = opened(tmp_path, members)
     found = {ref.key: data.read(ref).encoded for ref in data.index()}
     assert found == {"a": photo, "b": mask}
-    said = ".jpg is taken, with others like it; dataset.image=png takes the other"
+    said = "here and in similar samples. Set dataset.image=png to use the .png instead."
     assert [r.getMessage() for r in caplog.records] == [
-        f"x.tar: a has the images .jpg and .png: {said}"
+        f"x.tar: a has both a .jpg and a .png image. The .jpg is used, {said}"
     ]
     for kind, content in (("png", mask), ("depth.PNG", mask), ("jpg", photo)):
         data = opened(tmp_path, members, image=kind)
@@ -105,8 +105,8 @@ def test_what_systems_leave_is_no_sample(tmp_path, caplog):
     data = opened(tmp_path, dict.fromkeys((*names, "a/x.jpg", "a/desktop.ini", "a/0001"), content))
     assert [ref.key for ref in data.index()] == ["a/x"]
     assert [r.getMessage() for r in caplog.records] == [
-        "x.tar: 6 files are left out, whose names are hidden or have no extension, "
-        "such as a/._x.jpg"
+        "x.tar: 6 files are left out because their names are hidden or have no extension, "
+        "such as a/._x.jpg."
     ]
 
 
@@ -159,7 +159,7 @@ def test_boxes_that_fit_the_upright_photograph_alone_are_refused(tmp_path):
         if fits:
             assert rasterise_boxes([[0, 16, 16, 32]], "xyxy", sample, shape)[20:].all()
         else:
-            with pytest.raises(ValueError, match=r"on its side; .* say dataset.exif=true"):
+            with pytest.raises(ValueError, match=r"on its side. .* set dataset.exif=true"):
                 rasterise_boxes([[0, 16, 16, 32]], "xyxy", sample, shape)
 
 

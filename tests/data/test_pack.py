@@ -116,9 +116,9 @@ def test_celeba_by_identity_and_by_attribute(tmp_path):
     assert [label for _, label, _ in found.values()] == [1, 0, 0]
     assert found["000003"][2]["boxes"] == [[9, 7, 29, 37]]
     assert (tmp_path / "young/classnames.txt").read_text() == "not Young\nYoung\n"
-    with pytest.raises(UsageError, match=r"source.target=Young2: use identity or one of Smiling"):
+    with pytest.raises(UsageError, match=r"source.target=Young2: Use identity or one of Smiling"):
         packed(root, tmp_path / "x", "dataset=celeba", "source.target=Young2")
-    with pytest.raises(UsageError, match="boxes are of the unaligned images"):
+    with pytest.raises(UsageError, match="boxes refer to the unaligned images"):
         packed(root, tmp_path / "x", "dataset=celeba", "source.boxes=list_bbox_celeba.txt")
 
 
@@ -166,7 +166,9 @@ def test_files_of_published_layouts_saved_again_by_a_spreadsheet(tmp_path):
     (roots["vggface2"] / boxes[0]).write_text("n000001\\0001_01.jpg;5,0;6;20;21\r\n")
     assert [found(reader) for reader in readers] == before
     (roots["vggface2"] / boxes[0]).write_text("NAME_ID,X,Y,W,H\n0001_01,5,6,20,21\n")
-    with pytest.raises(UsageError, match=r"no box of an image .*: the first|first image there is"):
+    with pytest.raises(
+        UsageError, match=r"No box belongs to an image .* first listed image is '0001_01'"
+    ):
         found(readers[2])
 
 
@@ -203,9 +205,9 @@ def test_imagenet_folders_with_training_images(tmp_path):
     packed(root, tmp_path / "few", *options, "source.classes=few.txt")
     labels = {key[:9]: label for key, (_, label, _) in samples(tmp_path / "few").items()}
     assert labels == {"n01440764": 1, "n01443537": 2, "n01484850": 0}
-    with pytest.raises(UsageError, match=r"source.synsets is not set: .*meta.mat"):
+    with pytest.raises(UsageError, match=r"source.synsets is not set, .*meta.mat"):
         packed(root, tmp_path / "x", "dataset=imagenet", TRUTH)
-    with pytest.raises(UsageError, match=r"source.truth: .* has no folders of classes"):
+    with pytest.raises(UsageError, match=r"source.truth: .* has no class directories"):
         packed(root, tmp_path / "x", "dataset=imagenet")
 
 
@@ -242,16 +244,16 @@ READERS = {"cub": Cub, "celeba": CelebA, "vggface2": VggFace2, "imagenet": Image
         ("cub", "images.txt", 2, "2", "<image id> <path below images>"),
         ("cub", "image_class_labels.txt", 3, "3 1_0", "<image id> <class id>"),
         ("cub", "image_class_labels.txt", 3, "3 4", "a class id from 1 to 3"),
-        ("cub", "train_test_split.txt", 1, "1 2", "1 where it is for training"),
+        ("cub", "train_test_split.txt", 1, "1 2", "1 for train, 0 for test"),
         ("cub", "bounding_boxes.txt", 4, "4 1.0 2.0 nan 3.0", "<image id> <x> <y> <width>"),
-        ("cub", "images.txt", 2, "1 x.jpg", "'1' once; it is on line 1 too"),
+        ("cub", "images.txt", 2, "1 x.jpg", "It is also on line 1."),
         ("celeba", "Anno/identity_CelebA.txt", 2, "000002.jpg x", "number of the person"),
         ("celeba", "Anno/list_attr_celeba.txt", 4, "000002.jpg -1 0", "-1 or 1 for each of the 2"),
-        ("celeba", "Anno/list_attr_celeba.txt", 1, "4", "number of images, 3 lines follow"),
+        ("celeba", "Anno/list_attr_celeba.txt", 1, "4", "number of images (3 lines follow)"),
         ("celeba", "Eval/list_eval_partition.txt", 1, "000001.jpg 3", "<image> <0, 1 or 2>"),
         ("vggface2", "identity_meta.csv", 3, "n000002, x, 1, 2, f", "1 train, 0 test"),
         ("imagenet", "ILSVRC2012_validation_ground_truth.txt", 2, "4", "from 1 to 3"),
-        ("imagenet", "LOC_val_solution.csv", 3, "a,n01440764 1 2 3", "once a box"),
+        ("imagenet", "LOC_val_solution.csv", 3, "a,n01440764 1 2 3", "once per box"),
     ],
 )
 def test_a_malformed_line_is_told_with_file_and_number(tmp_path, layout, file, line, bad, expected):
@@ -264,7 +266,7 @@ def test_a_malformed_line_is_told_with_file_and_number(tmp_path, layout, file, l
     with pytest.raises(UsageError) as caught:
         plan_packing(reader(root=str(root), **options), name="x")
     said = str(caught.value)
-    assert f"{root / file}:{line}: {bad!r}: expected" in said
+    assert said.startswith(f"{root / file}:{line}: Expected ") and f"but found {bad!r}." in said
     assert expected in said and "\n" not in said
 
 
@@ -275,23 +277,28 @@ def test_what_is_missing_or_in_the_way_is_named(tmp_path):
     image.unlink()
     with pytest.raises(UsageError) as caught:
         packed(root, tmp_path / "out", "dataset=cub")
-    assert str(caught.value) == f"{image} does not exist, which {root}/images.txt:3 names"
+    assert str(caught.value) == (
+        f"{image} does not exist, although {root}/images.txt:3 lists it. "
+        "Restore the files or correct the paths."
+    )
     image.write_bytes(content)
     lines = (root / "bounding_boxes.txt").read_text().splitlines()
     (root / "bounding_boxes.txt").write_text("\n".join(lines[:-1]))
-    with pytest.raises(UsageError, match=r"bounding_boxes.txt: no line for '6', which .*:6 names"):
+    with pytest.raises(
+        UsageError, match=r"bounding_boxes.txt: There is no line for '6', which .*:6 refers to"
+    ):
         packed(root, tmp_path / "out", "dataset=cub")
     (root / "bounding_boxes.txt").unlink()
     with pytest.raises(UsageError, match=r"bounding_boxes.txt: No such file"):
         packed(root, tmp_path / "out", "dataset=cub")
     flat = layouts.write_files(tmp_path / "flat", {"a.jpg": b"1", "a.png": b"2"})
-    with pytest.raises(UsageError, match=r"a.png: the key 'a' is that of .*a.jpg' too"):
+    with pytest.raises(UsageError, match=r"a.png: The key 'a' is also the key of .*a.jpg'"):
         packed(flat, tmp_path / "out")
-    with pytest.raises(UsageError, match=r"images: .*/nowhere is no folder"):
+    with pytest.raises(UsageError, match=r"images: .*/nowhere is not a directory"):
         packed(tmp_path / "nowhere", tmp_path / "out")
     os.rename(flat / "a.png", flat / "b.png")
     layouts.write_files(tmp_path / "out", {"other.tar": b""})
-    with pytest.raises(UsageError, match=r"other.tar .* is no part of this packing"):
+    with pytest.raises(UsageError, match=r"other.tar is not part of this packing"):
         packed(flat, tmp_path / "out")
 
 
@@ -306,9 +313,11 @@ def test_what_is_no_image_or_cannot_be_read_is_counted_and_named(tmp_path, capsy
         manifest = packed(root, tmp_path / "out")
         said = capsys.readouterr().out
         assert manifest["samples"] == 4 and "4 packed" in said
-        assert f"3 files left out, no images:\n  {root}/.cache/\n  {root}/clip.mov\n" in said
-        assert "1 files packed, but cannot be read:" in said
-        assert f"{root}/empty.gif: an empty file" in said and f"{root}/web.png: a web page" in said
+        left_out = "3 files were left out because they are not images"
+        assert f"{left_out}:\n  {root}/.cache/\n  {root}/clip.mov\n" in said
+        assert "1 files were packed but cannot be read:" in said
+        assert f"{root}/empty.gif: The file is empty" in said
+        assert f"{root}/web.png: The file is a web page" in said
     assert {"a", "cat_0", "cat_1"} < set(samples(tmp_path / "out"))
     split = layouts.write_files(tmp_path / "classes", {"__MACOSX/x.jpg": photo, "dog/a.jpg": photo})
     assert counts(packed(split, tmp_path / "dogs", "source=image_folder")) == {"": {"0": 1}}
@@ -334,7 +343,7 @@ def test_checksums_bytes_and_index_are_those_of_the_tars(tmp_path, monkeypatch):
         assert {(m.mtime, m.uid, m.uname, m.mode) for m in members} == {(0, 0, "", 0o644)}
     walks = []
     scanned = indexing.scan_tar
-    monkeypatch.setattr(indexing, "is_scanned", lambda url, f: walks.append(url) or scanned(url, f))
+    monkeypatch.setattr(indexing, "scan_tar", lambda url, f: walks.append(url) or scanned(url, f))
     found = samples(tmp_path / "out")
     assert len(found) == 6 and not walks
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))

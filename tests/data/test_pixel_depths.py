@@ -17,7 +17,7 @@ RAMP = np.linspace(0, 1, SIDE * SIDE).reshape(SIDE, SIDE)
 """From black to white."""
 GREY = np.round(RAMP * 255)
 COLOURS = np.stack([RAMP, RAMP[::-1], RAMP.T], -1)
-PNG_FIX = "save it as a PNG of 8 or 16 bits"
+PNG_FIX = "as an 8-bit or 16-bit PNG"
 
 
 def tiff(pixels: np.ndarray, order: str = "<", packed: bytes = b"", **tags: int) -> bytes:
@@ -96,15 +96,15 @@ def test_levels_of_12_bits_and_of_those_whose_zero_is_white():
 @pytest.mark.parametrize(
     ("pixels", "said"),
     [
-        (RAMP.astype("f8"), "a TIFF of floating-point 64-bit levels"),
-        (RAMP.astype("f2"), "a TIFF of floating-point 16-bit levels"),
-        (COLOURS.astype("f4"), "a TIFF of floating-point 32-bit levels"),
-        ((GREY - 128).astype("i1"), "a TIFF of signed 8-bit levels"),
-        ((RAMP * 1000).astype("i2"), "a TIFF of signed 16-bit levels"),
-        ((RAMP * 1000).astype("i4"), "a TIFF of signed 32-bit levels"),
-        ((RAMP * 1000).astype("u4"), "a TIFF of 32-bit levels"),
-        ((RAMP * 255).astype("f4"), "floating-point levels from 0 to 255 do not state"),
-        (np.where(GREY < 9, np.nan, RAMP).astype("f4"), r"levels from .* to 1, some no number"),
+        (RAMP.astype("f8"), "a TIFF with floating-point 64-bit values"),
+        (RAMP.astype("f2"), "a TIFF with floating-point 16-bit values"),
+        (COLOURS.astype("f4"), "a TIFF with floating-point 32-bit values"),
+        ((GREY - 128).astype("i1"), "a TIFF with signed 8-bit values"),
+        ((RAMP * 1000).astype("i2"), "a TIFF with signed 16-bit values"),
+        ((RAMP * 1000).astype("i4"), "a TIFF with signed 32-bit values"),
+        ((RAMP * 1000).astype("u4"), "a TIFF with 32-bit values"),
+        ((RAMP * 255).astype("f4"), "floating-point values from 0 to 255, so it is unclear"),
+        (np.where(GREY < 9, np.nan, RAMP).astype("f4"), r"values from .* to 1 and NaN"),
     ],
 )
 def test_levels_that_no_file_explains_are_refused_by_name(pixels, said):
@@ -138,7 +138,10 @@ def test_levels_of_16_bits_in_colour_and_transparent(tmp_path):
     assert (found[3, 4] == 255).all() and abs(found[3, 5] - COLOURS[3, 5] * 255).max() <= 1
     path = str(tmp_path / "x.jp2")
     assert cv2.imwrite(path, colours[..., ::-1].repeat(4, 0).repeat(4, 1))
-    with open(path, "rb") as file, pytest.raises(ValueError, match="a JPEG 2000 of 16-bit colours"):
+    with (
+        open(path, "rb") as file,
+        pytest.raises(ValueError, match="A JPEG 2000 with 16-bit colours"),
+    ):
         decode_image(file.read())  # of which Pillow would make white black
 
 
@@ -178,18 +181,20 @@ def test_images_of_arrays_say_as_much_as_their_files_would():
     wide = whole(16).astype("i4")
     assert abs(np.asarray(decode_opened_image(Image.fromarray(wide)))[..., 0] - GREY).max() <= 1
     for levels, said in ((GREY.astype("i4"), "from 0 to 255"), (wide - 9, "from -9 to 65526")):
-        with pytest.raises(ValueError, match=f"32 bits, here {said}, do not state .* is white"):
+        with pytest.raises(
+            ValueError, match=f"32-bit integers {said}, so it is unclear .* is white"
+        ):
             decode_opened_image(Image.fromarray(levels))
-    with pytest.raises(ValueError, match="from 0 to 255 do not state which is white"):
+    with pytest.raises(ValueError, match="from 0 to 255, so it is unclear which value is white"):
         decode_opened_image(Image.fromarray(GREY.astype("f4")))
 
 
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        (b"", "an empty file, no image"),
+        (b"", "The file is empty"),
         (b"\0\0\0\x18ftypheic", "a( damaged)? HEIC image"),
-        (b"version https://git-lfs.github.com/spec/v1\noid sha256:4d7a", "run git lfs pull"),
+        (b"version https://git-lfs.github.com/spec/v1\noid sha256:4d7a", "Run `git lfs pull`"),
         (b"\n<!DOCTYPE html><html>", "a web page"),
         (b"<svg xmlns=", "SVG"),
         (b"8BPS\0\x01", "Photoshop"),

@@ -65,7 +65,7 @@ def test_shards_of_a_bucket_are_indexed_and_read(store, tmp_path):
     [
         ("s3://bucket/none.tar", "does not exist"),
         ("s3://nobucket/x.tar", "bucket does not exist"),
-        ("s3://nobucket/*.tar", "nothing matches"),
+        ("s3://nobucket/*.tar", "No file matches"),
     ],
 )
 def test_what_is_not_there_is_one_line(store, url, said):

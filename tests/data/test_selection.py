@@ -64,7 +64,7 @@ def test_so_many_of_each_class(shards):
     assert keys(shards, per_class=3, seed=1) != keys(shards, per_class=3, seed=2)
     assert len(keys(shards, per_class=99)) == 30
     assert len(keys(shards, per_class=3, limit=4)) == 4
-    with pytest.raises(UsageError, match=r"dataset.per_class=0: give at least 1"):
+    with pytest.raises(UsageError, match=r"dataset.per_class=0: The value must be at least 1"):
         Shards(name="x", shards=shards, per_class=0)
 
 
@@ -81,13 +81,13 @@ def test_parts_are_disjoint_equal_and_everything(shards, options):
 
 @pytest.mark.parametrize("text", ["4/4", "x", "1/0", "-1/4", "1"])
 def test_a_part_is_i_of_n(text):
-    with pytest.raises(UsageError, match=r"dataset.slice=.*: give i/n"):
+    with pytest.raises(UsageError, match=r"dataset.slice=.*: Write i/n"):
         Shards(name="x", shards="x", slice=text)
 
 
 def test_a_split_by_each_json(shards):
     assert len(keys(shards, split="b")) == 10
-    with pytest.raises(UsageError, match=r"^dataset.split=c: .* says that a sample is of it"):
+    with pytest.raises(UsageError, match=r"^dataset.split=c: .* assigns a sample to this split"):
         keys(shards, split="c")
     assert keys(shards, split="b") == keys(shards[1])
     assert len(keys(shards)) == 32
@@ -101,7 +101,7 @@ def test_tars_whose_json_says_no_split_are_told_by_their_names(tmp_path, caplog)
     assert keys(validation, split="validation") == ["a", "b"] and not caplog.records
     found = Shards(name="x", shards=[validation, train], split="validation").index()
     assert {ref.shard for ref in found} == {"in-validation-00.tar"}
-    with pytest.raises(UsageError, match=r"dataset.split=null takes all"):
+    with pytest.raises(UsageError, match=r"dataset.split=null to use all"):
         keys(train, split="validation")
 
 
@@ -110,10 +110,12 @@ def test_lists_of_paths_as_papers_publish_them(shards, tmp_path, caplog):
     listed.write_text("datasets/x/d/03.JPEG 1\n./d/10.jpg 0\n21.png\r\n\nd/99.jpg 3\n0.tar d/00\n")
     with caplog.at_level(logging.WARNING):
         assert keys(shards, keys=str(listed)) == ["d/00", "d/03", "d/10", "d/21"]
-    assert "1 of its paths are no samples here, the first: d/99" in caplog.text
+    assert "1 of its lines match no sample and are ignored, such as: d/99" in caplog.text
     tar(tmp_path / "3.tar", {"e/10": 0, "a_b": 1})
     listed.write_text("10.jpg 0\n")
-    with pytest.raises(UsageError, match=r"10 is 1.tar d/10 and 3.tar e/10; write '<shard> <key>'"):
+    with pytest.raises(
+        UsageError, match=r"10 matches both 1.tar d/10 and 3.tar e/10. Write .*'<shard> <key>'"
+    ):
         keys([*shards, f"{tmp_path}/3.tar"], keys=str(listed))
     listed.write_text("images/a.b.jpg 7\n")
     assert keys([*shards, f"{tmp_path}/3.tar"], keys=str(listed)) == ["a_b"]
@@ -140,11 +142,11 @@ def test_folders_say_which_tars_are_of_a_split(tmp_path):
     folder = f"{tmp_path}/hub"
     assert keys(folder, split="validation") == ["v/0", "v/1"]
     assert keys(folder) == ["t/0", "v/0", "v/1"]
-    with pytest.raises(UsageError, match=r"dataset.split=test: the splits of .* are: train, valid"):
+    with pytest.raises(UsageError, match=r"dataset.split=test: The splits of .* are: train, valid"):
         keys(folder, split="test")
     (tmp_path / "hub/_info.json").unlink()  # only names are left to go by
     assert keys(folder, split="validation") == ["v/0", "v/1"]
-    with pytest.raises(UsageError, match=r"dataset.split=test: .* says that a sample"):
+    with pytest.raises(UsageError, match=r"dataset.split=test: .* assigns a sample"):
         keys(folder, split="test")
     for i in range(2):
         tar(tmp_path / f"clip/test/{i}.tar", {f"c/{i}": i})
@@ -154,13 +156,15 @@ def test_folders_say_which_tars_are_of_a_split(tmp_path):
     clip = Shards(name="x", shards=f"{tmp_path}/clip", split="test", class_names=names)
     assert [ref.key for ref in clip.index()] == ["c/0", "c/1"] and clip.names() == ["cat", "dog"]
     (tmp_path / "clip/test/nshards.txt").write_text("two\n")
-    with pytest.raises(UsageError, match=r"nshards.txt: 'two': expected the number of shards"):
+    with pytest.raises(
+        UsageError, match=r"nshards.txt: Expected the number of shards, but found 'two'"
+    ):
         keys(f"{tmp_path}/clip", split="test")
     (tmp_path / "hub/manifest.json").write_text("[]")
-    with pytest.raises(UsageError, match=r"manifest.json says nothing of shards"):
+    with pytest.raises(UsageError, match=r"manifest.json does not list any shards"):
         keys(folder)
     (tmp_path / "empty").mkdir()
-    with pytest.raises(UsageError, match="nothing matches"):
+    with pytest.raises(UsageError, match="No file matches"):
         keys(f"{tmp_path}/empty")
 
 

@@ -57,7 +57,7 @@ def test_braces_expand(monkeypatch):
     monkeypatch.setattr(patterns, "MAX_SHARDS_PER_PATTERN", 1000)  # a million take seconds to count
     for pattern, said in {
         "pipe:cat x.tar": "is a command",
-        "{0..9999}": "over 1,000 shards",
+        "{0..9999}": "more than 1,000 shards",
     }.items():
         with pytest.raises(UsageError, match=said):
             expand_braces(pattern)
@@ -122,7 +122,7 @@ def test_a_sample_is_fetched_by_its_bytes(tmp_path, monkeypatch):
     with pytest.raises(StorageUnavailableError):
         data.read(replace(refs[0], url="counted://elsewhere.tar"))
     fs.pipe_file("/x.tar", fs.cat_file("/x.tar")[: refs[1].members["jpg"][0] + 100])
-    with pytest.raises(ValueError, match=r"asked for \d+ bytes .* got 100"):
+    with pytest.raises(ValueError, match=r"Requested \d+ bytes .* got 100"):
         data.read(refs[1])
 
 
@@ -158,9 +158,11 @@ def test_what_cannot_be_read_by_offset_is_refused(tmp_path):
         index_tar(str(tmp_path / "t.tar"))
     with pytest.raises(UsageError, match="does not exist"):
         index_tar(str(tmp_path / "missing.tar"))
-    with pytest.raises(UsageError, match=r"write several as a list: 'dataset.shards=\[a.tar,b.tar"):
+    with pytest.raises(
+        UsageError, match=r"Write several paths as a list: 'dataset.shards=\[a.tar,b.tar"
+    ):
         index_tar("a.tar,b.tar")
-    with pytest.raises(UsageError, match="nothing matches"):
+    with pytest.raises(UsageError, match="No file matches"):
         Shards(name="x", shards=f"{tmp_path}/none-*.tar").urls()
     with pytest.raises(UsageError, match="cannot be read: Is a directory"):
         index_tar(str(tmp_path))

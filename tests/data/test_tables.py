@@ -107,15 +107,21 @@ def test_numbers_stay_numbers_and_what_is_unknown_renumbers_nobody(tmp_path, cel
 @pytest.mark.parametrize(
     ("cells", "said"),
     [
-        (["1", "2", "cat"], r"images.csv:4: 'cat': expected a class index, as '1' on line 2"),
-        (["cat", "dog", "3"], r"images.csv:4: '3': expected a class's name, as 'cat' on line 2"),
-        (["cat", "none"], r"images.csv:3: 'none': expected a class's name, or an empty cell"),
-        (["1", "1.000"], r"images.csv:3: '1.000': expected a class index"),
-        (["1", "2.5"], r"images.csv:3: '2.5': expected a class index"),
+        (
+            ["1", "2", "cat"],
+            r"images.csv:4: Expected a class index like '1' on line 2, but found 'cat'",
+        ),
+        (
+            ["cat", "dog", "3"],
+            r"images.csv:4: Expected a class name like 'cat' on line 2, but found '3'",
+        ),
+        (["cat", "none"], r"images.csv:3: Expected a class name, or an empty cell .* found 'none'"),
+        (["1", "1.000"], r"images.csv:3: Expected a class index .* found '1.000'"),
+        (["1", "2.5"], r"images.csv:3: Expected a class index .* found '2.5'"),
     ],
 )
 def test_labels_of_two_kinds_are_refused(tmp_path, cells, said):
-    with pytest.raises(UsageError, match=f"{said}.*; source.labels=names takes every cell"):
+    with pytest.raises(UsageError, match=f"{said}.* set source.labels=names to treat every cell"):
         labels(tmp_path, *cells)
     assert None not in labels(tmp_path, *cells, labels="names")
 
@@ -128,17 +134,38 @@ def test_names_alone_are_labels(tmp_path):
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("Datei,Klasse\na.png,3\n", r"images.csv:1: 'Datei,Klasse': expected names .* path among"),
-        ("path,Label,LABEL\na.png,3,4\n", r"expected one column label, not 'Label' and 'LABEL'"),
-        ("path,label\na.png,3\nb.png,3,4\n", r"csv:3: 'b.png,3,4': expected 2 fields: path, label"),
-        ("path,label\na.png\n", r"csv:2: 'a.png': expected 2 fields: path, label"),
-        ('path,label\na.png,"3\nb.png,4\n', r"csv:2: 'a.png,\"3': expected fields whose quotes"),
-        ("path;left;top;right;bottom\na.png;1.234;2;3;4\n", r"csv:2: '1.234': .* in one way"),
-        ('path,left,top,right,bottom\na.png,"1,234",2,3,4\n', r"csv:2: '1,234': .* in one way"),
-        ("path;left;top;right;bottom\na.png;1,5;2.5;3;4\n", r"csv:2: '2.5': .* in one way"),
-        ("path,left,top,right,bottom\na.png,n/a,2,3,4\n", r"csv:2: 'n/a,2,3,4': expected four"),
-        ("path,label\n/elsewhere/a.png,3\n", r"csv:2: '/elsewhere/a.png': expected a path below"),
-        ("", r"images.csv:1: '': expected names of columns"),
+        ("Datei,Klasse\na.png,3\n", r"images.csv:1: Expected a header .* path, .* 'Datei,Klasse'"),
+        ("path,Label,LABEL\na.png,3,4\n", r"Expected one column label, .* 'Label' and 'LABEL'"),
+        (
+            "path,label\na.png,3\nb.png,3,4\n",
+            r"csv:3: Expected 2 fields \(path, label\), but found 'b.png,3,4'",
+        ),
+        ("path,label\na.png\n", r"csv:2: Expected 2 fields \(path, label\), but found 'a.png'"),
+        (
+            'path,label\na.png,"3\nb.png,4\n',
+            r"csv:2: Expected valid CSV quotes, but found 'a.png,\"3'",
+        ),
+        (
+            "path;left;top;right;bottom\na.png;1.234;2;3;4\n",
+            r"csv:2: .* only one way, but found '1.234'",
+        ),
+        (
+            'path,left,top,right,bottom\na.png,"1,234",2,3,4\n',
+            r"csv:2: .* only one way, but found '1,234'",
+        ),
+        (
+            "path;left;top;right;bottom\na.png;1,5;2.5;3;4\n",
+            r"csv:2: .* only one way, but found '2.5'",
+        ),
+        (
+            "path,left,top,right,bottom\na.png,n/a,2,3,4\n",
+            r"csv:2: Expected four .* found 'n/a,2,3,4'",
+        ),
+        (
+            "path,label\n/elsewhere/a.png,3\n",
+            r"csv:2: Expected a path below .* found '/elsewhere/a.png'",
+        ),
+        ("", r"images.csv:1: Expected a header .* found ''"),
     ],
 )
 def test_what_is_ambiguous_is_told_with_its_line(tmp_path, text, said):
@@ -149,25 +176,27 @@ def test_what_is_ambiguous_is_told_with_its_line(tmp_path, text, said):
 
 def test_a_code_page_is_named_or_refused(tmp_path):
     saved = CLEAN.encode("cp1252")
-    with pytest.raises(UsageError, match=r"csv:2: 'Café cat' is .* source.encoding=cp1252 if it"):
+    with pytest.raises(UsageError, match=r"csv:2: 'Café cat' is .* source.encoding=cp1252 if the"):
         entries(tmp_path, saved)
     assert entries(tmp_path, saved, encoding="cp1252") == entries(tmp_path, CLEAN)
     russian = "path,label\na.png,кошка\n".encode("cp1251")
     assert entries(tmp_path, russian, encoding="cp1251")[0][2] == "кошка"
-    with pytest.raises(UsageError, match=r"csv:5: 'Café.png' has a letter that is no UTF-8"):
+    with pytest.raises(
+        UsageError, match=r"csv:5: 'Café.png' contains a character that is not UTF-8"
+    ):
         entries(tmp_path, CLEAN.encode("utf-8") + b"Caf\xe9.png,,,,,,,,\n")
-    with pytest.raises(UsageError, match=r"images.csv is no text"):
+    with pytest.raises(UsageError, match=r"images.csv is not a text file"):
         entries(tmp_path, CLEAN.replace("white", "white\0 "))
-    with pytest.raises(UsageError, match=r"images.csv is a workbook, no text"):
+    with pytest.raises(UsageError, match=r"images.csv is a workbook, not a text file"):
         entries(tmp_path, b"PK\x03\x04\x14\x00\x06\x00\x08\x00\xff")
-    with pytest.raises(UsageError, match=r"source.encoding=windows: no such encoding"):
+    with pytest.raises(UsageError, match=r"source.encoding=windows: There is no such encoding"):
         entries(tmp_path, CLEAN, encoding="windows")
 
 
 def test_classes_that_are_probably_one_are_named(tmp_path, caplog):
     (tmp_path / "images.csv").write_text("path,label\na.jpg,Cat\nb.jpg,cat\nc.jpg,Dog\n")
     assert CsvFile(root=str(tmp_path)).class_names() == ["Cat", "Dog", "cat"]
-    assert "'Cat', 'cat' count as 2 classes; write them alike if they are one" in caplog.text
+    assert "'Cat', 'cat' count as 2 classes. If they are one class, spell them" in caplog.text
     assert "Dog" not in caplog.text
 
 
@@ -175,7 +204,7 @@ def test_columns_that_mean_nothing_are_named(tmp_path, caplog):
     with caplog.at_level(logging.WARNING):
         (found,) = entries(tmp_path, "path,Lable,Art\na.png,3,cat\n")
     assert found[1] is None and found[-1] == {"Lable": "3", "Art": "cat"}
-    assert "kept as attributes: Lable, Art; columns with a meaning that are not" in caplog.text
+    assert "kept as attributes: Lable, Art. These known columns are absent" in caplog.text
 
 
 def test_numbers():
@@ -238,7 +267,10 @@ def test_a_list_finds_its_samples_again(pets, caplog, row, encoding):
         assert found(key) == [key]
     assert found(*KEYS[::-1]) == list(KEYS) and not caplog.text
     assert found("a", "nobody") == ["a"]
-    assert "1 of its paths are no samples here, the first: my pets-0.tar nobody" in caplog.text
+    assert (
+        "1 of its lines match no sample and are ignored, such as: my pets-0.tar nobody"
+        in caplog.text
+    )
 
 
 def test_a_list_of_paths_finds_its_samples(pets):
@@ -252,10 +284,14 @@ def test_a_list_of_paths_finds_its_samples(pets):
     for line in ("b c.jpg 3", "b c.jpg,3", '"b c.jpg";3.0;', "pets\\b c.JPG", "./b c.jpg", "b c"):
         assert found(f"{line}\n") == ["b c"]
     assert found("x\\1.jpg 2\nCafé.jpg 7\n") == ["Café", "x/1"]
-    with pytest.raises(UsageError, match=r"x/1 is my pets-0.tar x/1 2 and my pets-0.tar x/1; wri"):
+    with pytest.raises(
+        UsageError, match=r"x/1 matches both my pets-0.tar x/1 2 and my pets-0.tar x/1. Wri"
+    ):
         found("x/1 2\n")  # the key, or x/1 of class 2
     listed.write_bytes("Café.jpg\n".encode("cp1252"))
-    with pytest.raises(UsageError, match=r"keys.txt:1: 'Café.jpg' is in a code page .* save it as"):
+    with pytest.raises(
+        UsageError, match=r"keys.txt:1: 'Café.jpg' is in an unknown code page. Save it as"
+    ):
         Shards(name="x", shards=str(pets), keys=str(listed)).select_samples().__next__()
 
 
@@ -275,11 +311,11 @@ def test_names_of_classes():
         assert names(text) == plain
     assert names("") is None and names("0\n1\n") == ["0", "1"]
     for text, said in (
-        ("cat\n\ndog\n", "x:2: an empty line"),
-        ("\ncat\n", "x:1: an empty line"),
-        ("class_name\ncat\ndog\n", "x:1: 'class_name' reads as the name of a column"),
-        ("0,cat\n2,dog\n", "numbered, but not from 0 or 1"),
-        ('{"0": "cat"}', "no list"),
+        ("cat\n\ndog\n", "x:2: The line is empty"),
+        ("\ncat\n", "x:1: The line is empty"),
+        ("class_name\ncat\ndog\n", "x:1: 'class_name' looks like a column header"),
+        ("0,cat\n2,dog\n", "numbered, but not consecutively from 0 or 1"),
+        ('{"0": "cat"}', "not a list"),
     ):
         with pytest.raises(UsageError, match=said):
             parse_class_names(text, "x", is_json=text.startswith("{"))

@@ -136,8 +136,8 @@ def test_tables_in_a_store_with_names_for_labels_and_columns_to_choose():
     ("path", "said"),
     [
         ("nowhere", "nowhere does not exist"),
-        ("*.gif", "no image file matches"),
-        ("tars", "holds tars: dataset=webdataset dataset.shards="),
+        ("*.gif", "No image file matches"),
+        ("tars", "holds tars. Read them with dataset=webdataset dataset.shards="),
         ("texts", "holds no image file"),
         ("plain.parquet", "no column with images"),
         ("empty.csv", "path"),
@@ -341,7 +341,9 @@ def test_images_whose_names_differ_in_their_endings_are_all_read(tmp_path):
         "2": picture(2),
     }
     (tmp_path / "a.csv").write_text("path,label\n1.png,cat\n1.png,cat\n")
-    with pytest.raises(UsageError, match=r"a.csv:3: .*1.png is that of .*a.csv:2 too; leave one"):
+    with pytest.raises(
+        UsageError, match=r"a.csv:3: .*1.png is also listed at .*a.csv:2. Remove one"
+    ):
         list(Images(name="x", path=str(tmp_path / "a.csv")).index())
 
 
@@ -384,7 +386,7 @@ def test_tables_that_number_their_classes_otherwise_are_matched_by_name(tmp_path
         **{"b0": 1, "b1": 0},
     }
     with pytest.raises(
-        UsageError, match=r"c.parquet: 'owl': expected a class that .*a.parquet has"
+        UsageError, match=r"Expected a class that .*a.parquet has in .*c.parquet, but found 'owl'"
     ):
         list(Images(name="x", path=str(tmp_path)).index())
 
@@ -416,7 +418,7 @@ def test_a_split_is_a_word_of_a_path_or_refused(tmp_path, split, names, taken):
         write_tar(tmp_path / "set" / f"{name}.tar", {f"{name}.png": picture(0)})
     data = Shards(name="x", shards=str(tmp_path / "set"), split=split)
     if taken is None:
-        with pytest.raises(UsageError, match=r"dataset.split=test: .*split=null takes all"):
+        with pytest.raises(UsageError, match=r"dataset.split=test: .*split=null to use all"):
             list(data.index())
     else:
         assert [ref.key for ref in data.index()] == taken

@@ -103,7 +103,7 @@ def test_older_and_newer_parts_are_one_table(tmp_path):
 def test_what_cannot_be_read_is_one_line_that_names_it(tmp_path):
     run = RunDir(str(tmp_path), CURVES)
     sealed(run, [row("a")])
-    with pytest.raises(UsageError, match=r"^out=.*no row has the columns nonsense$"):
+    with pytest.raises(UsageError, match=r"^out=.*No row has the columns nonsense\. "):
         run.read(["key", "nonsense"])
     other = tmp_path / "results" / "other.parquet"
 
@@ -118,7 +118,7 @@ def test_what_cannot_be_read_is_one_line_that_names_it(tmp_path):
     pq.write_table(pa.table({"key": ["a"]}), other)
     refused("holds no rows of Pixel Quorum", *everybody)
     other.write_bytes(b"PAR1 and nothing else")
-    refused("is no readable Parquet file", *everybody)
+    refused("is not a readable Parquet file", *everybody)
     flip = pa.table({"flip": ["many"]}).replace_schema_metadata({METADATA_KEY: b"{}"})
     pq.write_table(flip, other)
     refused(r"does not fit the other parts \(.*flip has incompatible types", run.read)
@@ -198,7 +198,7 @@ def test_a_busy_store_loses_no_row(store, monkeypatch, call):
         writer.stage([row(key)])
     writer.close()
     assert len(store.read()) == 2
-    assert store.names("staging", "results") == []
+    assert store.list_names("staging", "results") == []
 
 
 def test_a_seal_that_fails_for_good_keeps_what_is_staged(store, monkeypatch):

@@ -155,7 +155,7 @@ def test_a_plan_that_is_none_is_refused(tmp_path):
     run = filled(tmp_path)
     for content in (b"{", b"[]", b'{"old": ["../../x"], "new": []}', b'{"old": [1], "new": []}'):
         run.write(run.path("staging", "results", "rewrite.json"), content)
-        with pytest.raises(UsageError, match=r"rewrite.json is no plan of a rewrite"):
+        with pytest.raises(UsageError, match=r"rewrite.json is not a valid rewrite plan"):
             replacement.recover_rewrite(run)
 
 
@@ -167,9 +167,9 @@ def test_an_ok_row_wins_over_a_failed_one(tmp_path):
 def test_the_job_says_what_it_did(tmp_path, capsys):
     filled(tmp_path)
     job.main.job(job.main.settings([f"out={tmp_path}"]))
-    said = "results: 4 parts are 2 now; 7 rows, 1 that lay there twice removed"
+    said = "results: 4 parts became 2. They hold 7 rows. Duplicate rows removed: 1."
     assert said in capsys.readouterr().out
-    with pytest.raises(UsageError, match="no rows there"):
+    with pytest.raises(UsageError, match="has no rows"):
         job.main.job(job.main.settings([f"out={tmp_path}/none"]))
 
 

@@ -50,14 +50,14 @@ def test_groups_become_a_part_that_says_how_it_was_made(run):
     assert keys(run) == [] and len(list(writer.iter_staged_paths(run))) == 2
     one.seal()
     one.seal()  # nothing new
-    (name,) = run.sealed()
+    (name,) = run.list_parts()
     assert name == f"toy-{one.name}-000001.parquet"
     assert [row["key"] for row in run.read_rows(name)] == ["a", "b"]
-    assert run.metadata() == [json.loads(json.dumps(made("f")))] and METADATA_KEY
+    assert run.read_all_metadata() == [json.loads(json.dumps(made("f")))] and METADATA_KEY
     one.stage([curve("c", "f")])
     one.close()
     assert keys(run) == ["a", "b", "c"]
-    assert run.names("staging", "results") == []
+    assert run.list_names("staging", "results") == []
 
 
 def row(key: str) -> tuple:
@@ -120,7 +120,7 @@ def test_whenever_a_writer_dies_and_its_heirs_too_each_row_is_there_once(
     assert sorted(set(found)) == found  # once
     assert set(told) <= set(found) <= set("abcdefg")
     recover_staging(run)
-    assert keys(run) == found and run.names("staging", "results") == []
+    assert keys(run) == found and run.list_names("staging", "results") == []
 
 
 def test_images_that_no_writer_staged_are_there_once_whenever_their_heir_dies(run, monkeypatch):
@@ -159,7 +159,7 @@ def test_a_writer_that_was_taken_over_is_fenced_off(run):
     with pytest.raises(FencedError, match="was taken over"):
         one.seal()
     assert recover_staging(run) == 1
-    with pytest.raises(FencedError, match="is over"):
+    with pytest.raises(FencedError, match="has been closed"):
         one.seal()
     assert keys(run) == ["a"]
 
@@ -205,7 +205,7 @@ def test_a_folder_without_claims_is_of_a_writer_that_is_over(run):
     assert take_over_writer(run, one.name, told) == {row("b")}
     one.stage([curve("c", "f")])
     assert recover_staging(run) == 1
-    assert keys(run) == ["a", "b"] and run.names("staging", "results") == []
+    assert keys(run) == ["a", "b"] and run.list_names("staging", "results") == []
 
 
 def test_a_folder_that_could_not_be_removed_holds_nobody_up(tmp_path):
@@ -221,7 +221,7 @@ def test_old_claims_go(run):
     for number in range(writer.MAX_KEPT_CLAIMS + 5):
         one.stage([curve(f"{number:03}", "f")])
         one.seal()
-    names = run.names("staging", CURVES.folder, one.name)
+    names = run.list_names("staging", CURVES.folder, one.name)
     assert len(names) == writer.MAX_KEPT_CLAIMS + 1  # and that of its birth
     assert take_over_writer(run, one.name, one.last_claim - 1) == {row(f"{number:03}")}
     remove_writer(run, one.name)

@@ -242,7 +242,8 @@ def _apply_decimal_mark(
         raise build_line_error(
             path, line_number, line, EXPECTED_UNAMBIGUOUS_NUMBERS, UNAMBIGUOUS_NUMBERS_ADVICE
         ) from None
-    return [partial(parse, mark=mark) if parse is parse_number else parse for parse in parsers]
+    parse_with_mark = partial(parse_number, mark=mark)
+    return [parse_with_mark if parse is parse_number else parse for parse in parsers]
 
 
 def detect_separator(sample: Iterable[str], width: int, usual: str | None) -> str | None:
