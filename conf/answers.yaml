@@ -1,4 +1,4 @@
-# pixel-quorum answers: boxes, regions and words about handwritten digits, one picture a row
+# pixel-quorum answers: explain boxes, masks and words on images of handwritten digits.
 defaults:
   - answers_schema
   - dataset: digits
@@ -18,14 +18,14 @@ defaults:
   - answer@explained.words.answer: words
   - _self_
 
-out: runs/answers  # run directory
-pictures: 200  # test pictures
-test_share: 0.2  # share of the digits kept for them
-seed: 0  # of the digits' split, the pictures and the training
-confidence: 0.95  # of the table's intervals
+out: runs/answers  # The run directory. It must be local.
+pictures: 200  # The number of test images.
+test_share: 0.2  # The fraction of the digit images that is reserved for the test images.
+seed: 0  # The seed of the digits' split, of the images and of the training.
+confidence: 0.95  # The confidence level of the table's intervals.
 players:
-  grid: 4  # the cells of the pictures
-explained:  # by kind of answer: the settings of its evaluation, and how long its network is trained
+  grid: 4  # The players must be the 4 x 4 cells of the images.
+explained:  # For each kind of answer, the settings of its evaluation and the training steps of its network.
   box:
     model:
       name: ${out}/networks/box
@@ -39,20 +39,20 @@ explained:  # by kind of answer: the settings of its evaluation, and how long it
   words:
     model:
       name: ${out}/networks/words
-    target: label  # the phrase of each picture
+    target: label  # Explain the phrase that is stored with each image.
     steps: 1500
-model: null  # those of `explained`
+model: null  # Unused. Each kind of answer has its own model under explained.
 answer: null
 target: prediction
 orders: null
 engine:
-  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy: bf16 ranks, fp32 decides); `pixel-quorum compare` tells what changes
-  tokens_per_batch: null  # batch budget, a token is 256 pixels; null chooses from the device
-  images_in_flight: null  # null keeps two batches pooled
-retry: none  # failed: rows that failed before are computed again
-max_failed: 0.05  # share of failed rows beyond which the command ends with exit status 1
+  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy searches rank in bf16 and decide in fp32). `pixel-quorum compare` shows the effect.
+  tokens_per_batch: null  # The batch size in tokens of 256 pixels. null chooses it for the device.
+  images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill two batches.
+retry: none  # none | failed. With failed, rows that failed earlier are computed again.
+max_failed: 0.05  # If a larger fraction of the rows has failed, the exit status is 1.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
-published: {}  # numbers of a paper, shown beside ours
-table: null  # a paper's rows and columns
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+  wait_s: 600  # The seconds to wait for another command that writes to out. 0 fails at once.
+published: {}  # Published results to show beside ours. See conf/evaluate.yaml.
+table: null  # The layout of a paper's table. See conf/evaluate.yaml.
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

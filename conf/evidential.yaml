@@ -5,13 +5,13 @@ defaults:
   - model: resnet18
   - _self_
 
-out: evidential.safetensors  # the file to write
+out: evidential.safetensors  # The .safetensors file to write.
 training:
   epochs: 50
   batch: 256
-  rate: 0.01  # of Adam
-  scale: 1.0  # a of evidence = exp(clamp(a * logits, -10, 10))
-  annealing: 10  # epochs in which the weight of the KL term grows from 0 to 1
-held_out: 0.2  # share of the images that the head is tested on
-seed: 0  # of the held-out share and the order of batches
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+  rate: 0.01  # The learning rate of Adam.
+  scale: 1.0  # The factor a in evidence = exp(clamp(a * logits, -10, 10)).
+  annealing: 10  # The number of epochs over which the weight of the KL term grows from 0 to 1.
+held_out: 0.2  # The fraction of the images on which the head is tested instead of trained.
+seed: 0  # The seed of the held-out split and of the order of the batches.
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

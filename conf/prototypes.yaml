@@ -5,8 +5,8 @@ defaults:
   - model: dual_encoder
   - _self_
 
-out: prototypes.safetensors  # the file to write
+out: prototypes.safetensors  # The .safetensors file to write.
 model:
   prototypes: ${out}
-centre: true  # take out the direction that all classes share
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+centre: true  # Project out the direction that the embeddings of all classes share.
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

@@ -1,4 +1,4 @@
-# pixel-quorum setsum: the evaluation of conf/experiment/setsum.yaml and what it stands on
+# pixel-quorum setsum: the evaluation of conf/experiment/setsum.yaml, with its data and training.
 defaults:
   - setsum_schema
   - dataset: webdataset
@@ -13,32 +13,32 @@ defaults:
   - cluster: local
   - tracking: disabled
   - _self_
-  - experiment: setsum  # says all of the above
+  - experiment: setsum  # This experiment overrides all of the choices above.
 
-out: runs/setsum  # run directory: a path, or any fsspec URL (s3://bucket/run)
-target: label  # the class explained
-orders: null  # a run directory: judge its orders, another model's, on this one; nothing is searched
-seed: 0  # of the digits' split, the composites and the training
+out: runs/setsum  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
+target: label  # The class to explain.
+orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
+seed: 0  # The seed of the digits' split, of the composites and of the training.
 composites:
-  test: 2000  # composites explained
-  test_share: 0.2  # share of the digits kept for them
+  test: 2000  # The number of composites to explain.
+  test_share: 0.2  # The fraction of the digit images that is reserved for the test composites.
 training:
-  steps: 3500
-  batch: 128
-  rate: 0.001
+  steps: 3500  # The number of optimiser steps.
+  batch: 128  # The number of composites per step.
+  rate: 0.001  # The highest learning rate.
   weight_decay: 0.05
-  softness: 1.0  # targets fall off as exp(-distance / softness) around the sum; 0: plain labels
-  blanking: true  # also partial composites, labelled with the set-sum of what is visible
-resamples: 2000  # bootstrap resamples over composites
-confidence: 0.95
+  softness: 1.0  # A target's probability falls as exp(-distance / softness) around the true sum. 0 gives plain labels.
+  blanking: true  # Also train on partial composites, labelled with the set-sum of their visible tiles.
+resamples: 2000  # The number of bootstrap resamples of the composites.
+confidence: 0.95  # The confidence level of the intervals.
 engine:
-  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy: bf16 ranks, fp32 decides); `pixel-quorum compare` tells what changes
-  tokens_per_batch: null  # batch budget, a token is 256 pixels; null chooses from the device
-  images_in_flight: null  # null keeps two batches pooled
-retry: none  # failed: rows that failed before are computed again
-max_failed: 0.05  # share of failed rows beyond which the command ends with exit status 1
+  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy searches rank in bf16 and decide in fp32). `pixel-quorum compare` shows the effect.
+  tokens_per_batch: null  # The batch size in tokens of 256 pixels. null chooses it for the device.
+  images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill two batches.
+retry: none  # none | failed. With failed, rows that failed earlier are computed again.
+max_failed: 0.05  # If a larger fraction of the rows has failed, the exit status is 1.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
-published: {}  # numbers of a paper, shown beside ours
-table: null  # a paper's rows and columns
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+  wait_s: 600  # The seconds to wait for another command that writes to out. 0 fails at once.
+published: {}  # Published results to show beside ours. See conf/evaluate.yaml.
+table: null  # The layout of a paper's table. See conf/evaluate.yaml.
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

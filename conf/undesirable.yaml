@@ -10,17 +10,17 @@ defaults:
   - _self_
   - experiment: null
 
-out: runs/${dataset.name}  # run directory: a path, or any fsspec URL (s3://bucket/run)
-target: prediction  # the class explained: prediction | label | a class index or name
-trials: 1  # optimisations of each image; they differ by a method's noise and start only
-controls: [random, shifted, inverse_saliency, full_blur, greedy]  # what masks are held against
-greedy_grid: 14  # patches a side for the greedy control
+out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
+target: prediction  # The class whose probability the masks raise: prediction | label | a class index or name
+trials: 1  # The optimisations per image. They differ only by a method's noise and start.
+controls: [random, shifted, inverse_saliency, full_blur, greedy]  # The baselines that each mask is compared with.
+greedy_grid: 14  # The number of patches per side for the control greedy.
 engine:
   precision: fp32  # fp32 | tf32
-  tokens_per_batch: null  # batch budget, a row takes 4 tokens a 256 pixels; null: by device
-  images_in_flight: null  # null keeps two batches pooled
-retry: none  # failed: rows that failed before are computed again
-max_failed: 0.05  # share of failed rows beyond which the command ends with exit status 1
+  tokens_per_batch: null  # The batch size in tokens of 256 pixels. An image counts three times while its mask is optimised. null chooses it for the device.
+  images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill two batches.
+retry: none  # none | failed. With failed, rows that failed earlier are computed again.
+max_failed: 0.05  # If a larger fraction of the rows has failed, the exit status is 1.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+  wait_s: 600  # The seconds to wait for another command that writes to out. 0 fails at once.
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

@@ -1,9 +1,9 @@
-"""Explain boxes, regions and words about handwritten digits, where the evidence is known.
+"""Test explanations of boxes, masks and words on images of digits, where the evidence is known.
 
-Draws pictures with two or three digits, trains a detector, a segmenter and a small language model
-that reads digits out, explains an answer of each about every picture, and prints how often the
-first player lies on the digit that the answer is about. The same command again makes only what is
-missing.
+The command generates images with two or three handwritten digits. It trains a detector, a segmenter
+and a small language model that reads the digits. It then explains one answer of each network for
+every image, and prints how often the first player lies on the digit that the answer is about. If
+you run it again, it computes only what is missing.
 
     pixel-quorum answers out=runs/answers
     pixel-quorum answers out=runs/boxes '~explained.mask' '~explained.words'
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig, report_row_counts
 from pipeline.components.limits import at_least, inside, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point, record_command
 from pipeline.errors import UsageError
 
@@ -26,8 +27,11 @@ if TYPE_CHECKING:
 
 @dataclass
 class AnswersConfig(EvaluateConfig):
-    """Settings: those of an evaluation; in `explained`, by kind of answer, what differs from it and
-    the steps of its network's training. See conf/answers.yaml."""
+    """The settings of an evaluation, plus those of the images and networks.
+
+    For each kind of answer, `explained` holds the settings that differ from the shared settings,
+    and the number of training steps. conf/answers.yaml describes all settings.
+    """
 
     model: Any = None
     explained: dict[str, Any] = field(default_factory=dict)
@@ -39,7 +43,14 @@ class AnswersConfig(EvaluateConfig):
 
 @entry_point("answers", AnswersConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Make what is missing, and print the table."""
+    """Generate, train and evaluate whatever is missing, and print the hit rates.
+
+    Args:
+        settings: The resolved settings of `AnswersConfig`.
+
+    Raises:
+        UsageError: If a kind of answer is unknown, or `out` is not a local directory.
+    """
     import numpy as np
 
     from pipeline.data.packing import pack_shards, plan_packing
@@ -48,58 +59,71 @@ def main(settings: dict[str, Any]) -> None:
     from pipeline.reproductions.digits.images import DigitImageSource, DigitPainter
     from pipeline.reproductions.digits.networks import NETWORKS, prepare_network
     from pipeline.reproductions.setsum.digits import load_digit_splits
-    from pipeline.storage import RunDir
-    from pipeline.storage.directory import Storage
+    from pipeline.storage import RunDir, Storage
 
-    explained, seed = settings.pop("explained"), settings["seed"]
-    if others := [kind for kind in explained if kind not in NETWORKS]:
-        raise UsageError(f"explained.{others[0]}: use {', '.join(NETWORKS)}")
-    run = RunDir(settings["out"], CURVES)
+    config = read_options(AnswersConfig, settings)
+    for kind in config.explained:
+        if kind not in NETWORKS:
+            raise UsageError(
+                f"explained.{kind}: There is no such kind of answer. Use one of "
+                f"{', '.join(NETWORKS)}."
+            )
+    run = RunDir(config.out, CURVES)
     if not run.is_local:
-        raise UsageError(f"out={run.out}: networks are trained into it; give a folder")
-    train, test = load_digit_splits(test_share=settings["test_share"], seed=seed)
-    pictures = DigitPainter(test).draw(settings["pictures"], np.random.default_rng([seed, 2]))
-    plan = plan_packing(DigitImageSource(pictures), name="digits")
-    pack_shards(
-        plan, Storage(run.path("pictures")), source={"seed": seed, "pictures": len(pictures)}
-    )
-    cells = {}
-    for kind, given in explained.items():
-        steps, folder = given.pop("steps"), Path(run.path("networks", kind))
-        if Path(given["model"]["name"]).absolute() == folder.absolute():
-            prepare_network(kind, folder, train, pictures, steps=steps, seed=seed)
-        cells[kind] = settings | given
-    outcomes = _explained(cells)
-    names = (*hit_rates.COLUMNS, *hit_rates.ANSWER_COLUMNS)
-    rows = run.read([*names]).to_pylist()
-    found = {
-        kind: hit_rates.count_hits(rows, pictures, outcome.fingerprints)
+        raise UsageError(
+            f"out={run.out}: This command saves networks as files. Give a local directory."
+        )
+
+    train_digits, test_digits = load_digit_splits(test_share=config.test_share, seed=config.seed)
+    rng = np.random.default_rng([config.seed, 2])
+    test_images = DigitPainter(test_digits).draw(config.pictures, rng)
+    plan = plan_packing(DigitImageSource(test_images), name="digits")
+    source = {"seed": config.seed, "pictures": len(test_images)}
+    pack_shards(plan, Storage(run.path("pictures")), source=source)
+
+    shared_settings = {key: value for key, value in settings.items() if key != "explained"}
+    evaluations = {}
+    for kind, overrides in config.explained.items():
+        steps = overrides.pop("steps")
+        folder = Path(run.path("networks", kind))
+        # A model elsewhere is the user's own, and is not trained.
+        if Path(overrides["model"]["name"]).absolute() == folder.absolute():
+            prepare_network(kind, folder, train_digits, test_images, steps=steps, seed=config.seed)
+        evaluations[kind] = shared_settings | overrides
+    outcomes = _run_evaluations(evaluations)
+
+    rows = run.read([*hit_rates.ORDER_COLUMNS, *hit_rates.ANSWER_COLUMNS]).to_pylist()
+    counts = {
+        kind: hit_rates.count_hits(rows, test_images, outcome.fingerprints)
         for kind, outcome in outcomes.items()
     }
-    print(f"\n{hit_rates.format_hit_rates(found, settings['confidence'])}\n")
+    print(f"\n{hit_rates.format_hit_rates(counts, config.confidence)}\n")
     for kind, outcome in outcomes.items():
         print(f"{kind}: ", end="")
         report_row_counts(outcome)
     print(f"next: pixel-quorum aggregate {quote(f'out={run.out}')}")
 
 
-def _explained(cells: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
-    """What became of each kind, explained by one Ray after the other. Raises what ended one
-    early."""
+def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
+    """Run the evaluation of each kind of answer in turn, in one session, and return the outcomes.
+
+    The error that ends an evaluation early is raised at once.
+    """
     from pipeline.run.lock import listen_for_stop
     from pipeline.run.session import RunSession
 
     outcomes = {}
     with (
-        listen_for_stop(next(iter(cells.values()))) as stop,
-        RunSession("curves", stop, record=record_command, cells=len(cells)) as session,
+        listen_for_stop(next(iter(evaluations.values()))) as stop,
+        RunSession("curves", stop, record=record_command, cells=len(evaluations)) as session,
     ):
-        for kind, settings in cells.items():
-            outcome = outcomes[kind] = session.complete(settings, kind)
+        for kind, settings in evaluations.items():
+            outcome = session.complete(settings, kind)
             if outcome.error is not None:
                 raise outcome.error
             if outcome.computed_images:
                 print(f"{kind}: {outcome.format_summary()}")
+            outcomes[kind] = outcome
     return outcomes
 
 

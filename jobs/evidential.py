@@ -1,27 +1,32 @@
-"""Train an evidential head on a frozen model's features: how sure a model may be of an image.
+"""Train an evidential head on a frozen model's features, to estimate how uncertain an image is.
 
-Prints loss, accuracy and mean uncertainty on a held-out share of the labelled images. The file
-holds `weight` (K, D) and `bias` (K,), its metadata scale, classes and the hash of the model's
-weights. A linear head extrapolates: images unlike all it was trained on may get much evidence.
+The command prints the loss, and the accuracy and mean uncertainty on held-out images. The output
+file holds `weight` (K, D) and `bias` (K,). Its metadata holds the scale, the number of classes and
+the hash of the model's weights. A linear head extrapolates, so an image that is unlike all training
+images may still get a low uncertainty.
 
     pixel-quorum evidential dataset.name=mine dataset.shards=/data/train-000000.tar
     pixel-quorum evidential model=timm model.name=resnet18 training.scale=5 ...
 """
 
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
 from pipeline.components.limits import above, at_least, inside, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.errors import UsageError
+
+if TYPE_CHECKING:
+    from torch import Tensor
 
 
 @dataclass
 class HeadTrainingConfig:
-    """How the head is trained: see conf/evidential.yaml."""
+    """The settings of the head's training. conf/evidential.yaml describes them."""
 
     epochs: int = setting(50, at_least(1))
     batch: int = setting(256, at_least(1))
@@ -30,12 +35,9 @@ class HeadTrainingConfig:
     annealing: int = setting(10, at_least(1))
 
 
-TrainingConfig = HeadTrainingConfig  # as earlier releases called it
-
-
 @dataclass
 class EvidentialConfig:
-    """Settings: see conf/evidential.yaml."""
+    """The settings of this job. conf/evidential.yaml describes them."""
 
     out: str = MISSING
     dataset: Any = MISSING
@@ -48,42 +50,57 @@ class EvidentialConfig:
 
 @entry_point("evidential", EvidentialConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Compute features, train, tell, write."""
+    """Extract the features, train the head, write it and print how well it does.
+
+    Args:
+        settings: The resolved settings of `EvidentialConfig`.
+
+    Raises:
+        UsageError: If `out` is not the path of a .safetensors file.
+    """
     import torch
 
     from pipeline.components import build_from_settings
     from pipeline.data import build_dataset
     from pipeline.storage import Storage
-    from pipeline.training.features import (
-        HeadTraining,
-        compute_uncertainty,
-        extract_labelled_features,
-        split_train_test,
-    )
+    from pipeline.training.evidential import HeadTraining, split_train_test
+    from pipeline.training.features import extract_labelled_features
 
-    out, seed = Path(settings["out"]), settings["seed"]
+    config = read_options(EvidentialConfig, settings)
+    out = Path(config.out)
     if out.suffix != ".safetensors":
-        raise UsageError(f"out={out}: give the path of a .safetensors file")
+        raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    model = build_from_settings(settings, "model").load(device, plugins=settings["plugins"])
-    features_MD, labels_M, left_out = extract_labelled_features(
+    model = build_from_settings(settings, "model").load(device, plugins=config.plugins)
+    features_MD, labels_M, n_skipped = extract_labelled_features(
         model, build_dataset(settings), model.encode
     )
-    classes = int(labels_M.max()) + 1
-    train, test = split_train_test(len(labels_M), held_out=settings["held_out"], seed=seed)
-    training = HeadTraining(seed=seed, **settings["training"])
-    head, losses = training.fit(features_MD[train], labels_M[train], max(2, classes))
+    n_classes = int(labels_M.max()) + 1
+    train, test = split_train_test(len(labels_M), held_out=config.held_out, seed=config.seed)
+    training = HeadTraining(seed=config.seed, **asdict(config.training))
+    head, losses = training.fit(features_MD[train], labels_M[train], max(2, n_classes))
     Storage(str(out.parent)).write(str(out), head.to_bytes(model.weights_hash))
-    alpha_BK = head.compute_alpha(features_MD[test])
-    right_B, doubt_B = alpha_BK.argmax(1) == labels_M[test], compute_uncertainty(alpha_BK)
-    print(
-        f"{len(labels_M)} images of {classes} classes, {left_out} left out; loss {losses[-1]:.3f}"
-    )
-    print(f"held out: {len(test)} images, accuracy {right_B.double().mean():.1%}")
-    for name, chosen in (("all", right_B | True), ("right", right_B), ("wrong", ~right_B)):
-        if chosen.any():
-            print(f"mean uncertainty, {name}: {doubt_B[chosen].mean():.3f}")
+    n_images = len(labels_M)
+    print(f"{n_images} images of {n_classes} classes, {n_skipped} left out; loss {losses[-1]:.3f}")
+    _print_test_results(head.compute_alpha(features_MD[test]), labels_M[test])
     print(out)
+
+
+def _print_test_results(alpha_BK: "Tensor", labels_B: "Tensor") -> None:
+    """Print the accuracy, and the mean uncertainty of all, correct and wrong predictions."""
+    from pipeline.training.evidential import compute_uncertainty
+
+    is_correct_B = alpha_BK.argmax(1) == labels_B
+    print(f"held out: {len(labels_B)} images, accuracy {is_correct_B.double().mean():.1%}")
+    uncertainty_B = compute_uncertainty(alpha_BK)
+    subsets = {
+        "all": uncertainty_B,
+        "correct": uncertainty_B[is_correct_B],
+        "wrong": uncertainty_B[~is_correct_B],
+    }
+    for name, uncertainties in subsets.items():
+        if len(uncertainties):
+            print(f"mean uncertainty of {name} predictions: {uncertainties.mean():.3f}")
 
 
 if __name__ == "__main__":

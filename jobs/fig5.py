@@ -1,80 +1,97 @@
-"""MoXI's Fig. 5 with ground truth: pairs of photographs, each class explained in turn.
+"""Reproduce Fig. 5 of MoXI with ground truth: explain each class of two images side by side.
 
-Prints how often the class could be made the prediction, and which share of its players lies in the
-half that shows it.
+The method first hides players until the class becomes the prediction (phase A). It then hides the
+players that support the class (phase B). The command prints how often the class became the
+prediction, and which fraction of the supporting players lies in the half that shows the class.
 
     pixel-quorum fig5
 """
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from shlex import quote
+from statistics import fmean
 from typing import Any
 
 from jobs.evaluate import RETRY_HINT, EvaluateConfig
+from pipeline.components.options import read_options
 from pipeline.config import entry_point, record_command
 
 
 @entry_point("fig5", EvaluateConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Pack, evaluate what is missing, tell."""
-    import numpy as np
+    """Pack the composites, compute the missing rows and print the results.
 
+    Args:
+        settings: The resolved settings of `EvaluateConfig`.
+    """
     from pipeline.data.packing import pack_shards, plan_packing
     from pipeline.evaluation.rows import CURVES
     from pipeline.reproductions.composites import Composites
     from pipeline.run.session import run_study
-    from pipeline.storage import RunDir
-    from pipeline.storage.directory import Storage
+    from pipeline.storage import RunDir, Storage
 
-    folder = Path(settings["dataset"]["shards"]).parent
+    config = read_options(EvaluateConfig, settings)
+    shard_directory = Storage(str(Path(config.dataset["shards"]).parent))
     plan = plan_packing(Composites(), name="composite", samples_per_shard=28)
-    pack_shards(plan, Storage(str(folder)), source={"composites": "of the demo's photographs"})
+    # The source is stored with the shards and compared later, so its wording must not change.
+    pack_shards(plan, shard_directory, source={"composites": "of the demo's photographs"})
     outcome = run_study("curves", settings, record=record_command)
-    every = RunDir(settings["out"], CURVES).read().to_pylist()
-    rows = [r for r in every if r["method"] == "class_targeted"]
-    failed = sum(r["status"] != "ok" for r in rows)
-    found = [r | json.loads(r["details"]) for r in rows if r["status"] == "ok"]
-    reached = [r for r in found if r["reached"]]
-    inside = np.array([_measure_fraction_in_label_half(r) for r in reached])
-    hidden = [r["phase_a"] for r in reached]
-    print(f"{len(found)} composites and classes ({failed} failed)")
-    print(f"the class became the prediction: {_share([r['reached'] for r in found])}")
-    if reached:
-        print(f"players hidden in phase A: {np.mean(hidden):.1f} on average")
-        print(f"phase B mostly in the class's half: {_share((inside > 0.5).tolist())}")
-        print(f"share of phase B's players in that half: {100 * inside.mean():.0f} % on average")
-    if others := [
-        _measure_fraction_in_label_half(r) > 0.5 for r in reached if r["prediction"] != r["target"]
-    ]:
-        print(f"mostly in it, of those not predicted at first: {_share(others)}")
+    rows = RunDir(config.out, CURVES).read().to_pylist()
+    _print_results([row for row in rows if row["method"] == "class_targeted"])
     print(outcome.row_counts)
-    if (
-        outcome.failure_summary
-    ):  # composites that the model knows no class of are no failure of the figure
-        print(f"{outcome.failure_summary}; {RETRY_HINT}")
-    place = quote(f"out={settings['out']}")
-    print(f"next: pixel-quorum aggregate {place}")
+    # Failed rows do not fail this command, because the model may recognise neither half's class.
+    if outcome.failure_summary:
+        print(outcome.failure_summary, RETRY_HINT, sep="\n")
+    print(f"next: pixel-quorum aggregate {quote(f'out={config.out}')}")
 
 
-def _share(answers: list[bool]) -> str:
-    """How many are true, with Wilson's interval."""
+def _print_results(rows: Sequence[dict[str, Any]]) -> None:
+    """Print how often the class became the prediction, and where its players lie."""
+    results = [row | json.loads(row["details"]) for row in rows if row["status"] == "ok"]
+    print(f"{len(results)} composites and classes ({len(rows) - len(results)} failed)")
+    print(f"The class became the prediction: {_format_rate([row['reached'] for row in results])}")
+    reached = [row for row in results if row["reached"]]
+    if not reached:
+        return
+    fractions = [_measure_fraction_in_label_half(row) for row in reached]
+    is_mostly_inside = [fraction > 0.5 for fraction in fractions]
+    mean_hidden = fmean(row["phase_a"] for row in reached)
+    print(f"Mean number of players hidden in phase A: {mean_hidden:.1f}")
+    print(f"Mean fraction of phase B's players in the class's half: {100 * fmean(fractions):.0f} %")
+    print(f"Most players of phase B lie in the class's half: {_format_rate(is_mostly_inside)}")
+    not_predicted_at_first = [
+        is_inside
+        for row, is_inside in zip(reached, is_mostly_inside, strict=True)
+        if row["prediction"] != row["target"]
+    ]
+    if not_predicted_at_first:
+        rate = _format_rate(not_predicted_at_first)
+        print(f"The same, only for classes that were not predicted at first: {rate}")
+
+
+def _format_rate(outcomes: list[bool]) -> str:
+    """Return how many outcomes are true, as a count and in percent with Wilson's interval."""
     from pipeline.statistics.certainty import estimate_proportion
 
-    if not answers:
+    if not outcomes:
         return "none"
-    mean, low, high = (100 * one for one in estimate_proportion(sum(answers), len(answers)))
-    return f"{sum(answers)} of {len(answers)}, {mean:.0f} % [{low:.0f}, {high:.0f}]"
+    rate, low, high = (100 * value for value in estimate_proportion(sum(outcomes), len(outcomes)))
+    return f"{sum(outcomes)} of {len(outcomes)}, {rate:.0f} % [{low:.0f}, {high:.0f}]"
 
 
 def _measure_fraction_in_label_half(row: dict[str, Any]) -> float:
-    """Share of phase B's players in the label's half; those that straddle the middle count half."""
+    """Return the fraction of phase B's players in the label's half of the image.
+
+    A player that lies on the middle line counts half.
+    """
     import numpy as np
 
     grid = round(row["n_players"] ** 0.5)
-    column = np.array(row["order"][row["phase_a"] :]) % grid
-    left = np.clip(grid / 2 - column, 0, 1).mean()  # how much of a player lies left of the middle
-    return float(left if row["key"].endswith("left") else 1 - left)
+    columns = np.array(row["order"][row["phase_a"] :]) % grid
+    left_fraction = np.clip(grid / 2 - columns, 0, 1).mean()
+    return float(left_fraction if row["key"].endswith("left") else 1 - left_fraction)
 
 
 if __name__ == "__main__":

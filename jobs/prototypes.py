@@ -1,6 +1,7 @@
-"""Make prototypes of labelled images for a dual encoder: the mean embedding of each class.
+"""Compute class prototypes for a dual encoder: the mean embedding of each class's images.
 
-Classes are numbered from 0 without gaps. The same settings of the model then classify by the file:
+The classes must be numbered from 0 without gaps. To classify with the prototypes, pass the file to
+another command, together with the same settings of the model:
 
     pixel-quorum prototypes model.name=vit_small_patch14_dinov2 dataset.name=mine \\
         dataset.shards=/data/train-000000.tar out=prototypes.safetensors
@@ -14,13 +15,14 @@ from typing import Any
 
 from omegaconf import MISSING
 
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.errors import UsageError
 
 
 @dataclass
 class PrototypesConfig:
-    """Settings: see conf/prototypes.yaml."""
+    """The settings of this job. conf/prototypes.yaml describes them."""
 
     out: str = MISSING
     dataset: Any = MISSING
@@ -31,7 +33,14 @@ class PrototypesConfig:
 
 @entry_point("prototypes", PrototypesConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Embed every labelled image, write the file."""
+    """Embed every labelled image, and write the prototypes to a file.
+
+    Args:
+        settings: The resolved settings of `PrototypesConfig`.
+
+    Raises:
+        UsageError: If the model is not a dual encoder, or `out` is not a .safetensors file.
+    """
     import safetensors.torch
     import torch
 
@@ -39,22 +48,26 @@ def main(settings: dict[str, Any]) -> None:
     from pipeline.data import build_dataset
     from pipeline.models.dual_encoder import DualEncoder
     from pipeline.storage import Storage
-    from pipeline.training.features import compute_prototypes, extract_labelled_features
+    from pipeline.training.features import extract_labelled_features
+    from pipeline.training.prototypes import compute_prototypes
 
-    spec, out = build_from_settings(settings, "model"), Path(settings["out"])
-    if not isinstance(spec, DualEncoder):
-        raise UsageError("model: only a dual encoder has prototypes; choose model=dual_encoder")
+    config = read_options(PrototypesConfig, settings)
+    dual_encoder = build_from_settings(settings, "model")
+    if not isinstance(dual_encoder, DualEncoder):
+        raise UsageError("model: Only a dual encoder has prototypes. Use model=dual_encoder.")
+    out = Path(config.out)
     if out.suffix != ".safetensors":
-        raise UsageError(f"out={out}: give the path of a .safetensors file")
+        raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")
     device = "cuda" if torch.cuda.is_available() else "cpu"
-    embedder = spec.embedder(device, plugins=settings["plugins"])
-    found = extract_labelled_features(embedder, build_dataset(settings), embedder.logits)
-    rows_KD = compute_prototypes(found.features_MD, found.labels_M, centre=settings["centre"])
-    content = safetensors.torch.save({"prototypes": rows_KD})
-    Storage(str(out.parent)).write(str(out), content)
-    count, width = rows_KD.shape
-    left = f", {found.n_skipped} left out" if found.n_skipped else ""
-    print(f"{out}: {count} classes of {width} numbers from {len(found.labels_M)} images{left}")
+    embedder = dual_encoder.embedder(device, plugins=config.plugins)
+    embeddings_MD, labels_M, n_skipped = extract_labelled_features(
+        embedder, build_dataset(settings), embedder.logits
+    )
+    prototypes_KD = compute_prototypes(embeddings_MD, labels_M, centre=config.centre)
+    Storage(str(out.parent)).write(str(out), safetensors.torch.save({"prototypes": prototypes_KD}))
+    n_classes, width = prototypes_KD.shape
+    skipped = f", {n_skipped} left out" if n_skipped else ""
+    print(f"{out}: {n_classes} prototypes of size {width} from {len(labels_M)} images{skipped}")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""Visual Set-Sum (MoXI, Fig. 2): train the classifier, explain composites, plot the accuracies.
+"""Reproduce Visual Set-Sum (MoXI, Fig. 2): train a classifier, explain it and plot the accuracy.
 
-Trains a classifier of 2 x 2 composites of digits, plays MoXI and its baselines on unseen ones, and
-plots the accuracy of partial composites into <out>/setsum.png. The same command again makes only
-what is missing.
+The command trains a classifier on 2 x 2 composites of digits, and runs MoXI and its baselines on
+unseen composites. It plots the accuracy on partly visible composites into <out>/setsum.png. If you
+run it again, it computes only what is missing.
 
     pixel-quorum setsum out=runs/setsum
     pixel-quorum setsum out=runs/setsum masking=zero
@@ -10,18 +10,25 @@ what is missing.
     pixel-quorum setsum out=runs/whole training.blanking=false
 """
 
-from dataclasses import dataclass, field
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig, report_row_counts
 from pipeline.components.limits import above, at_least, inside, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point, record_command
+
+if TYPE_CHECKING:
+    import numpy as np
+
+    from pipeline.storage import RunDir
 
 
 @dataclass
 class CompositesConfig:
-    """Composites of digits: see conf/setsum.yaml."""
+    """The settings of the test composites. conf/setsum.yaml describes them."""
 
     test: int = setting(2000, at_least(1))
     test_share: float = setting(0.2, inside(0, 1))
@@ -29,7 +36,7 @@ class CompositesConfig:
 
 @dataclass
 class ClassifierTrainingConfig:
-    """How the classifier is trained: see conf/setsum.yaml."""
+    """The settings of the classifier's training. conf/setsum.yaml describes them."""
 
     steps: int = setting(3500, at_least(1))
     batch: int = setting(128, at_least(1))
@@ -39,12 +46,9 @@ class ClassifierTrainingConfig:
     blanking: bool = True
 
 
-TrainingConfig = ClassifierTrainingConfig  # as earlier releases called it
-
-
 @dataclass
 class SetSumConfig(EvaluateConfig):
-    """Settings: those of an evaluation, and what it stands on."""
+    """The settings of an evaluation, plus those of the data, the training and the intervals."""
 
     seed: int = setting(0, at_least(0))
     composites: CompositesConfig = field(default_factory=CompositesConfig)
@@ -55,61 +59,77 @@ class SetSumConfig(EvaluateConfig):
 
 @entry_point("setsum", SetSumConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Make what is missing, print the table and draw the figure."""
-    import numpy as np
+    """Train, pack and evaluate whatever is missing, then print the table and draw the figure.
 
-    from pipeline import studies
-    from pipeline.data.packing import pack_shards, plan_packing
+    Args:
+        settings: The resolved settings of `SetSumConfig`.
+    """
     from pipeline.evaluation.rows import CURVES
-    from pipeline.reproductions.setsum import digits, figure
-    from pipeline.reproductions.setsum.train import (
-        SetSumTraining,
-        load_or_train_classifier,
-        measure_accuracy,
-    )
     from pipeline.run.session import run_study
     from pipeline.storage import RunDir
-    from pipeline.storage.directory import Storage
+    from pipeline.studies import build_work
 
-    place = RunDir(settings["out"], CURVES)
-    seed, composites = settings["seed"], settings["composites"]
-    share, model = composites["test_share"], settings["model"]
-    train, test = digits.load_digit_splits(test_share=share, seed=seed)
-    images_nHW, digits_n4 = test.draw_composites(
-        composites["test"], np.random.default_rng([seed, 2])
-    )
-    vit = load_or_train_classifier(
-        Path(model["weights"]),
-        SetSumTraining(seed=seed, **settings["training"]),
-        train,
-        width=model["width"],
-        depth=model["depth"],
-        test_share=share,
-    )
-    labels_n = digits.compute_set_sum(digits_n4)
-    correct = measure_accuracy(vit, images_nHW, labels_n)
-    print(f"test accuracy {correct:.1%} on {len(labels_n)} composites of {len(test)} unseen digits")
-    plan = plan_packing(digits.DigitComposites(images_nHW, digits_n4), name="setsum")
-    pack_shards(plan, Storage(place.path("composites")), source={"seed": seed, **composites})
+    config = read_options(SetSumConfig, settings)
+    run = RunDir(config.out, CURVES)
+    digits_n4 = _prepare_model_and_data(config, run)
     outcome = run_study("curves", settings, record=record_command)
     if outcome.computed_images:
-        rate = outcome.counters.forwards / outcome.seconds
+        forwards_per_s = outcome.counters.forwards / outcome.seconds
         print(
-            f"{outcome.computed_images} composites in {outcome.seconds:.0f} s, {rate:.0f} forwards/s"
+            f"{outcome.computed_images} composites in {outcome.seconds:.0f} s, "
+            f"{forwards_per_s:.0f} forward passes/s"
         )
-    keys, curves = figure.collect_top1_curves(
-        place.read(), studies.build_work("curves", settings).fingerprints
+    _report_accuracy(config, run, digits_n4, build_work("curves", settings).fingerprints)
+    report_row_counts(outcome)
+
+
+def _prepare_model_and_data(config: SetSumConfig, run: "RunDir") -> "np.ndarray":
+    """Train the classifier, pack the test composites, and return their digits (n, 4)."""
+    import numpy as np
+
+    from pipeline.data.packing import pack_shards, plan_packing
+    from pipeline.reproductions.setsum import digits, train
+    from pipeline.storage import Storage
+
+    test_share = config.composites.test_share
+    train_digits, test_digits = digits.load_digit_splits(test_share=test_share, seed=config.seed)
+    rng = np.random.default_rng([config.seed, 2])
+    images_nHW, digits_n4 = test_digits.draw_composites(config.composites.test, rng)
+    vit = train.load_or_train_classifier(
+        Path(config.model["weights"]),
+        train.SetSumTraining(seed=config.seed, **asdict(config.training)),
+        train_digits,
+        width=config.model["width"],
+        depth=config.model["depth"],
+        test_share=test_share,
     )
-    found = figure.summarise_accuracy(
+    accuracy = train.measure_accuracy(vit, images_nHW, digits.compute_set_sum(digits_n4))
+    print(
+        f"The test accuracy is {accuracy:.1%} on {len(images_nHW)} composites of "
+        f"{len(test_digits)} unseen digits."
+    )
+    plan = plan_packing(digits.DigitComposites(images_nHW, digits_n4), name="setsum")
+    source = {"seed": config.seed, **asdict(config.composites)}
+    pack_shards(plan, Storage(run.path("composites")), source=source)
+    return digits_n4
+
+
+def _report_accuracy(
+    config: SetSumConfig, run: "RunDir", digits_n4: "np.ndarray", fingerprints: Mapping[str, str]
+) -> None:
+    """Print the table of each method's insertion accuracy, and write the figure."""
+    from pipeline.reproductions.setsum import figure
+
+    keys, curves = figure.collect_top1_curves(run.read(), fingerprints)
+    result = figure.summarise_accuracy(
         curves,
         digits_n4[[int(key) for key in keys]],
-        resamples=settings["resamples"],
-        confidence=settings["confidence"],
+        resamples=config.resamples,
+        confidence=config.confidence,
     )
-    print(f"insertion over the {len(keys)} composites classified correctly")
-    print(figure.format_accuracy_table(found))
-    print(f"figure: {figure.write_figure(place, found)}")
-    report_row_counts(outcome)
+    print(f"Insertion on the {len(keys)} composites that are classified correctly:")
+    print(figure.format_accuracy_table(result))
+    print(f"figure: {figure.write_figure(run, result)}")
 
 
 if __name__ == "__main__":

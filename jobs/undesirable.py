@@ -1,7 +1,7 @@
-"""Optimise masks of undesirable pixels (F-TC, F-NTC): rows into <out>/masks, only those missing.
+"""Find undesirable pixels: optimise masks whose blur raises a class's probability (F-TC, F-NTC).
 
-A mask's blurred part raises the target's probability. One row is one (image, method, trial); the
-same command again computes what is not there yet.
+The command writes one row for each image, method and trial into <out>/masks. If you run it again,
+it computes only the rows that are missing.
 
     pixel-quorum undesirable experiment=undesirable_demo
     pixel-quorum undesirable dataset.name=pets dataset.shards=/data/pets-000000.tar target=label
@@ -28,7 +28,7 @@ from pipeline.sweep import Sweep
 
 @dataclass
 class UndesirableConfig:
-    """Settings: see conf/undesirable.yaml."""
+    """The settings of this job. conf/undesirable.yaml describes them."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     dataset: Any = MISSING
@@ -48,16 +48,27 @@ class UndesirableConfig:
     sweep: Any = None
 
 
-def run_sweep(found: Sweep) -> int:
-    """Rows of masks, of many cells."""
+def run_sweep(sweep: Sweep) -> int:
+    """Compute the missing masks of every combination of settings in a sweep.
+
+    Args:
+        sweep: The sweep, whose cells are the combinations.
+
+    Returns:
+        The exit status of the command.
+    """
     from pipeline.undesirable.rows import MASKS
 
-    return complete_sweep("masks", MASKS, found, dict)
+    return complete_sweep("masks", MASKS, sweep, dict)
 
 
 @entry_point("undesirable", UndesirableConfig, sweep=run_sweep)
 def main(settings: dict[str, Any]) -> None:
-    """Rows of masks."""
+    """Compute the masks that the run directory does not hold yet.
+
+    Args:
+        settings: The resolved settings of `UndesirableConfig`.
+    """
     complete_study("masks", settings)
 
 

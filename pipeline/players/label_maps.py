@@ -56,7 +56,7 @@ class LabelMaps:
 
     component_id: ClassVar[str] = "pipeline.players.label_maps.LabelMaps"
 
-    # The extension of the map in the tar, such as seg.png for <key>.seg.png. Null with folder.
+    # The extension of the map in the tar, such as seg.png for <key>.seg.png. null with folder.
     member: str | None = None
     # A path or fsspec URL of a directory that holds <key>.png or <key>.npz for each image.
     folder: str | None = None

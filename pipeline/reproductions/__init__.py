@@ -1,1 +1,1 @@
-"""Experiments with data and models of their own; they import the core, never the reverse."""
+"""Experiments with their own data and models. They import the core, never the reverse."""

@@ -1,7 +1,7 @@
-"""Two photographs side by side: ground truth for explanations of a class that is not predicted.
+"""Put two images side by side, as ground truth for explaining a class that is not predicted.
 
-Each pair of the demo photographs gives two samples, one for either class as the label; the JSON
-says in which half the label's photograph lies.
+Each pair of demo images gives two samples, one with each image's class as the label. A sample's
+JSON records which half shows the labelled class.
 """
 
 from collections.abc import Iterator
@@ -17,23 +17,23 @@ from pipeline.data.packers import Entry
 from pipeline.data.packers.demo import Demo
 from pipeline.reproductions.setsum.digits import encode_png
 
-SIDE = 224
+SIDE_PIXELS = 224
 
 
 @dataclass(frozen=True, kw_only=True)
 class Composites:
-    """SIDE x SIDE composites, each half a centre crop of one photograph."""
+    """A source for packing: square images whose halves are centre crops of two demo images."""
 
     def entries(self) -> Iterator[Entry]:
-        """Pair after pair, either half's class as the label."""
-        halves = [(entry, _half(Path(str(entry.image)))) for entry in Demo().entries()]
-        for (a, left), (b, right) in combinations(halves, 2):
-            composite = Image.new("RGB", (SIDE, SIDE))
-            composite.paste(left, (0, 0))
-            composite.paste(right, (SIDE // 2, 0))
-            for half, label in (("left", a.label), ("right", b.label)):
+        """Yield two samples for each pair of demo images, labelled with either half's class."""
+        halves = [(entry, _crop_to_half(Path(str(entry.image)))) for entry in Demo().entries()]
+        for (left_entry, left_image), (right_entry, right_image) in combinations(halves, 2):
+            composite = Image.new("RGB", (SIDE_PIXELS, SIDE_PIXELS))
+            composite.paste(left_image, (0, 0))
+            composite.paste(right_image, (SIDE_PIXELS // 2, 0))
+            for half, label in (("left", left_entry.label), ("right", right_entry.label)):
                 yield Entry(
-                    key=f"{a.key}+{b.key}-{half}",
+                    key=f"{left_entry.key}+{right_entry.key}-{half}",
                     image=encode_png(np.asarray(composite)),
                     extension="png",
                     label=label,
@@ -41,10 +41,11 @@ class Composites:
                 )
 
     def class_names(self) -> list[str]:
-        """None of their own: dataset.class_names=imagenet knows them."""
+        """Return no names, because `dataset.class_names=imagenet` provides them."""
         return []
 
 
-def _half(path: Path) -> Image.Image:
-    size = (SIDE // 2, SIDE)
+def _crop_to_half(path: Path) -> Image.Image:
+    """Read an image, and resize and crop it to fill one half of a composite."""
+    size = (SIDE_PIXELS // 2, SIDE_PIXELS)
     return ImageOps.fit(decode_image(path.read_bytes()), size, Image.Resampling.BICUBIC)

@@ -1,1 +1,5 @@
-"""Fit class prototypes and evidential heads on the features of a frozen encoder."""
+"""Training: class prototypes and evidential heads on a frozen encoder, and small networks.
+
+`features` extracts the features to which `prototypes` and `evidential` are fitted. `loop` holds the
+parts of a training loop that the networks of `pipeline.reproductions` share.
+"""

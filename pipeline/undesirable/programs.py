@@ -1,4 +1,4 @@
-"""What masks ask of the engine: plain and masked forwards, saliency, optimisation."""
+"""The engine programs of this study: masked forward passes, saliency, and mask optimisation."""
 
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -14,14 +14,26 @@ from pipeline.models import Model
 
 
 class MaskedImage(NamedTuple):
-    """An image (C, H, W) under a mask (cells, cells), 1 = keep."""
+    """One row of the program `MaskedLogits`.
+
+    Attributes:
+        image_CHW: The normalised image.
+        mask_cc: The mask to apply. 1 keeps a cell, and 0 blurs it.
+    """
 
     image_CHW: Tensor
     mask_cc: Tensor
 
 
 class MaskRequest(NamedTuple):
-    """A mask to be optimised; `seed` decides start and noise."""
+    """One row of the program `OptimiseMasks`.
+
+    Attributes:
+        image_CHW: The normalised image.
+        target: The class whose probability the mask should raise.
+        variant: The settings of the optimisation.
+        seed: The seed of the starting mask and of the noise.
+    """
 
     image_CHW: Tensor
     target: int
@@ -31,13 +43,18 @@ class MaskRequest(NamedTuple):
 
 @dataclass(frozen=True)
 class MaskedLogits(WholeImageProgram):
-    """Logits (K,) of rows of Seen; `how` says how masks are enlarged and what blur is."""
+    """An engine program that computes the logits of masked images. Each row is a `MaskedImage`.
+
+    Attributes:
+        variant: The variant that defines the blur and the upsampling of the masks.
+    """
 
     variant: Undesirable
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
+        """Apply each mask to its image and return the logits (B, K) on the host."""
         rows: list[MaskedImage] = [row for piece in pieces for row in piece]
-        images_BCHW = _images(model, [row.image_CHW for row in rows])
+        images_BCHW = _stack_on_device(model, [row.image_CHW for row in rows])
         masks_Bcc = to_device(torch.stack([row.mask_cc for row in rows]), model.device)
         with torch.inference_mode():
             blurred_BCHW = self.variant.blur(images_BCHW)
@@ -48,29 +65,41 @@ class MaskedLogits(WholeImageProgram):
 
 @dataclass(frozen=True)
 class MeanSaliency(WholeImageProgram):
-    """Mean over a cell's pixels of max over channels of |d f_k / dX|, (cells, cells); rows are
-    (image, target) (Simonyan et al., 2014). `how` says which pixels a cell covers, and how much."""
+    """An engine program that computes the saliency of each cell. Each row is (image, target).
+
+    The saliency of a pixel is the absolute gradient of the target's probability, maximised over the
+    channels (Simonyan et al., 2014).
+
+    Attributes:
+        variant: The variant that defines which pixels a cell covers, and with which weights.
+    """
 
     variant: Undesirable
     gradients = True
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
+        """Return the weighted mean saliency of each cell's pixels, (B, c, c), on the host."""
         rows: list[tuple[Tensor, int]] = [row for piece in pieces for row in piece]
-        images_BCHW = _images(model, [image for image, _ in rows]).requires_grad_(True)
+        images_BCHW = _stack_on_device(model, [image for image, _ in rows]).requires_grad_(True)
         target_B1 = to_device(torch.tensor([[target] for _, target in rows]), model.device)
         with torch.enable_grad():
             probability_B1 = model.module(images_BCHW).softmax(1).gather(1, target_B1)
             probability_B1.sum().backward()
         spent(len(rows))
         assert images_BCHW.grad is not None
-        slope_BHW = images_BCHW.grad.abs().amax(1)
-        covered_1cc = self.variant.sum_per_cell(torch.ones_like(slope_BHW[:1]))
-        return to_host(self.variant.sum_per_cell(slope_BHW) / covered_1cc)
+        saliency_BHW = images_BCHW.grad.abs().amax(1)
+        cell_weights_1cc = self.variant.sum_per_cell(torch.ones_like(saliency_BHW[:1]))
+        return to_host(self.variant.sum_per_cell(saliency_BHW) / cell_weights_1cc)
 
 
 @dataclass(frozen=True)
 class OptimiseMasks(WholeImageProgram):
-    """Masks of rows of Wish whose variants share the batch `how`; each answer has B = 1."""
+    """An engine program that optimises one mask for each row. Each row is a `MaskRequest`.
+
+    Attributes:
+        variant: The `shared_settings` of the rows' variants. Only requests that agree in these
+            settings can be optimised in one batch.
+    """
 
     variant: Undesirable
     gradients = True
@@ -78,18 +107,20 @@ class OptimiseMasks(WholeImageProgram):
     def launch(
         self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter
     ) -> list[OptimisedMasks]:
+        """Optimise all masks together, and return one result with a batch size of 1 per row."""
         rows: list[MaskRequest] = [row for piece in pieces for row in piece]
-        found = optimise_masks(
+        results = optimise_masks(
             model,
-            _images(model, [row.image_CHW for row in rows]),
+            _stack_on_device(model, [row.image_CHW for row in rows]),
             [row.target for row in rows],
             [row.variant for row in rows],
             [row.seed for row in rows],
             spent,
         )
-        parts = [to_host(tensor).split(1) for tensor in found]
-        return [OptimisedMasks(*row) for row in zip(*parts, strict=True)]
+        split_fields = [to_host(tensor).split(1) for tensor in results]
+        return [OptimisedMasks(*row_fields) for row_fields in zip(*split_fields, strict=True)]
 
 
-def _images(model: Model, images: list[Tensor]) -> Tensor:
+def _stack_on_device(model: Model, images: list[Tensor]) -> Tensor:
+    """Return the images as one batch on the model's device and in its dtype."""
     return torch.stack([to_device(image, model.device) for image in images]).to(model.dtype)

@@ -1,14 +1,17 @@
-"""Rows of masks: their columns."""
+"""The columns of the rows that `pixel-quorum undesirable` writes. See docs/undesirable.md."""
 
 import pyarrow as pa
 
 from pipeline.components.limits import MASK_CONTROLS
 from pipeline.storage import RowKind
 
-BLUR_THRESHOLDS = tuple(round(0.05 * i, 2) for i in range(1, 20))
-"""Blur 1 - M' above which a pixel counts as undesirable, for the column `fractions`."""
 BLUR_THRESHOLD = 0.6
+"""A pixel counts as undesirable if its blur 1 - M' is above this value."""
+BLUR_THRESHOLDS = tuple(round(0.05 * step, 2) for step in range(1, 20))
+"""The column `fractions` holds the fraction of pixels whose blur is above each of these values."""
 
+# The suffix `before` means without a mask, `after` with the last mask, and `best` with the mask of
+# the lowest loss.
 SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "shard", "key", "model", "method")),

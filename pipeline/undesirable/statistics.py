@@ -1,4 +1,4 @@
-"""Mask rows to statistics: phi and what surrounds it, with bootstrap intervals over images."""
+"""Summarise the rows of masks for each method, with bootstrap intervals over the images."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -12,45 +12,42 @@ import torch
 from pipeline.components.limits import MASK_CONTROLS
 from pipeline.methods.undesirable import Undesirable
 from pipeline.report import GroupName
-from pipeline.statistics import (
-    IMAGE_COLUMNS,
-    Band,
-    compute_bootstrap_intervals,
-    draw_weight_blocks,
-    group_rows,
-)
+from pipeline.statistics import IMAGE_COLUMNS, Band, compute_bootstrap_intervals, group_rows
 from pipeline.statistics.attributes import select_subset
-from pipeline.statistics.bootstrap import compute_interval_from_draws
 from pipeline.storage import RunDir
+from pipeline.studies import AggregationOptions
 from pipeline.studies.titles import build_group_names
+from pipeline.undesirable.bootstrap_columns import BootstrapColumns
 from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
 
-SATURATED = 1e-4
-"""Residual under which phi says little: its denominator is next to nothing."""
-FLAT = 1e-3
-"""Slope f (1 - f) of the probability under which it hardly leads anywhere."""
-WORSE = 1e-4
-"""Loss above that of M = 1 from which a mask is worse than none; below, it is M = 1, rounded."""
-BASE = "undesirable_base"
-"""The method that others are to be more consistent than."""
+MIN_RESIDUAL = 1e-4
+"""An image with a smaller residual is saturated. Its phi divides by almost zero and is left out."""
+MIN_PROBABILITY_SLOPE = 1e-3
+"""If p (1 - p) is smaller than this, the gradient of the probability hardly moves the mask."""
+LOSS_TOLERANCE = 1e-4
+"""A mask is worse than no mask if its loss is higher by more than this. A smaller difference is a
+mask of ones with rounding errors."""
+BASE_METHOD = "undesirable_base"
+"""The method with which the consistency of the other methods' trials is compared."""
+SIMILARITY_COLUMNS = ("iou", "pearson")
+SIMILARITY_SIDE_PIXELS = 224
 ABOVE_BASE_COLUMNS = (
-    *(f"{name}_above_base{end}" for name in ("iou", "pearson") for end in ("", "_low", "_high")),
-    *(f"n_{name}_above_base" for name in ("iou", "pearson")),
+    *(f"{name}_above_base{end}" for name in SIMILARITY_COLUMNS for end in ("", "_low", "_high")),
+    *(f"n_{name}_above_base" for name in SIMILARITY_COLUMNS),
 )
-"""Columns of runs that have it."""
+"""The columns that only a run with `BASE_METHOD` has."""
 PROBABILITY_BINS = ((0, 50), (50, 90), (90, 99), (99, 100))
-"""Probabilities of the target, in percent, between which images are told apart."""
-
-SHARES = ("undesirable", "area", "probability", "improved", "converged", "worse", "top", "iou")
-"""How columns begin that lie between 0 and 1, and so do their intervals."""
+"""phi is also reported by the probability of the target before masking, in these percent ranges."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class MaskGroup:
-    """Statistics of one fingerprint.
+    """The statistics of the rows with one fingerprint, that is, of one configured method.
 
-    `summary` is its row of undesirable.parquet; `fractions` the mean share of undesirable pixels
-    over THRESHOLDS.
+    Attributes:
+        summary: The group's row in undesirable.parquet.
+        name: The name of the group in tables and figures.
+        fractions: The mean fraction of pixels whose blur is above each of `BLUR_THRESHOLDS`.
     """
 
     summary: dict[str, Any]
@@ -60,253 +57,269 @@ class MaskGroup:
 
 @dataclass(frozen=True, kw_only=True)
 class MaskAggregate:
-    """All groups of a run and the rows that they stand on; `names` by fingerprint."""
+    """The statistics of a whole run.
+
+    Attributes:
+        groups: The statistics of each method, sorted by dataset and model.
+        names: The name of each group, by fingerprint.
+        rows: The rows of the selected subset of images.
+    """
 
     groups: list[MaskGroup]
     names: Mapping[str, GroupName]
     rows: pa.Table
 
 
-def aggregate_mask_rows(run: RunDir, settings: Mapping[str, Any]) -> MaskAggregate:
-    """Group the rows of a run; an image's trials are averaged before anything else.
+def aggregate_mask_rows(run: RunDir, options: AggregationOptions) -> MaskAggregate:
+    """Compute the statistics of each method in a run. An image's trials are averaged first.
 
-    Raises UsageError for a run without rows to stand on.
+    Args:
+        run: The run directory, opened for rows of the kind `MASKS`.
+        options: The subset of images and the settings of the bootstrap.
+
+    Returns:
+        The statistics, and the rows from which they were computed.
+
+    Raises:
+        UsageError: If the run has no rows in the subset.
     """
-    # by image, so that resamples draw the same ones whichever worker was first
+    # With sorted rows, the resamples do not depend on which worker finished first.
     rows = run.read().sort_by([(column, "ascending") for column in IMAGE_COLUMNS])
-    chosen_N = select_subset(run, rows, settings["subset"], settings.get("plugins", ()))
-    rows = rows.filter(pa.array(chosen_N))
-    keys, group_N = group_rows(rows)
-    mine = [(key, rows.filter(pa.array(group_N == i))) for i, key in enumerate(keys)]
-    # methods stay as they were asked for
-    mine.sort(key=lambda group: (str(group[0]["dataset"]), str(group[0]["model"])))
-    named = build_group_names([key for key, _ in mine], run.read_all_metadata())
-    methods = [_Statistics(key, rows, named[key["fingerprint"]], settings) for key, rows in mine]
-    groups = [method.group() for method in methods]
-    compared = [method for method in methods if method.n]
-    bases = [method for method in compared if method.summary["method"] == BASE]
-    if len(bases) == 1:  # among several it is not known whose base is whose
-        for method in compared:
-            method.compare(bases[0])
-    return MaskAggregate(groups=groups, names=named, rows=rows)
+    rows = rows.filter(pa.array(select_subset(run, rows, options.subset, options.plugins)))
+    keys, group_index_N = group_rows(rows)
+    # The sort is stable, so the methods keep the order in which they were requested.
+    indexed_keys = sorted(
+        enumerate(keys), key=lambda pair: (str(pair[1]["dataset"]), str(pair[1]["model"]))
+    )
+    names = build_group_names([key for _, key in indexed_keys], run.read_all_metadata())
+    methods = [
+        _MethodStatistics(
+            key, rows.filter(pa.array(group_index_N == index)), names[key["fingerprint"]], options
+        )
+        for index, key in indexed_keys
+    ]
+    groups = [method.compute_group() for method in methods]
+    successful = [method for method in methods if method.n_images]
+    bases = [method for method in successful if method.summary["method"] == BASE_METHOD]
+    if len(bases) == 1:  # With several bases, it is unclear which method belongs to which.
+        for method in successful:
+            method.add_comparison_with(bases[0])
+    return MaskAggregate(groups=groups, names=names, rows=rows)
 
 
-class _Statistics:
-    """Of one group; `_n` arrays hold a value per image."""
+class _MethodStatistics:
+    """The builder of one group's summary. Arrays with the suffix `_n` have one value per image."""
 
     def __init__(
-        self, key: Mapping[str, Any], rows: pa.Table, name: GroupName, settings: Mapping[str, Any]
+        self, key: Mapping[str, Any], rows: pa.Table, name: GroupName, options: AggregationOptions
     ):
-        good = rows.filter(pc.equal(rows["status"], "ok"))
-        self.rows, self.name = good, name
-        places = list(zip(good["shard"].to_pylist(), good["key"].to_pylist(), strict=True))
-        index = {place: i for i, place in enumerate(dict.fromkeys(places))}
-        self.places = list(index)
-        self.image = np.array([index[place] for place in places], dtype=int)
-        self.n = len(index)
-        self.summary: dict[str, Any] = {"title": name.title} | dict(key)
-        self.summary |= {
-            "subset": settings["subset"],
-            "n": self.n,
-            "trials": len(good) / self.n if self.n else 0.0,
-            "failed": len(rows) - len(good),
+        self.name = name
+        self.options = options
+        self.rows = rows.filter(pc.equal(rows["status"], "ok"))
+        row_images = list(
+            zip(self.rows["shard"].to_pylist(), self.rows["key"].to_pylist(), strict=True)
+        )
+        self.image_indices = {image: index for index, image in enumerate(dict.fromkeys(row_images))}
+        self.image_of_row = np.array([self.image_indices[image] for image in row_images], dtype=int)
+        self.n_images = len(self.image_indices)
+        self.summary: dict[str, Any] = {
+            "title": name.title,
+            **key,
+            "subset": options.subset,
+            "n": self.n_images,
+            "trials": len(self.rows) / self.n_images if self.n_images else 0.0,
+            "failed": len(rows) - len(self.rows),
         }
-        self.alike: dict[str, np.ndarray] = {}
-        self.bootstrap = {key: settings[key] for key in ("resamples", "seed", "confidence")}
-        self.ratios: dict[str, tuple[np.ndarray, np.ndarray]] = {}
-        self.medians: dict[str, np.ndarray] = {}
+        self.similarities: dict[str, np.ndarray] = {}
 
-    def group(self) -> MaskGroup:
-        if not self.n:
-            nothing = Band.build_empty(len(BLUR_THRESHOLDS))
-            return MaskGroup(summary=self.summary, name=self.name, fractions=nothing)
-        before_n = self.of("residual_before")
-        self.phis(before_n)
-        self.confidence(before_n)
+    def compute_group(self) -> MaskGroup:
+        """Compute all statistics that do not depend on another method."""
+        if not self.n_images:
+            no_fractions = Band.build_empty(len(BLUR_THRESHOLDS))
+            return MaskGroup(summary=self.summary, name=self.name, fractions=no_fractions)
+        columns = self._create_columns()
+        self._add_phi(columns)
+        self._add_phi_by_probability(columns)
         for name in ("undesirable", "undesirable_normalised", "area"):
-            self.mean(name, self.of(name))
-        for when in ("before", "after"):
-            self.mean(f"probability_{when}", self.of(f"probability_{when}"))
-        self.drifts()
-        for name in ("improved", "converged"):
-            self.mean(name, self.of(name))
-        worse = self.column("loss_after") > self.column("loss_ones") + WORSE
-        self.mean("worse", self.per_image(worse.astype(float)))
-        self.accuracy()
-        self.consistency()
-        self.mean("seconds", self.of("seconds"))
-        self.resample()
-        return MaskGroup(summary=self.summary, name=self.name, fractions=self.fractions())
+            columns.add_mean(name, self._read_per_image(name))
+        for name in ("probability_before", "probability_after"):
+            columns.add_mean(name, self._read_per_image(name))
+        self._add_logit_drifts(columns)
+        self._add_optimisation_outcomes(columns)
+        self._add_accuracy(columns)
+        self._add_trial_similarity(columns)
+        columns.add_mean("seconds", self._read_per_image("seconds"))
+        self.summary |= columns.compute()
+        return MaskGroup(summary=self.summary, name=self.name, fractions=self._compute_fractions())
 
-    def column(self, name: str) -> np.ndarray:
-        """Float64, a value per row, NaN where there is none."""
-        return self.rows[name].cast(pa.float64()).to_numpy()
+    def add_comparison_with(self, base: "_MethodStatistics") -> None:
+        """Add how much more similar this method's trials are than the base's, on common images."""
+        columns = self._create_columns()
+        for name, similarity_n in self.similarities.items():
+            base_similarity_n = np.full(self.n_images, np.nan)
+            for image, index in self.image_indices.items():
+                if image in base.image_indices:
+                    base_similarity_n[index] = base.similarities[name][base.image_indices[image]]
+            difference_n = similarity_n - base_similarity_n
+            self.summary[f"n_{name}_above_base"] = int(np.isfinite(difference_n).sum())
+            columns.add_mean(f"{name}_above_base", difference_n)
+        self.summary |= columns.compute()
 
-    def of(self, name: str) -> np.ndarray:
-        return self.per_image(self.column(name))
+    def _create_columns(self) -> BootstrapColumns:
+        """Return an empty collection of statistics over this group's images."""
+        return BootstrapColumns(
+            self.n_images,
+            resamples=self.options.resamples,
+            seed=self.options.seed,
+            confidence=self.options.confidence,
+        )
 
-    def per_image(self, values: np.ndarray) -> np.ndarray:
-        """Mean over an image's trials, (n,)."""
-        return np.bincount(self.image, values, self.n) / np.bincount(self.image, minlength=self.n)
+    def _read_per_row(self, column: str) -> np.ndarray:
+        """Return a column in float64, with NaN for missing values."""
+        return self.rows[column].cast(pa.float64()).to_numpy()
 
-    def phis(self, before_n: np.ndarray) -> None:
-        """phi as printed, without saturated images, its median and the ratio of sums; controls."""
-        after_n = self.of("residual_after")
+    def _read_per_image(self, column: str) -> np.ndarray:
+        """Return the mean of a column over each image's trials."""
+        return self._average_trials(self._read_per_row(column))
+
+    def _average_trials(self, row_values: np.ndarray) -> np.ndarray:
+        """Reduce one value per row to the mean for each image."""
+        sums_n = np.bincount(self.image_of_row, row_values, self.n_images)
+        return sums_n / np.bincount(self.image_of_row, minlength=self.n_images)
+
+    def _add_phi(self, columns: BootstrapColumns) -> None:
+        """Add several estimates of phi for the optimised masks, and phi for each control."""
+        before_n = self._read_per_image("residual_before")
+        after_n = self._read_per_image("residual_after")
         phi_n = compute_phi_per_image(before_n, after_n)
-        fit_n = before_n >= SATURATED
-        self.summary["saturated"] = int((~fit_n).sum())
-        self.summary["flat"] = int((before_n * (1 - before_n) < FLAT).sum())
-        self.mean("phi_printed", phi_n)
-        self.mean("phi", phi_n, fit_n)
-        self.medians["phi_median"] = phi_n
-        self.ratio("phi_ratio", 100 * (before_n - after_n), before_n)
-        self.mean("phi_best", compute_phi_per_image(before_n, self.of("residual_best")), fit_n)
-        for name in MASK_CONTROLS:
-            control_n = compute_phi_per_image(before_n, self.of(f"residual_{name}"))
-            known_n = np.isfinite(self.of(f"residual_{name}"))
-            there_n = fit_n & known_n
-            self.mean(f"phi_{name}", control_n, there_n)
-            self.mean(f"phi_above_{name}", phi_n - control_n, there_n)
-            won_n = 100 * (before_n - self.of(f"residual_{name}"))
-            self.ratio(f"phi_ratio_{name}", won_n, before_n, known_n)
+        unsaturated_n = before_n >= MIN_RESIDUAL
+        self.summary["saturated"] = int((~unsaturated_n).sum())
+        self.summary["flat"] = int((before_n * (1 - before_n) < MIN_PROBABILITY_SLOPE).sum())
+        columns.add_mean("phi_printed", phi_n)  # The paper includes the saturated images.
+        columns.add_mean("phi", phi_n, unsaturated_n)
+        columns.add_median("phi_median", phi_n)
+        columns.add_ratio("phi_ratio", 100 * (before_n - after_n), before_n)
+        best_phi_n = compute_phi_per_image(before_n, self._read_per_image("residual_best"))
+        columns.add_mean("phi_best", best_phi_n, unsaturated_n)
+        for control in MASK_CONTROLS:
+            control_residual_n = self._read_per_image(f"residual_{control}")
+            control_phi_n = compute_phi_per_image(before_n, control_residual_n)
+            has_control_n = np.isfinite(control_residual_n)
+            included_n = unsaturated_n & has_control_n
+            columns.add_mean(f"phi_{control}", control_phi_n, included_n)
+            columns.add_mean(f"phi_above_{control}", phi_n - control_phi_n, included_n)
+            control_gain_n = 100 * (before_n - control_residual_n)
+            columns.add_ratio(f"phi_ratio_{control}", control_gain_n, before_n, has_control_n)
 
-    def confidence(self, before_n: np.ndarray) -> None:
-        """phi among images of like probability of the target."""
-        phi_n = compute_phi_per_image(before_n, self.of("residual_after"))
-        p_n = 100 * (1 - before_n)
+    def _add_phi_by_probability(self, columns: BootstrapColumns) -> None:
+        """Add the mean phi of the unsaturated images in each of `PROBABILITY_BINS`."""
+        before_n = self._read_per_image("residual_before")
+        phi_n = compute_phi_per_image(before_n, self._read_per_image("residual_after"))
+        percent_n = 100 * (1 - before_n)
         for low, high in PROBABILITY_BINS:
-            inside_n = (p_n >= low) & ((p_n < high) | (high == 100)) & (before_n >= SATURATED)
-            self.summary[f"n_{low}_{high}"] = int(inside_n.sum())
-            self.mean(f"phi_{low}_{high}", phi_n, inside_n)
+            in_bin_n = (percent_n >= low) & ((percent_n < high) | (high == 100))
+            included_n = in_bin_n & (before_n >= MIN_RESIDUAL)
+            self.summary[f"n_{low}_{high}"] = int(included_n.sum())
+            columns.add_mean(f"phi_{low}_{high}", phi_n, included_n)
 
-    def drifts(self) -> None:
-        """Mean absolute changes of logits, also for each unit of probability that was won: a mask
-        that changes nothing holds everything."""
-        won_n = self.of("probability_after") - self.of("probability_before")
+    def _add_logit_drifts(self, columns: BootstrapColumns) -> None:
+        """Add the mean absolute change of the target's logit and of the other logits' mean.
+
+        Each is also divided by the gain in probability, since an empty mask has no drift at all.
+        """
+        before_n = self._read_per_image("probability_before")
+        gain_n = self._read_per_image("probability_after") - before_n
         for name, column in (("target", "logit"), ("others", "others")):
-            change = self.column(f"{column}_after") - self.column(f"{column}_before")
-            drift_n = self.per_image(np.abs(change))
-            self.mean(f"{name}_drift", drift_n)
-            self.ratio(f"{name}_drift_per_gain", drift_n, won_n)
+            change = self._read_per_row(f"{column}_after") - self._read_per_row(f"{column}_before")
+            drift_n = self._average_trials(np.abs(change))
+            columns.add_mean(f"{name}_drift", drift_n)
+            columns.add_ratio(f"{name}_drift_per_gain", drift_n, gain_n)
 
-    def accuracy(self) -> None:
-        """Top-1 and top-5 accuracy of labelled images before and after."""
-        for when in ("before", "after"):
-            rank = self.column(f"label_rank_{when}")
+    def _add_optimisation_outcomes(self, columns: BootstrapColumns) -> None:
+        """Add the fractions of masks that improved the loss, converged, or made the loss worse."""
+        for name in ("improved", "converged"):
+            columns.add_mean(name, self._read_per_image(name))
+        unmasked_loss = self._read_per_row("loss_ones")
+        is_worse = self._read_per_row("loss_after") > unmasked_loss + LOSS_TOLERANCE
+        columns.add_mean("worse", self._average_trials(is_worse.astype(float)))
+
+    def _add_accuracy(self, columns: BootstrapColumns) -> None:
+        """Add the top-1 and top-5 accuracy on the labelled images, before and after masking."""
+        for suffix in ("before", "after"):
+            label_rank = self._read_per_row(f"label_rank_{suffix}")
             for k in (1, 5):
-                right_n = self.per_image(np.where(np.isfinite(rank), rank <= k, np.nan))
-                self.mean(f"top{k}_{when}", right_n)
+                is_correct = np.where(np.isfinite(label_rank), label_rank <= k, np.nan)
+                columns.add_mean(f"top{k}_{suffix}", self._average_trials(is_correct))
 
-    def consistency(self) -> None:
-        """How alike the masks of an image's trials are: mean over pairs of trials."""
-        iou_n, r_n = np.full(self.n, np.nan), np.full(self.n, np.nan)
-        if len(self.rows) > self.n:
+    def _add_trial_similarity(self, columns: BootstrapColumns) -> None:
+        """Add how similar the masks of an image's trials are. It is NaN with a single trial."""
+        iou_n = np.full(self.n_images, np.nan)
+        correlation_n = np.full(self.n_images, np.nan)
+        if len(self.rows) > self.n_images:
             masks = [np.asarray(mask, dtype=np.float32) for mask in self.rows["mask"].to_pylist()]
-            for i in range(self.n):
-                mine = [masks[j] for j in np.flatnonzero(self.image == i)]
-                iou_n[i], r_n[i] = measure_mask_similarity(np.stack(mine), side=224)
-        self.alike = {"iou": iou_n, "pearson": r_n}
-        for name, values_n in self.alike.items():
+            for image in range(self.n_images):
+                trial_masks = [masks[row] for row in np.flatnonzero(self.image_of_row == image)]
+                iou_n[image], correlation_n[image] = measure_mask_similarity(
+                    np.stack(trial_masks), side=SIMILARITY_SIDE_PIXELS
+                )
+        self.similarities = {"iou": iou_n, "pearson": correlation_n}
+        for name, values_n in self.similarities.items():
             self.summary[f"n_{name}"] = int(np.isfinite(values_n).sum())
-            self.mean(name, values_n)
+            columns.add_mean(name, values_n)
 
-    def compare(self, base: "_Statistics") -> None:
-        """How much more alike than base's the trials' masks are, on the images of both."""
-        place = {p: i for i, p in enumerate(base.places)}
-        for name in self.alike:
-            theirs_n = np.full(self.n, np.nan)
-            for i, p in enumerate(self.places):
-                theirs_n[i] = base.alike[name][place[p]] if p in place else np.nan
-            above_n = self.alike[name] - theirs_n
-            self.summary[f"n_{name}_above_base"] = int(np.isfinite(above_n).sum())
-            self.mean(f"{name}_above_base", above_n)
-        self.resample()
-
-    def fractions(self) -> Band:
-        values = np.array(self.rows["fractions"].to_pylist(), dtype=float)
-        values_nG = np.stack([self.per_image(column) for column in values.T], 1)
-        low_G, high_G = compute_bootstrap_intervals(values_nG, **self.bootstrap)
-        return Band(mean_G=values_nG.mean(0), low_G=low_G.clip(0, 1), high_G=high_G.clip(0, 1))
-
-    def mean(self, name: str, values_n: np.ndarray, there_n: np.ndarray | None = None) -> None:
-        """Over the images that are `there_n`."""
-        self.ratio(name, values_n, np.ones(self.n), there_n)
-
-    def ratio(
-        self, name: str, over_n: np.ndarray, under_n: np.ndarray, there_n: np.ndarray | None = None
-    ) -> None:
-        """Ratio of sums over the images that are `there_n`; NaN where there are none."""
-        there_n = np.isfinite(over_n) if there_n is None else there_n
-        self.ratios[name] = np.where(there_n, over_n, 0.0), np.where(there_n, under_n, 0.0)
-
-    def resample(self) -> None:
-        """Say what was asked for since, each with its interval, from one set of resamples."""
-        over_nS = np.stack([over_n for over_n, _ in self.ratios.values()], 1)
-        under_nS = np.stack([under_n for _, under_n in self.ratios.values()], 1)
-        with np.errstate(invalid="ignore", divide="ignore"):
-            ratio_S = over_nS.sum(0) / under_nS.sum(0)
-            drawn = []
-            for weights_Rn in draw_weight_blocks(
-                self.n, self.bootstrap["resamples"], self.bootstrap["seed"]
-            ):
-                ratios_RS = (weights_Rn @ over_nS) / (weights_Rn @ under_nS)
-                medians = [_medians(values_n, weights_Rn) for values_n in self.medians.values()]
-                drawn.append(np.column_stack([ratios_RS, *medians]))
-        values = [*ratio_S, *(np.nanmedian(values_n) for values_n in self.medians.values())]
-        names = [*self.ratios, *self.medians]
-        counts = [*(under_nS != 0).sum(0), *(np.isfinite(v).sum() for v in self.medians.values())]
-        drawn_SR = np.concatenate(drawn).T
-        for name, value, drawn_R, n in zip(names, values, drawn_SR, counts, strict=True):
-            self.say(name, float(value), drawn_R[np.isfinite(drawn_R)], int(n))
-        self.ratios, self.medians = {}, {}
-
-    def say(self, name: str, value: float, drawn_R: np.ndarray, n: int) -> None:
-        """A column of n images with its interval."""
-        self.summary[name] = value
-        low, high = np.nan, np.nan
-        if len(drawn_R):
-            low, high = compute_interval_from_draws(
-                drawn_R, np.array(value), n, self.bootstrap["confidence"]
-            )
-            least, most = get_column_range(name)
-            low, high = max(low, least), min(high, most)
-        self.summary[f"{name}_low"], self.summary[f"{name}_high"] = float(low), float(high)
-
-
-def get_column_range(column: str) -> tuple[float, float]:
-    """Between what a column can lie: phi recovers no more than everything."""
-    if "_above_" in column or "_drift" in column:
-        return -np.inf, np.inf
-    if column.startswith("phi"):
-        return -np.inf, 100.0
-    return (0.0, 1.0) if column.startswith(SHARES) else (-np.inf, np.inf)
-
-
-def _medians(values_n: np.ndarray, weights_Rn: np.ndarray) -> np.ndarray:
-    order = values_n.argsort()  # NaN last
-    reached_Rn = weights_Rn[:, order].cumsum(1) >= 0.5 - 1e-9
-    return values_n[order][reached_Rn.argmax(1)]
+    def _compute_fractions(self) -> Band:
+        """Return the mean fraction of pixels above each blur threshold, with its interval."""
+        row_fractions = np.array(self.rows["fractions"].to_pylist(), dtype=float)
+        fractions_nG = np.stack([self._average_trials(column) for column in row_fractions.T], 1)
+        low_G, high_G = compute_bootstrap_intervals(
+            fractions_nG,
+            resamples=self.options.resamples,
+            seed=self.options.seed,
+            confidence=self.options.confidence,
+        )
+        return Band(mean_G=fractions_nG.mean(0), low_G=low_G.clip(0, 1), high_G=high_G.clip(0, 1))
 
 
 def compute_phi_per_image(before_n: np.ndarray, after_n: np.ndarray) -> np.ndarray:
-    """phi of each image, in percent; NaN where there was no residual."""
+    """Compute the percentage of each image's residual that a mask removes.
+
+    Args:
+        before_n: The residuals without the masks.
+        after_n: The residuals with the masks.
+
+    Returns:
+        phi for each image. It is NaN where there was no residual.
+    """
     with np.errstate(invalid="ignore", divide="ignore"):
         return np.where(before_n > 0, 100 * (before_n - after_n) / before_n, np.nan)
 
 
 def measure_mask_similarity(masks_Tc: np.ndarray, *, side: int) -> tuple[float, float]:
-    """Mean over pairs of masks of the IoU of {1 - M' > 0.6} and of the correlation of M', enlarged
-    to side x side; NaN where no pair has undesirable pixels, or where masks are constant."""
-    cells = round(masks_Tc.shape[1] ** 0.5)
-    masks_Tcc = torch.from_numpy(masks_Tc).view(-1, cells, cells)
-    blurred_TP = 1 - Undesirable().upsample_mask(masks_Tcc, (side, side)).flatten(1).double()
-    ious, rs = [], []
-    for i in range(len(masks_Tc)):
-        for j in range(i):
-            a, b = blurred_TP[i] > BLUR_THRESHOLD, blurred_TP[j] > BLUR_THRESHOLD
-            if bool((a | b).any()):
-                ious.append(float((a & b).sum() / (a | b).sum()))
-            pair = blurred_TP[[i, j]]
-            if float(pair.std(1).min()) > 1e-6:
-                rs.append(float(pair.corrcoef()[0, 1]))
-    return (float(np.mean(ious)) if ious else np.nan, float(np.mean(rs)) if rs else np.nan)
+    """Measure how similar the masks of several trials are, as a mean over all pairs.
+
+    Args:
+        masks_Tc: The flattened square mask of each trial.
+        side: The size in pixels to which the masks are upsampled first.
+
+    Returns:
+        The IoU of the undesirable pixels, and the Pearson correlation of the masks. The IoU is NaN
+        if no mask has undesirable pixels. The correlation is NaN if no two masks both vary.
+    """
+    n_cells = round(masks_Tc.shape[1] ** 0.5)
+    masks_Tcc = torch.from_numpy(masks_Tc).view(-1, n_cells, n_cells)
+    blur_TP = 1 - Undesirable().upsample_mask(masks_Tcc, (side, side)).flatten(1).double()
+    undesirable_TP = blur_TP > BLUR_THRESHOLD
+    ious = []
+    correlations = []
+    for first in range(len(masks_Tc)):
+        for second in range(first):
+            union_P = undesirable_TP[first] | undesirable_TP[second]
+            if bool(union_P.any()):
+                intersection_P = undesirable_TP[first] & undesirable_TP[second]
+                ious.append(float(intersection_P.sum() / union_P.sum()))
+            pair_2P = blur_TP[[first, second]]
+            if float(pair_2P.std(1).min()) > 1e-6:
+                correlations.append(float(pair_2P.corrcoef()[0, 1]))
+    mean_iou = float(np.mean(ious)) if ious else np.nan
+    mean_correlation = float(np.mean(correlations)) if correlations else np.nan
+    return mean_iou, mean_correlation

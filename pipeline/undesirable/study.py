@@ -1,4 +1,4 @@
-"""STUDY of undesirable pixels: what other packages use."""
+"""Summarise a run of undesirable pixels. Other packages reach this through `STUDY`."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -7,40 +7,48 @@ from typing import Any
 import numpy as np
 
 from pipeline.storage import RunDir
-from pipeline.studies import CellScore, Chart, Study, StudySummary
+from pipeline.studies import AggregationOptions, CellScore, Chart, Study, StudySummary
 from pipeline.undesirable.rows import BLUR_THRESHOLDS, MASKS
 from pipeline.undesirable.section import build_section, build_summary_table
 from pipeline.undesirable.statistics import ABOVE_BASE_COLUMNS, aggregate_mask_rows
 
-MORE = ("phi",)
-"""Columns of which more is better."""
-TRACKED = ("phi", "phi_ratio", "undesirable")
+TRACKED_COLUMNS = ("phi", "phi_ratio", "undesirable")
+"""The summary columns that are sent to an experiment tracker, with their intervals."""
 
 
-def summarise_masks(run: RunDir, settings: Mapping[str, Any]) -> StudySummary:
-    """phi and the share of undesirable pixels of every method."""
-    found = aggregate_mask_rows(run, settings)
-    good = [group for group in found.groups if group.summary["n"]]
-    shares = Chart(
+def summarise_masks(run: RunDir, options: AggregationOptions) -> StudySummary:
+    """Summarise phi and the fraction of undesirable pixels for every method of a run.
+
+    Args:
+        run: The run directory, opened for rows of the kind `MASKS`.
+        options: The subset of images and the settings of the bootstrap.
+
+    Returns:
+        The summary, whose rows become undesirable.parquet.
+    """
+    aggregate = aggregate_mask_rows(run, options)
+    successful = [group for group in aggregate.groups if group.summary["n"]]
+    table = build_summary_table(aggregate)
+    fractions_chart = Chart(
         name="undesirable",
         quantity="fractions",
         axis="threshold",
         x_G=np.array(BLUR_THRESHOLDS),
-        lines={group.name.title: group.fractions for group in good},
+        lines={group.name.title: group.fractions for group in successful},
     )
     return StudySummary(
         run=run,
         name="undesirable",
-        rows=[group.summary for group in found.groups],
-        terminal_text=build_summary_table(found).to_text(),
-        tables={"undesirable": build_summary_table(found)},
-        build_section=partial(build_section, run, found, settings),
-        charts=[shares] if good else [],
+        rows=[group.summary for group in aggregate.groups],
+        terminal_text=table.to_text(),
+        tables={"undesirable": table},
+        build_section=partial(build_section, run, aggregate, options.plugins),
+        charts=[fractions_chart] if successful else [],
         numbers={
-            f"{group.name.title}/{column}{side}": group.summary[column + side]
-            for group in good
-            for column in TRACKED
-            for side in ("", "_low", "_high")
+            f"{group.name.title}/{column}{suffix}": group.summary[column + suffix]
+            for group in successful
+            for column in TRACKED_COLUMNS
+            for suffix in ("", "_low", "_high")
         },
         cell_scores=[
             CellScore(
@@ -48,11 +56,11 @@ def summarise_masks(run: RunDir, settings: Mapping[str, Any]) -> StudySummary:
                 name="phi",
                 value=group.summary["phi"],
                 n=group.summary["n"],
-                more_is_better="phi" in MORE,
+                more_is_better=True,
             )
-            for group in good
+            for group in successful
         ],
-        directions={f"{group.name.title}/phi": "max" for group in good},
+        directions={f"{group.name.title}/phi": "max" for group in successful},
         optional_columns=ABOVE_BASE_COLUMNS,
     )
 
@@ -60,8 +68,18 @@ def summarise_masks(run: RunDir, settings: Mapping[str, Any]) -> StudySummary:
 def is_larger_better(
     settings: Mapping[str, Any], column: str, trial: str | None, method: str | None
 ) -> bool:
-    """Of phi; what is left, lost or spent should be little."""
-    return column in MORE
+    """Decide whether a larger value of a column is better.
+
+    Args:
+        settings: Unused, because the answer is the same for all runs.
+        column: The name of the column.
+        trial: Unused.
+        method: Unused.
+
+    Returns:
+        True only for phi. Residuals, losses and costs should be small.
+    """
+    return column == "phi"
 
 
 STUDY = Study(kind=MASKS, aggregate=summarise_masks, is_more_better=is_larger_better)

@@ -1,4 +1,4 @@
-"""Cues: what was planted in pictures is learnt, put on others, taken away and found again."""
+"""Test that a planted cue is fitted, added to other images, removed and detected again."""
 
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""What decisions rest on: evidence, groups of it, and trials on a network whose rule is known."""
+"""Test evidence, groups, trials and the report on a network whose decision rule is known."""
 
 import json
 import os
@@ -22,7 +22,9 @@ from pipeline.engine import Engine
 from pipeline.errors import UsageError
 from pipeline.export import findings as exported
 from pipeline.findings import steps
-from pipeline.findings.evidence import CureWork, EvidenceWork, select_evidence_players
+from pipeline.findings.census import CensusWork
+from pipeline.findings.cures import CureWork
+from pipeline.findings.evidence import EvidenceWork, select_evidence_players
 from pipeline.findings.groups import find_candidate_groups
 from pipeline.findings.rows import (
     CELLS_PER_SIDE,
@@ -33,8 +35,9 @@ from pipeline.findings.rows import (
     encode_cells,
 )
 from pipeline.findings.section import build_section
-from pipeline.findings.study import load_findings
-from pipeline.findings.trials import CensusWork, TrialImageLoader, TrialWork
+from pipeline.findings.study import StoredFindings, load_findings
+from pipeline.findings.trial_images import TrialImageLoader
+from pipeline.findings.trials import TrialWork
 from pipeline.findings.verdicts import (
     attach_images,
     has_enough_test_images,
@@ -48,10 +51,11 @@ from pipeline.players.patch_grid import PatchGrid
 from pipeline.report import Section, page
 from pipeline.report.gallery import RunImageReader
 from pipeline.storage import RunDir
+from pipeline.studies import AggregationOptions
 from tests.support.files import encode, write_tar
 from tests.support.processes import job
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
-from tests.support.wandb_files import read_image_table
+from tests.support.wandb_files import read_image_table, read_wandb_run
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 SIZE, CORNER = 28, 8
@@ -257,14 +261,16 @@ def table(rows: list[dict]) -> pa.Table:
 def test_the_report_opens_with_findings_that_lead_to_their_images(mark, census, tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
     mine = build_section(run, "", attach_images(passing(mark), census, NONE), None, SEEN, 24)
-    assert mine.show_first and "takes a mark in the upper left for “class 1”" in mine.html
+    assert (
+        mine.show_first and "relies on a mark in the upper left to predict “class 1”" in mine.html
+    )
     ((title, images),) = mine.image_groups.items()
     assert sorted(images) == [f"toy/s/{i:03}" for i in range(7)] and quote(title) in mine.html
     assert mine.html.count("<img") == 1 + 7 + 2 * 4 and 'href="#/image/toy/s/003"' in mine.html
     other = Section(html=Markup("<p>other"), models=["m"], datasets=["toy"])
     with open(page.write_report(run, [other, replace(mine, run=None)], confidence=0.95)) as file:
         html = file.read()
-    assert html.index("7 of 12 images") < html.index("<p>other")
+    assert html.index("7 of the 12 images") < html.index("<p>other")
 
 
 def test_mistakes_come_with_what_makes_them_right(mark, census):
@@ -275,8 +281,11 @@ def test_mistakes_come_with_what_makes_them_right(mark, census):
     )
     found = attach_images(passing(mark), census, cured)
     html = build_section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
-    assert "5 of the 9 that it wrongly calls so" in html
-    assert "right about 4 of 5 mistakes" in html and html.count("now rightly “class 0”") == 4
+    assert "appears in 5 of these 9 misclassified images" in html
+    assert (
+        "corrects 4 of the 5 misclassified images" in html
+        and html.count("corrected to “class 0”") == 4
+    )
 
 
 def test_evidence_outside_of_boxes_is_told_by_class():
@@ -372,7 +381,7 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
     corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
     evidence = table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
     monkeypatch.setattr(
-        exported, "load_findings", lambda *_: ("", found, evidence, [], photographs)
+        exported, "load_findings", lambda *_: StoredFindings("", found, evidence, [], photographs)
     )
     to = tmp_path / "to"
     said = exported.export_findings(RunDir("", EVIDENCE), {"to": str(to)})
@@ -420,7 +429,7 @@ def test_findings_are_about_the_images_asked_for_last(tmp_path):
 def test_trials_of_an_earlier_kind_are_not_told(tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
     run.write(run.path(MANIFEST_PATH), json.dumps({"groups": [{}], "fingerprint": "f"}).encode())
-    assert "run pixel-quorum findings again" in load_findings(run, {"confidence": 0.95}).verdict
+    assert "Run pixel-quorum findings again" in load_findings(run, AggregationOptions()).verdict
 
 
 def test_photographs_to_try_on_are_of_each_class_in_turn():
@@ -470,7 +479,7 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     assert (finding["predicted"], finding["put"]) == (1, 1)
     assert (finding["cut-outs"]["width"], finding["cut-outs"]["height"]) == (8 * SIZE, SIZE)
     assert finding["cut-outs"]["path"] in pictures
-    assert "right about 8 of 8 mistakes" in (tmp_path / "run/report/index.html").read_text()
+    assert "corrects 8 of the 8 misclassified" in (tmp_path / "run/report/index.html").read_text()
     (tmp_path / "run").rename(tmp_path / "moved")
     run("verify", "out=moved")
     del members["0.png"], members["0.cls"]

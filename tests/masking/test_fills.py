@@ -1,3 +1,5 @@
+"""Test the maskings that fill hidden pixels from a corrupted or an adversarial image."""
+
 import builtins
 
 import numpy as np

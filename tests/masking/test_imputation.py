@@ -1,4 +1,4 @@
-"""Noisy linear imputation: the same pixels as a direct solver's, whatever is hidden."""
+"""Test that noisy linear imputation gives the same pixels as a direct solver, for any mask."""
 
 import numpy as np
 import pytest

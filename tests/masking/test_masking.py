@@ -1,3 +1,5 @@
+"""Test the patch grid and the maskings that replace hidden pixels with a simple fill."""
+
 import pytest
 import torch
 
@@ -25,7 +27,7 @@ def test_patches_are_numbered_row_by_row():
 
 
 def test_a_grid_that_does_not_divide_names_those_that_do():
-    with pytest.raises(UsageError, match=r"players.grid=7 does not divide .*160x160.*use one of"):
+    with pytest.raises(UsageError, match=r"players.grid=7 does not divide .*160x160.*Use one of"):
         PatchGrid(grid=7).cut(160, 160)
 
 

@@ -1,3 +1,5 @@
+"""Test that dropping tokens gives the same output as hiding them from the attention."""
+
 import pytest
 import torch
 from timm.models.vision_transformer import ResPostBlock
@@ -118,7 +120,9 @@ def test_players_may_hold_several_patches_but_not_cut_one():
 def test_models_that_mix_tokens_by_place_are_refused(name):
     model = TimmModel(name=name, weights="random").load()
     x = image(model)
-    with pytest.raises(UsageError, match=r"token_drop: .* no plain Vision Transformer.*zero"):
+    with pytest.raises(
+        UsageError, match=r"token_drop: .* not a supported plain Vision Transformer.*zero"
+    ):
         TokenDrop().begin(model, x, torch.zeros(x.shape[1:]).long())
 
 

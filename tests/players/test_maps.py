@@ -1,4 +1,4 @@
-"""Every pixel of a map has a value, and those that nobody ranked have the lowest."""
+"""Test that an order gives every player a value, and unranked players the lowest value."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""Players: every pixel has exactly one, and every player a pixel, however an image is cut."""
+"""Test that every kind of players gives each pixel one player, and each player some pixels."""
 
 import io
 import sys
@@ -24,7 +24,8 @@ from pipeline.methods.gradcam import GradCam
 from pipeline.models import ImagePreprocessor
 from pipeline.players import View, build_blank_view, renumber_regions
 from pipeline.players.connected import make_regions_connected
-from pipeline.players.label_maps import LabelMaps, convert_masks_to_regions
+from pipeline.players.disjoint_masks import convert_masks_to_regions
+from pipeline.players.label_maps import LabelMaps
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.players.png import decode_regions, encode_regions
 from pipeline.players.saliency_groups import SaliencyGroups
@@ -173,7 +174,7 @@ def test_cells_left_over_join_the_last_group():
 
 def test_heat_that_ranks_nothing_makes_no_groups():
     for heat_HW in (torch.ones(64, 96), torch.full((64, 96), torch.nan)):
-        with pytest.raises(ValueError, match=r"players\.prior: the heat map is constant"):
+        with pytest.raises(ValueError, match=r"players\.prior: The heatmap is constant"):
             groups(4, 2)(view(), heat_HW)
 
 
@@ -213,13 +214,13 @@ def test_rows_call_superpixels_what_they_are(players, name):
     ("made", "said"),
     [
         (lambda: Slico(region_size=0), r"players\.region_size=0: give at least 1"),
-        (lambda: Slico(region_size=65)(view()), r"players\.region_size=65 .* 64x96"),
+        (lambda: Slico(region_size=65)(view()), r"players\.region_size=65: .* 64x96"),
         (lambda: Seeds(num_levels=0), r"players\.num_levels=0"),
         (lambda: Seeds(smoothing=6), r"players\.smoothing=6"),
-        (lambda: Seeds(num_superpixels=1537)(view()), "give at most 1536"),
+        (lambda: Seeds(num_superpixels=1537)(view()), "Use at most 1536"),
         (lambda: groups(4, 17), r"players\.size=17: .* 1 to 16"),
-        (lambda: groups(65, 1)(view()), r"players\.cells=65 .* 64x96"),
-        (lambda: SaliencyGroups(prior=PatchGrid()), r"players\.prior: give a method"),
+        (lambda: groups(65, 1)(view()), r"players\.cells=65: .* 64x96"),
+        (lambda: SaliencyGroups(prior=PatchGrid()), r"players\.prior: The prior must be a method"),
     ],
 )
 def test_settings_that_cannot_be_are_refused(made, said):
@@ -319,7 +320,9 @@ def test_maps_of_images_that_are_turned_are_as_these_are():
     content = encode(Image.fromarray(SQUARES_HW.astype(np.uint8)).resize((64 * 3, 96 * 3)), "PNG")
     sample = Sample(shard="s", key="k", encoded=photo, label=None, members={"seg.png": content})
     seen = View(view().image_CHW, PREPROCESSING, replace(sample, exif=True))
-    with pytest.raises(ValueError, match="288x192 pixels, neither the image's own 64x96 nor"):
+    with pytest.raises(
+        ValueError, match="288x192 pixels, which is neither the image's own 64x96 nor"
+    ):
         LabelMaps(member="seg.png")(seen)
     with pytest.raises(ValueError, match="the image's own 96x64 nor the model's 64x96"):
         LabelMaps(member="seg.png")(View(seen.image_CHW, PREPROCESSING, sample))
@@ -338,13 +341,16 @@ def test_maps_of_the_model_s_size_are_taken_as_they_are():
             "64x95 .* the image's own 80x80 nor",
         ),
         (encode(Image.new("RGBA", (96, 64)), "PNG"), "mode RGBA"),
-        (encode(Image.new("L", (96, 64)), "JPEG"), "seg.png is no label map"),
-        (encode(Image.new("L", (96, 64)), "PNG")[:60], "seg.png is no label map"),
-        (npz(regions=np.array([[None]])), "no label map: .*allow_pickle=False"),
+        (encode(Image.new("L", (96, 64)), "JPEG"), "seg.png is not a valid PNG or .npz label map"),
+        (
+            encode(Image.new("L", (96, 64)), "PNG")[:60],
+            "seg.png is not a valid PNG or .npz label map",
+        ),
+        (npz(regions=np.array([[None]])), "label map: .*allow_pickle=False"),
         (npz(regions=np.zeros((64, 96))), "regions are float64"),
         (npz(masks=np.zeros((64, 96), bool)), r"masks are bool \(64, 96\)"),
-        (npz(other=np.zeros(3)), "an .npz of other; give regions or masks"),
-        (b"", "seg.png is no label map"),
+        (npz(other=np.zeros(3)), "holds other. Name the array regions or masks"),
+        (b"", "seg.png is not a valid PNG or .npz label map"),
     ],
 )
 def test_maps_that_are_none_say_why(content, said):
@@ -408,13 +414,13 @@ def test_maps_lie_in_a_folder_or_are_missed(tmp_path):
             continue
         with pytest.raises(ValueError, match=r"maps/z\.npz does not exist"):
             players(seen)
-        with pytest.raises(ValueError, match=r"z has no member seg\.png \(players\.member\)"):
+        with pytest.raises(ValueError, match=r"z has no member seg\.png\. .* players\.member"):
             LabelMaps(member="seg.png")(seen)
 
 
 def test_label_maps_are_of_samples():
     assert check(LabelMaps(member="seg.png")(build_blank_view(PREPROCESSING))) == 49
-    with pytest.raises(UsageError, match="label maps are of a data set's samples"):
+    with pytest.raises(UsageError, match="Label maps only exist for the samples of a dataset"):
         LabelMaps(member="seg.png")(view())
     for given in ({}, {"member": "a", "folder": "b"}):
         with pytest.raises(UsageError, match=r"players\.member .* or players\.folder"):
@@ -457,10 +463,12 @@ def test_segment_anything_s_masks_are_players(sam, tmp_path):
 def test_what_segment_anything_lacks_is_named(sam, tmp_path, monkeypatch):
     players = SegmentAnything(checkpoint=f"{tmp_path}/sam.pth", network="vit_b")
     for seen in (build_blank_view(PREPROCESSING), view()):
-        with pytest.raises(UsageError, match=r"players\.checkpoint=.*sam\.pth: no such file"):
+        with pytest.raises(
+            UsageError, match=r"players\.checkpoint=.*sam\.pth: There is no such file"
+        ):
             players(seen)
     torch.save({"weight": torch.zeros(1)}, tmp_path / "sam.pth")
-    with pytest.raises(UsageError, match=r"sam\.pth holds no weights of vit_b"):
+    with pytest.raises(UsageError, match=r"sam\.pth: The file holds no weights of vit_b"):
         players(view())
     monkeypatch.setitem(sys.modules, "segment_anything", None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[segment-anything\]'"):

@@ -1,4 +1,4 @@
-"""Pictures of digits, the small networks that are asked about them, and what the table counts."""
+"""Test the generated digit images, the small networks that read them, and the hit rates."""
 
 import io
 import json
@@ -16,6 +16,11 @@ from pipeline.models.detectors import Detector
 from pipeline.models.transformers import TransformersModel
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.reproductions.digits import hit_rates
+from pipeline.reproductions.digits.detector import (
+    build_detector,
+    compute_detector_loss,
+    train_detector,
+)
 from pipeline.reproductions.digits.images import (
     CELL_PIXELS,
     CELLS_PER_SIDE,
@@ -25,13 +30,7 @@ from pipeline.reproductions.digits.images import (
     DigitImageSource,
     DigitPainter,
 )
-from pipeline.reproductions.digits.networks import (
-    build_detector,
-    build_segmenter,
-    compute_detector_loss,
-    compute_segmenter_loss,
-    train_detector,
-)
+from pipeline.reproductions.digits.segmenter import build_segmenter, compute_segmenter_loss
 from pipeline.reproductions.digits.training import (
     SingleLossTraining,
     expand_cells_to_pixels,
@@ -155,7 +154,7 @@ def test_a_detector_is_trained_once_and_loaded_as_it_was(digits, pictures, tmp_p
     folder = tmp_path / "box"
     train_if_missing(folder, FEW, digits[0], train_detector)
     train_if_missing(folder, FEW, digits[0], train_detector)
-    assert f"{folder} is there" in capsys.readouterr().out
+    assert f"{folder} is already trained" in capsys.readouterr().out
     with pytest.raises(UsageError, match="was trained with"):
         train_if_missing(folder, SingleLossTraining(steps=4, batch=4), digits[0], train_detector)
     model = TransformersModel(name=str(folder)).load()

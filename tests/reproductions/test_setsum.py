@@ -1,3 +1,5 @@
+"""Test Visual Set-Sum: its data, its classifier, its reference curves and its command."""
+
 import itertools
 
 import numpy as np

@@ -1,4 +1,4 @@
-"""Evidential heads: formulas against cases worked by hand, and a head on digits."""
+"""Test the evidential loss against cases worked by hand, and train a head on digits."""
 
 import numpy as np
 import pytest
@@ -11,7 +11,7 @@ from torch.testing import assert_close
 from jobs.evidential import main
 from pipeline.errors import UsageError
 from pipeline.models.timm import TimmModel
-from pipeline.training.features import (
+from pipeline.training.evidential import (
     EvidentialHead,
     HeadTraining,
     compute_dirichlet_alpha,
@@ -147,7 +147,7 @@ def test_the_job_writes_what_a_reader_needs(digits, backbone, tmp_path, capsys):
     assert metadata == {"scale": "5.0", "classes": "10", "weights_hash": backbone.weights_hash}
     head = EvidentialHead(weight_KD, bias_K, float(metadata["scale"]))
     assert head.compute_alpha(torch.zeros(1, 256)).isfinite().all()
-    with pytest.raises(UsageError, match=r"held_out=0\.01: of 40 images that leaves none"):
+    with pytest.raises(UsageError, match=r"held_out=0\.01: With 40 images, the training set or"):
         main.job(main.settings([*given, "held_out=0.01"]))
-    with pytest.raises(UsageError, match=r"out=a\.pt: give the path"):
+    with pytest.raises(UsageError, match=r"out=a\.pt: The output must be the path"):
         main.job(main.settings([*given[:2], "out=a.pt"]))

@@ -1,4 +1,4 @@
-"""jobs.undesirable end to end: real Ray, tars, photographs and ImageNet weights, few steps."""
+"""Test `pixel-quorum undesirable` with real Ray, tars, images and ImageNet weights."""
 
 import csv
 from pathlib import Path
@@ -9,6 +9,7 @@ import pytest
 
 from pipeline.components.limits import MASK_CONTROLS
 from pipeline.storage import RunDir
+from pipeline.studies import AggregationOptions
 from pipeline.undesirable.rows import MASKS
 from pipeline.undesirable.statistics import aggregate_mask_rows as aggregate_masks
 from tests.support.processes import job
@@ -17,13 +18,7 @@ from tests.support.shown import read_inline_images
 METHODS = ("undesirable_base", "f_tc", "f_ntc")
 SMALL = "+model.preprocessing.input_size=[3,56,56]"
 """Two pixels a side for each cell of a mask."""
-SETTINGS = {
-    "subset": "all",
-    "resamples": 200,
-    "seed": 0,
-    "confidence": 0.95,
-    "grid": 11,
-}
+OPTIONS = AggregationOptions(resamples=200)
 
 
 @pytest.fixture(scope="module")
@@ -145,7 +140,7 @@ def test_statistics_are_those_of_the_rows(finished):
 
 
 def masks_of(out: Path):
-    return aggregate_masks(RunDir(str(out), MASKS), SETTINGS)
+    return aggregate_masks(RunDir(str(out), MASKS), OPTIONS)
 
 
 @pytest.mark.thorough

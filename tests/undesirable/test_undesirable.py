@@ -1,4 +1,4 @@
-"""The mask optimiser, its greedy counterpart and controls on toy models; exact statements."""
+"""Test the mask optimiser, the greedy search and the controls on toy models, with exact results."""
 
 import dataclasses
 import math
@@ -17,18 +17,16 @@ from pipeline.methods.undesirable import MaskLoss, Undesirable, optimise_masks
 from pipeline.models import Model
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
-from pipeline.undesirable.build import MasksWork
 from pipeline.undesirable.controls import (
     CELL_MASK_CONTROLS,
     SAME_AREA_CONTROLS,
     build_control_mask,
-    compute_phi,
-    compute_residual,
-    has_converged,
     scale_to_area,
 )
+from pipeline.undesirable.measurements import compute_phi, compute_residual, has_converged
 from pipeline.undesirable.programs import MaskedImage, MaskedLogits, MaskRequest, OptimiseMasks
 from pipeline.undesirable.statistics import measure_mask_similarity
+from pipeline.undesirable.work import MasksWork
 from tests.support.games import table_game
 
 pytestmark = pytest.mark.usefixtures("one_thread")

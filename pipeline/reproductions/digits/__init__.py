@@ -1,4 +1,7 @@
-"""Answers whose evidence is known: a box, a region or a word about a digit in a picture.
+"""Test explanations of boxes, masks and words on images of digits, where the evidence is known.
 
-It lies in the digit's cell, so the first player of an explanation is right or wrong.
+Each answer of a model is about one digit, and that digit lies in one cell of a grid. The first
+player of an explanation is therefore either right or wrong.
+
+In shape suffixes, n counts the images, C the cells, and D the digits of a batch.
 """

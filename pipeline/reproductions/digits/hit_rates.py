@@ -1,4 +1,4 @@
-"""Does an explanation begin on the digit that the answer is about?"""
+"""Count how often an explanation's first player is the cell of the digit that it explains."""
 
 import io
 from collections.abc import Iterable, Mapping
@@ -18,86 +18,122 @@ from pipeline.reproductions.digits.images import (
 )
 from pipeline.statistics.certainty import estimate_proportion
 
-COLUMNS = ("key", "method", "fingerprint", "objective", "status", "order")
+ORDER_COLUMNS = ("key", "method", "fingerprint", "objective", "status", "order")
 ANSWER_COLUMNS = ("answer", "box", "region", "phrase")
-"""Columns that say what an answer is about."""
+"""The columns that describe which answer of the model a row explains."""
 
 
 @dataclass
 class HitCount:
-    """Explanations that begin on the digit asked about, all that could, and answers about a place
-    without a digit, which have no right beginning."""
+    """The score of one method on one kind of answer.
+
+    Attributes:
+        hits: The number of explanations whose first player is the cell of the answer's digit.
+        total: The number of explanations whose answer is about a digit.
+        keys_without_digit: The images whose answer is about no digit, and so cannot be scored.
+    """
 
     hits: int = 0
     total: int = 0
     keys_without_digit: set[str] = field(default_factory=set)
 
     def format_rate(self, confidence: float) -> str:
-        """The share with its interval."""
+        """Format the hit rate in percent.
+
+        Args:
+            confidence: The confidence level of the interval.
+
+        Returns:
+            The rate with its interval, or "-" if nothing was scored.
+        """
         if not self.total:
             return "-"
-        right, low, high = (
-            100 * value for value in estimate_proportion(self.hits, self.total, confidence)
-        )
-        return f"{right:.1f} % [{low:.1f}, {high:.1f}]"
+        rate, low, high = estimate_proportion(self.hits, self.total, confidence)
+        return f"{100 * rate:.1f} % [{100 * low:.1f}, {100 * high:.1f}]"
 
 
 def count_hits(
-    rows: Iterable[Mapping[str, Any]], pictures: DigitImages, fingerprints: Mapping[str, str]
+    rows: Iterable[Mapping[str, Any]], dataset: DigitImages, fingerprints: Mapping[str, str]
 ) -> dict[str, HitCount]:
-    """By method, of insertion orders; `rows` have COLUMNS and ABOUT, `fingerprints` are those of
-    the methods' rows that count. Players are the cells."""
-    found = {method: HitCount() for method in fingerprints}
+    """Score the insertion orders of each method. The players must be the cells of the images.
+
+    Args:
+        rows: Result rows with `ORDER_COLUMNS` and `ANSWER_COLUMNS`.
+        dataset: The images that were explained.
+        fingerprints: The fingerprint of each method. Rows with other fingerprints are ignored.
+
+    Returns:
+        The counts by method.
+    """
+    counts = {method: HitCount() for method in fingerprints}
     for row in rows:
-        mine = fingerprints.get(row["method"]) == row["fingerprint"]
-        if not mine or row["status"] != "ok" or row["objective"] != "insertion":
+        is_current = fingerprints.get(row["method"]) == row["fingerprint"]
+        if not is_current or row["status"] != "ok" or row["objective"] != "insertion":
             continue
-        count, cell = found[row["method"]], find_digit_cell(row, pictures, int(row["key"]))
+        count = counts[row["method"]]
+        cell = find_digit_cell(row, dataset, int(row["key"]))
         if cell is None:
             count.keys_without_digit.add(row["key"])
         else:
             count.total += 1
             count.hits += row["order"][0] == cell
-    return found
+    return counts
 
 
-def find_digit_cell(row: Mapping[str, Any], pictures: DigitImages, index: int) -> int | None:
-    """The cell of the digit that a row's answer is about, None where there is none."""
-    digits = pictures.digits[index].tolist()
+def find_digit_cell(row: Mapping[str, Any], dataset: DigitImages, index: int) -> int | None:
+    """Find the cell of the digit that a row's answer is about.
+
+    Args:
+        row: A result row with `ANSWER_COLUMNS`.
+        dataset: The images that were explained.
+        index: The index of the row's image in `dataset`.
+
+    Returns:
+        For a word, the cell of the digit that it names. For a box or a mask, the cell that it
+        overlaps most. None if the image has no such digit, or that cell is empty.
+    """
     if row["answer"] == "words":
-        digit = DIGIT_NAMES.index(row["phrase"]) if row["phrase"] in DIGIT_NAMES else -2
-        return int(pictures.cells[index, digits.index(digit)]) if digit in digits else None
+        for digit, cell in zip(dataset.digits[index], dataset.cells[index], strict=True):
+            if digit >= 0 and DIGIT_NAMES[digit] == row["phrase"]:
+                return int(cell)
+        return None
+    grid_shape = (CELLS_PER_SIDE, CELL_PIXELS, CELLS_PER_SIDE, CELL_PIXELS)
+    overlap_C = _rasterise_answer(row).reshape(grid_shape).sum((1, 3)).flatten()
+    cell = int(overlap_C.argmax())
+    return cell if overlap_C[cell] and cell in dataset.cells[index] else None
+
+
+def format_hit_rates(counts: Mapping[str, Mapping[str, HitCount]], confidence: float) -> str:
+    """Format the hit rates for the terminal.
+
+    Args:
+        counts: The result of `count_hits` for each kind of answer.
+        confidence: The confidence level of the intervals.
+
+    Returns:
+        A table with one line per method and one column per kind of answer, followed by notes on the
+        answers that could not be scored.
+    """
+    methods = dict.fromkeys(method for by_method in counts.values() for method in by_method)
+    rows = []
+    for method in methods:
+        method_counts = [by_method.get(method, HitCount()) for by_method in counts.values()]
+        rows.append([method, *(count.format_rate(confidence) for count in method_counts)])
+    lines = [format_text_table(["first player on the digit", *counts], rows)]
+    for kind, by_method in counts.items():
+        unscored = {key for count in by_method.values() for key in count.keys_without_digit}
+        if unscored:
+            lines.append(f"{kind}: {len(unscored)} answers match no digit and are not counted.")
+    return "\n".join(lines)
+
+
+def _rasterise_answer(row: Mapping[str, Any]) -> np.ndarray:
+    """Return a boolean mask (H, W) of the pixels in a row's box or region."""
     if row["answer"] == "box":
         inside_HW = np.zeros((IMAGE_PIXELS, IMAGE_PIXELS), dtype=bool)
         left, top, right, bottom = (min(max(round(side), 0), IMAGE_PIXELS) for side in row["box"])
         inside_HW[top:bottom, left:right] = True
-    else:
-        with Image.open(io.BytesIO(row["region"]), formats=["PNG"]) as picture:
-            inside = Image.fromarray(np.asarray(picture) > 0)
-        inside_HW = np.asarray(
-            inside.resize((IMAGE_PIXELS, IMAGE_PIXELS), Image.Resampling.NEAREST)
-        )
-    in_cells_C = (
-        inside_HW.reshape(CELLS_PER_SIDE, CELL_PIXELS, CELLS_PER_SIDE, CELL_PIXELS)
-        .sum((1, 3))
-        .flatten()
-    )
-    cell = int(in_cells_C.argmax())
-    return cell if in_cells_C[cell] and cell in pictures.cells[index] else None
-
-
-def format_hit_rates(found: Mapping[str, Mapping[str, HitCount]], confidence: float) -> str:
-    """A line a method, a column a kind of answer."""
-    methods = list(dict.fromkeys(method for counts in found.values() for method in counts))
-    cells = [
-        [
-            method,
-            *(counts.get(method, HitCount()).format_rate(confidence) for counts in found.values()),
-        ]
-        for method in methods
-    ]
-    said = [format_text_table(["first player on the digit", *found], cells)]
-    for kind, counts in found.items():
-        if without := set[str]().union(*(count.keys_without_digit for count in counts.values())):
-            said.append(f"{kind}: {len(without)} answers are about no digit and do not count")
-    return "\n".join(said)
+        return inside_HW
+    with Image.open(io.BytesIO(row["region"]), formats=["PNG"]) as region:
+        mask = Image.fromarray(np.asarray(region) > 0)
+    return np.asarray(mask.resize((IMAGE_PIXELS, IMAGE_PIXELS), Image.Resampling.NEAREST))

@@ -1,8 +1,8 @@
-"""Pictures with two or three handwritten digits, each somewhere in a cell of its own.
+"""Generate images with two or three handwritten digits, each in a separate cell of a grid.
 
-What carries an answer about a digit is known: its cell. The ground is dark and textured, so that
-hidden pixels, which are black, are no part of it. Digits are scikit-learn's, enlarged; no picture
-shows one twice, so that a digit's name says which is meant.
+The digits are scikit-learn's, enlarged. No image shows the same digit twice, so a digit's name
+identifies its cell. The background is dark and textured, so it differs from hidden pixels, which
+are black.
 """
 
 from collections.abc import Iterator
@@ -16,32 +16,34 @@ from pipeline.data.packers import Entry
 from pipeline.reproductions.setsum.digits import Digits, encode_png, format_sample_key
 
 CELL_PIXELS = 24
-"""Edge of a cell in pixels."""
 CELLS_PER_SIDE = 4
-"""Cells in a row, and rows."""
+N_CELLS = CELLS_PER_SIDE**2
 IMAGE_PIXELS = CELLS_PER_SIDE * CELL_PIXELS
-STAMP = 20
-"""Edge of an enlarged digit."""
+DIGIT_PIXELS = 20
+"""The side of an enlarged digit."""
 MAX_DIGITS = 3
-"""Digits in a picture."""
-CLOUDS = 7
-"""Knots of the ground's clouds in a row."""
-INK = 0.4
-"""From this share of ink on, a pixel is part of a digit."""
+BACKGROUND_KNOTS_PER_SIDE = 7
+"""The background is interpolated from a grid of random colours with this many points per side."""
+MIN_INK = 0.4
+"""A pixel belongs to a digit if its ink, on a scale of 0 to 1, is at least this."""
 DIGIT_NAMES = ("zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 MASK_MEMBER = "mask.png"
-"""Extension of the masks: of each pixel its digit plus 1, 0 for the ground."""
+"""The extension under which `DigitImages.masks` are packed."""
 PROMPT = "Read the digits."
 
 
 @dataclass(frozen=True, kw_only=True)
 class DigitImages:
-    """n pictures. Digits stand in reading order; -1 where there is no third one.
+    """A set of n generated images with their ground truth.
 
-    `images`: uint8 (n, SIZE, SIZE, 3). `digits`, `cells`: which digit, and in which cell, numbered
-    as the players of `PatchGrid(grid=GRID)`, int64 (n, MOST). `places`: boxes around their ink,
-    left, top, right, bottom in pixels, int64 (n, MOST, 4). `masks`: of each pixel its digit plus 1,
-    0 for the ground, uint8 (n, SIZE, SIZE).
+    The digits of an image are listed in reading order. If it has no third digit, that slot is -1.
+
+    Attributes:
+        images: The RGB images, uint8 (n, H, W, 3).
+        digits: The digit in each slot, int64 (n, 3).
+        cells: The cell of each digit, int64 (n, 3), numbered like the players of a 4 x 4 grid.
+        boxes: The box around each digit's ink as left, top, right, bottom, int64 (n, 3, 4).
+        masks: The digit of each pixel plus 1, or 0 for the background, uint8 (n, H, W).
     """
 
     images: np.ndarray
@@ -55,90 +57,104 @@ class DigitImages:
 
 
 class DigitPainter:
-    """Draws pictures with these digits."""
+    """A generator of random images from a set of handwritten digits."""
 
     def __init__(self, digits: Digits):
         tiles_M1HW = torch.from_numpy(digits.tiles_MHW)[:, None].float() / 255
-        large_M1HW = interpolate(tiles_M1HW, size=(STAMP, STAMP), mode="bicubic")
-        self._stamps_MHW = large_M1HW[:, 0].clamp(0, 1).numpy()
-        self._of_digit = [(digits.digit_M == digit).nonzero()[0] for digit in range(10)]
+        enlarged_M1HW = interpolate(tiles_M1HW, size=(DIGIT_PIXELS, DIGIT_PIXELS), mode="bicubic")
+        self._stamps_MHW = enlarged_M1HW[:, 0].clamp(0, 1).numpy()
+        self._stamps_by_digit = [(digits.digit_M == digit).nonzero()[0] for digit in range(10)]
 
     def draw(self, n: int, rng: np.random.Generator) -> DigitImages:
-        """n pictures."""
+        """Generate images with random digits, cells, offsets and colours.
+
+        Args:
+            n: The number of images.
+            rng: The source of randomness.
+
+        Returns:
+            The images with their ground truth.
+        """
         digits_n3 = rng.random((n, 10)).argsort(1)[:, :MAX_DIGITS]
-        cells_n3 = np.sort(
-            rng.random((n, CELLS_PER_SIDE * CELLS_PER_SIDE)).argsort(1)[:, :MAX_DIGITS], 1
-        )
-        absent_n3 = np.arange(MAX_DIGITS) >= rng.integers(2, MAX_DIGITS + 1, n)[:, None]
-        digits_n3[absent_n3] = cells_n3[absent_n3] = -1
+        cells_n3 = np.sort(rng.random((n, N_CELLS)).argsort(1)[:, :MAX_DIGITS], 1)
+        is_empty_n3 = np.arange(MAX_DIGITS) >= rng.integers(2, MAX_DIGITS + 1, n)[:, None]
+        digits_n3[is_empty_n3] = -1
+        cells_n3[is_empty_n3] = -1
         corners_n32 = np.stack(np.divmod(cells_n3, CELLS_PER_SIDE), 2) * CELL_PIXELS
-        corners_n32 += rng.integers(CELL_PIXELS - STAMP + 1, size=(n, MAX_DIGITS, 2))
+        corners_n32 += rng.integers(CELL_PIXELS - DIGIT_PIXELS + 1, size=(n, MAX_DIGITS, 2))
         ink_nHW = np.zeros((n, IMAGE_PIXELS, IMAGE_PIXELS), np.float32)
         masks_nHW = np.zeros((n, IMAGE_PIXELS, IMAGE_PIXELS), np.uint8)
-        places_n34 = np.full((n, MAX_DIGITS, 4), -1)
-        for i, j in np.argwhere(~absent_n3):
-            stamp_HW = self._stamps_MHW[rng.choice(self._of_digit[digits_n3[i, j]])]
-            top, left = corners_n32[i, j]
-            here = i, slice(top, top + STAMP), slice(left, left + STAMP)
-            ink_nHW[here] = stamp_HW
-            masks_nHW[here] = (stamp_HW >= INK) * (digits_n3[i, j] + 1)
-            rows, columns = (stamp_HW >= INK).nonzero()
-            near, far = (columns.min(), rows.min()), (columns.max() + 1, rows.max() + 1)
-            places_n34[i, j] = np.add([*near, *far], [left, top, left, top])
+        boxes_n34 = np.full((n, MAX_DIGITS, 4), -1)
+        for image, slot in np.argwhere(~is_empty_n3):
+            digit = digits_n3[image, slot]
+            stamp_HW = self._stamps_MHW[rng.choice(self._stamps_by_digit[digit])]
+            top, left = corners_n32[image, slot]
+            window = (image, slice(top, top + DIGIT_PIXELS), slice(left, left + DIGIT_PIXELS))
+            ink_nHW[window] = stamp_HW
+            masks_nHW[window] = (stamp_HW >= MIN_INK) * (digit + 1)
+            rows, columns = (stamp_HW >= MIN_INK).nonzero()
+            stamp_box = [columns.min(), rows.min(), columns.max() + 1, rows.max() + 1]
+            boxes_n34[image, slot] = np.add(stamp_box, [left, top, left, top])
         return DigitImages(
-            images=_coloured(ink_nHW, rng),
+            images=_paint_on_background(ink_nHW, rng),
             digits=digits_n3,
             cells=cells_n3,
-            boxes=places_n34,
+            boxes=boxes_n34,
             masks=masks_nHW,
         )
 
 
-def _coloured(ink_nHW: np.ndarray, rng: np.random.Generator) -> np.ndarray:
-    """Bright ink of a colour of its own in each picture, on dark clouds with grain."""
-    n = len(ink_nHW)
-    knots = np.linspace(0, IMAGE_PIXELS - 1, CLOUDS)
-    between_HK = np.stack([np.interp(range(IMAGE_PIXELS), knots, one) for one in np.eye(CLOUDS)], 1)
-    between_HK = between_HK.astype(np.float32)
-    clouds_n3KK = rng.uniform(15, 90, (n, 3, CLOUDS, CLOUDS)).astype(np.float32)
-    pictures_n3HW = between_HK @ clouds_n3KK @ between_HK.T
-    pictures_n3HW += rng.integers(-12, 13, (n, 1, IMAGE_PIXELS, IMAGE_PIXELS), np.int8)
-    colour_n311 = rng.uniform(170, 255, (n, 3, 1, 1)).astype(np.float32)
-    pictures_n3HW += ink_nHW[:, None] * (colour_n311 - pictures_n3HW)
-    return np.ascontiguousarray(pictures_n3HW.astype(np.uint8).transpose(0, 2, 3, 1))
+def _paint_on_background(ink_nHW: np.ndarray, rng: np.random.Generator) -> np.ndarray:
+    """Return uint8 RGB images with the ink in a random bright colour on dark, grainy clouds."""
+    n_images = len(ink_nHW)
+    n_knots = BACKGROUND_KNOTS_PER_SIDE
+    knot_positions = np.linspace(0, IMAGE_PIXELS - 1, n_knots)
+    basis = [np.interp(range(IMAGE_PIXELS), knot_positions, unit) for unit in np.eye(n_knots)]
+    interpolation_HK = np.stack(basis, 1).astype(np.float32)
+    knots_n3KK = rng.uniform(15, 90, (n_images, 3, n_knots, n_knots)).astype(np.float32)
+    images_n3HW = interpolation_HK @ knots_n3KK @ interpolation_HK.T
+    images_n3HW += rng.integers(-12, 13, (n_images, 1, IMAGE_PIXELS, IMAGE_PIXELS), np.int8)
+    ink_colour_n311 = rng.uniform(170, 255, (n_images, 3, 1, 1)).astype(np.float32)
+    images_n3HW += ink_nHW[:, None] * (ink_colour_n311 - images_n3HW)
+    return np.ascontiguousarray(images_n3HW.astype(np.uint8).transpose(0, 2, 3, 1))
 
 
 @dataclass(frozen=True)
 class DigitImageSource:
-    """Each sample's json holds boxes, labels (the digits) and cells, one of each a digit, in
-    reading order; and prompt, answer and phrase: the digit that is asked about, another place in
-    the order from picture to picture."""
+    """A source for packing generated images into shards.
 
-    pictures: DigitImages
+    A sample's JSON holds `boxes`, `labels`, `digits` and `cells`, with one entry per digit in
+    reading order. For the language model it holds `prompt`, `answer` and `phrase`. The phrase is
+    the word to explain, and its position in the answer changes from image to image.
+
+    Attributes:
+        dataset: The images with their ground truth.
+    """
+
+    dataset: DigitImages
 
     def entries(self) -> Iterator[Entry]:
-        """In order."""
-        shown = self.pictures
-        for index, digits_3 in enumerate(shown.digits):
+        """Yield each image as a PNG, with its JSON and its segmentation mask."""
+        for index, digits_3 in enumerate(self.dataset.digits):
             digits = [int(digit) for digit in digits_3 if digit >= 0]
-            there = slice(len(digits))
             words = [DIGIT_NAMES[digit] for digit in digits]
+            boxes = self.dataset.boxes[index, : len(digits)].tolist()
             yield Entry(
                 key=format_sample_key(index),
-                image=encode_png(shown.images[index]),
+                image=encode_png(self.dataset.images[index]),
                 extension="png",
-                boxes=tuple(tuple(box) for box in shown.boxes[index, there].tolist()),
+                boxes=tuple(tuple(box) for box in boxes),
                 details={
                     "labels": digits,
                     "digits": digits,
-                    "cells": shown.cells[index, there].tolist(),
+                    "cells": self.dataset.cells[index, : len(digits)].tolist(),
                     "prompt": PROMPT,
                     "answer": " ".join(words),
                     "phrase": words[index % len(words)],
                 },
-                members={MASK_MEMBER: encode_png(shown.masks[index])},
+                members={MASK_MEMBER: encode_png(self.dataset.masks[index])},
             )
 
     def class_names(self) -> list[str]:
-        """Of the boxes."""
+        """Return the names of the digits, which are the classes of the boxes."""
         return list(DIGIT_NAMES)

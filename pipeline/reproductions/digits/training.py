@@ -1,4 +1,4 @@
-"""Train a small network on pictures of digits, drawn anew at each step, and keep it as a folder."""
+"""Train a small network on new random digit images at every step, and save it as a directory."""
 
 import json
 import shutil
@@ -19,32 +19,36 @@ from pipeline.reproductions.digits.images import (
     CELL_PIXELS,
     CELLS_PER_SIDE,
     IMAGE_PIXELS,
+    N_CELLS,
     DigitImages,
     DigitPainter,
 )
 from pipeline.reproductions.setsum.digits import Digits
-from pipeline.reproductions.setsum.train import (
-    OneCycleOptimiser,
-    check_training_settings,
-    use_one_thread,
-)
+from pipeline.training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
 
 PIXEL_STD = 0.5
-"""Of pixels from 0 to 1, whose mean is said to be 0: black, which hides cells, is 0."""
+"""Pixels from 0 to 1 are divided by this. No mean is subtracted, so hidden black cells are 0."""
 LOG_INTERVAL_STEPS = 100
-"""Steps between two lines."""
-RECORD = "training.json"
-"""Beside a network's files: what it was trained with."""
+RECIPE_FILE = "training.json"
+"""The file in a network's directory that records the settings of its training."""
 
-Loss = Callable[[Any, DigitImages, Tensor, Tensor], Tensor]
-"""Of a network, given pictures, the same as its input (B, 3, H, W), and which cells are visible,
-bool (B, GRID * GRID)."""
+LossFunction = Callable[[Any, DigitImages, Tensor, Tensor], Tensor]
+"""A function of the network, the ground truth of a batch, the masked input (B, 3, H, W) and the
+visible cells (B, C) that returns the scalar loss."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingSettings:
-    """Pictures drawn anew at each step. `hiding`: share of those of which a random number of cells
-    is black, so that a network knows the pictures of the game."""
+    """The settings that all digit networks share. The fields are stored in `RECIPE_FILE`.
+
+    Attributes:
+        steps: The number of optimiser steps.
+        batch: The number of images per step.
+        rate: The highest learning rate.
+        hiding: The fraction of the images in which a random number of cells is black. This teaches
+            the network the masked images that it will see when it is explained.
+        seed: The seed of the initial weights and of the images.
+    """
 
     steps: int
     batch: int
@@ -54,92 +58,146 @@ class TrainingSettings:
 
     def __post_init__(self):
         if self.steps < 1 or self.batch < 1 or self.rate <= 0 or not 0 <= self.hiding <= 1:
-            raise UsageError("training: steps, batch, rate must be positive, hiding a share")
+            raise UsageError(
+                "training: The settings steps, batch and rate must be positive, and hiding must be "
+                "between 0 and 1."
+            )
 
     @contextmanager
-    def held(self) -> Iterator[None]:
-        """Where a network is made and trained: by this seed, whatever the machine."""
+    def run_reproducibly(self) -> Iterator[None]:
+        """Seed PyTorch and use one thread within the block, so every machine trains alike.
+
+        Yields:
+            Nothing. The caller's random state is restored afterwards.
+        """
         with use_one_thread(), torch.random.fork_rng(devices=[]):
             torch.manual_seed(self.seed)
             yield
 
-    def visible(self, rng: np.random.Generator, hiding: float) -> Tensor:
-        """Which cells a step's pictures show, bool (B, GRID * GRID)."""
-        share_B1, drawn_B1 = rng.random((2, self.batch, 1))
-        shown_BC = rng.random((self.batch, CELLS_PER_SIDE * CELLS_PER_SIDE)) < share_B1
-        return torch.from_numpy(shown_BC | (drawn_B1 >= hiding))
+    def draw_visible_cells(self, rng: np.random.Generator, hiding: float) -> Tensor:
+        """Choose the visible cells for each image of a batch.
+
+        Args:
+            rng: The source of randomness.
+            hiding: The probability that an image has any hidden cells.
+
+        Returns:
+            A boolean mask (B, C). An image with hidden cells shows a uniformly random fraction.
+        """
+        visible_fraction_B1, hiding_draw_B1 = rng.random((2, self.batch, 1))
+        visible_BC = rng.random((self.batch, N_CELLS)) < visible_fraction_B1
+        return torch.from_numpy(visible_BC | (hiding_draw_B1 >= hiding))
 
 
 @dataclass(frozen=True, kw_only=True)
 class SingleLossTraining(TrainingSettings):
-    """Of a network with one loss."""
+    """The training of the detector or the segmenter, each of which has a single loss."""
 
     steps: int = 800
     batch: int = 32
     rate: float = 3e-3
 
-    def fit(self, build: Callable[[], Any], loss_of: Loss, digits: Digits) -> Any:
-        """A trained network."""
-        with self.held():
-            network, painter = build(), DigitPainter(digits)
-            weights = network.parameters()
-            descent = OneCycleOptimiser(
-                weights, steps=self.steps, rate=self.rate, weight_decay=0.01
+    def fit(
+        self, build_network: Callable[[], Any], compute_loss: LossFunction, digits: Digits
+    ) -> Any:
+        """Build a network and train it, printing the loss from time to time.
+
+        Args:
+            build_network: A function that returns the network with random weights.
+            compute_loss: The loss of one batch.
+            digits: The digits from which the training images are drawn.
+
+        Returns:
+            The trained network, in evaluation mode.
+        """
+        with self.run_reproducibly():
+            network = build_network()
+            painter = DigitPainter(digits)
+            optimiser = OneCycleOptimiser(
+                network.parameters(), steps=self.steps, rate=self.rate, weight_decay=0.01
             )
-            rng, started, losses = np.random.default_rng([self.seed, 1]), time.monotonic(), []
+            rng = np.random.default_rng([self.seed, 1])
+            start_time = time.monotonic()
+            losses = []
             network.train()
             for step in range(1, self.steps + 1):
-                pictures, visible_BC = painter.draw(self.batch, rng), self.visible(rng, self.hiding)
-                x_BCHW = normalise_images(pictures.images) * expand_cells_to_pixels(visible_BC)
-                losses.append(descent.step(loss_of(network, pictures, x_BCHW, visible_BC)))
+                batch = painter.draw(self.batch, rng)
+                visible_BC = self.draw_visible_cells(rng, self.hiding)
+                x_BCHW = normalise_images(batch.images) * expand_cells_to_pixels(visible_BC)
+                losses.append(optimiser.step(compute_loss(network, batch, x_BCHW, visible_BC)))
                 if step % LOG_INTERVAL_STEPS == 0:
-                    loss, spent = np.mean(losses[-LOG_INTERVAL_STEPS:]), time.monotonic() - started
-                    print(f"step {step}/{self.steps}: loss {loss:.3f}, {spent:.0f} s")
+                    mean_loss = np.mean(losses[-LOG_INTERVAL_STEPS:])
+                    elapsed_s = time.monotonic() - start_time
+                    print(f"step {step}/{self.steps}: loss {mean_loss:.3f}, {elapsed_s:.0f} s")
             return network.eval()
 
 
 def normalise_images(images_nHWC: np.ndarray) -> Tensor:
-    """uint8 pictures as a network's input (n, 3, H, W)."""
+    """Convert generated images into a network's input.
+
+    Args:
+        images_nHWC: RGB images in uint8.
+
+    Returns:
+        The normalised images (n, 3, H, W).
+    """
     return torch.from_numpy(images_nHWC).permute(0, 3, 1, 2).float() / (255 * PIXEL_STD)
 
 
 def expand_cells_to_pixels(visible_BC: Tensor) -> Tensor:
-    """Which pixels lie in such cells, float (B, 1, H, W)."""
+    """Convert a mask of cells into a mask of pixels.
+
+    Args:
+        visible_BC: True for the visible cells of each image.
+
+    Returns:
+        A float mask (B, 1, H, W) that is 1 in the visible cells and 0 elsewhere.
+    """
     visible_Bhw = visible_BC.unflatten(1, (CELLS_PER_SIDE, CELLS_PER_SIDE)).float()
     return visible_Bhw.repeat_interleave(CELL_PIXELS, 1).repeat_interleave(CELL_PIXELS, 2)[:, None]
 
 
-def save_network(network: Any, processor: type, folder: Path) -> None:
-    """With an image processor of that class, as `model=transformers` loads it."""
+def save_network(network: Any, processor_class: type, folder: Path) -> None:
+    """Save a network with its preprocessing, in the form that `model=transformers` loads.
+
+    Args:
+        network: A model of the package transformers.
+        processor_class: The class of image processor that belongs to its architecture.
+        folder: The directory to write to.
+    """
     network.save_pretrained(folder)
-    made: Any = processor(
-        size={"height": IMAGE_PIXELS, "width": IMAGE_PIXELS},
-        image_mean=[0.0] * 3,
-        image_std=[PIXEL_STD] * 3,
-    )
-    made.save_pretrained(folder)
+    size = {"height": IMAGE_PIXELS, "width": IMAGE_PIXELS}
+    processor: Any = processor_class(size=size, image_mean=[0.0] * 3, image_std=[PIXEL_STD] * 3)
+    processor.save_pretrained(folder)
 
 
 def train_if_missing(
-    folder: Path, made: TrainingSettings, digits: Digits, train: Callable[..., None]
+    folder: Path, training: TrainingSettings, digits: Digits, train: Callable[..., None]
 ) -> None:
-    """Call `train(made, digits, place)`, which saves a network into `place`, unless `folder` holds
-    one that was trained so.
+    """Train a network into a directory, unless the directory already holds that network.
 
-    The folder appears once it is complete. Raises UsageError for one that was trained otherwise,
-    and where transformers is missing.
+    Args:
+        folder: The directory of the network. It appears only once the training has finished.
+        training: The settings of the training.
+        digits: The training digits.
+        train: A function of `training`, `digits` and a directory that saves a trained network.
+
+    Raises:
+        UsageError: If the directory holds a network that was trained with other settings, or the
+            package transformers is missing.
     """
-    recorded = asdict(made) | {"digits": len(digits)}
+    recipe = asdict(training) | {"digits": len(digits)}
     if folder.exists():
-        record = folder / RECORD
-        known = json.loads(record.read_bytes()) if record.exists() else None
-        return check_training_settings(folder, known, recorded)
-    started = time.monotonic()
+        recipe_path = folder / RECIPE_FILE
+        stored_recipe = json.loads(recipe_path.read_bytes()) if recipe_path.exists() else None
+        check_training_settings(folder, stored_recipe, recipe)
+        return
+    start_time = time.monotonic()
     unfinished = folder.with_name(f"{folder.name}.unfinished")
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir(parents=True)
     with use_transformers(str(folder)):
-        train(made, digits, unfinished)
-    (unfinished / RECORD).write_bytes(json.dumps(recorded).encode())
+        train(training, digits, unfinished)
+    (unfinished / RECIPE_FILE).write_bytes(json.dumps(recipe).encode())
     unfinished.rename(folder)
-    print(f"{folder}: trained in {time.monotonic() - started:.0f} s")
+    print(f"{folder}: trained in {time.monotonic() - start_time:.0f} s")

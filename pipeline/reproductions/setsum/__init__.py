@@ -1,9 +1,12 @@
-"""Visual Set-Sum (MoXI, Sec. 4.1, Fig. 2): a task whose interactions are known.
+"""Visual Set-Sum (MoXI, Sec. 4.1, Fig. 2): a task in which the interactions are known.
 
-A second tile with the same digit adds nothing to the label, so a method that sees interactions puts
-it last, and one that scores tiles alone does not. The game is the log-odds of the label. A model of
-plain labels (training.softness=0) calls each partial sum with confidence, which leaves the order of
-the log-odds of other sums to chance: there MoXI is still ahead of single scores, but behind exact
-Shapley values, which see that a duplicate's last removal costs nothing. With soft targets, and a
-perfect model, the game is Set-Sum itself, up to its scale.
+An image has four tiles with digits, and its label is the sum of the distinct digits. A second tile
+with the same digit adds nothing. A method that accounts for interactions therefore ranks that tile
+last, and a method that scores tiles separately does not.
+
+The game is the log-odds of the label. With soft targets and a perfect model, this game is Set-Sum
+itself, up to a factor. A model that is trained on plain labels (training.softness=0) is confident
+about each partial sum, so the log-odds of the other sums are in an arbitrary order. MoXI then still
+beats separate scores. It falls behind exact Shapley values, however, which detect that removing a
+duplicate costs nothing.
 """

@@ -1,7 +1,8 @@
-"""Visual Set-Sum (MoXI, Sec. 4.1): 2 x 2 composites of handwritten digits, labelled set-sum.
+"""The data of Visual Set-Sum (MoXI, Sec. 4.1): 2 x 2 composites of handwritten digits.
 
-label = sum of the DISTINCT digits that are visible: (2, 2, 1, 0) -> 3, so 0 to 30, 31 classes. The
-digits are scikit-learn's (1,797 of 8 x 8 pixels); train and test composites share none of them.
+The label is the sum of the distinct visible digits. For example, (2, 2, 1, 0) has the label 3. The
+labels range from 0 to 30. The digits are scikit-learn's 1,797 images of 8 x 8 pixels, and no digit
+image appears in both the training composites and the test composites.
 """
 
 import io
@@ -21,7 +22,12 @@ N_CLASSES = 31
 
 @dataclass(frozen=True, kw_only=True)
 class Digits:
-    """Tiles, uint8 (M, 8, 8), and the digit that each shows, int64 (M,)."""
+    """A set of M images of handwritten digits.
+
+    Attributes:
+        tiles_MHW: The images, uint8 (M, 8, 8).
+        digit_M: The digit that each image shows, int64.
+    """
 
     tiles_MHW: np.ndarray
     digit_M: np.ndarray
@@ -30,50 +36,82 @@ class Digits:
         return len(self.digit_M)
 
     def draw_composites(self, n: int, rng: np.random.Generator) -> tuple[np.ndarray, np.ndarray]:
-        """Draw n composites: images uint8 (n, 16, 16) and the four digits of each (n, 4).
+        """Assemble composites of four tiles that are drawn with replacement.
 
-        Tiles are numbered row by row, as the players of `PatchGrid(grid=2)`.
+        Args:
+            n: The number of composites.
+            rng: The source of randomness.
+
+        Returns:
+            The images, uint8 (n, 16, 16), and their digits (n, 4). Tiles are numbered row by row,
+            like the players of `PatchGrid(grid=2)`.
         """
-        drawn_n4 = rng.integers(len(self), size=(n, N_TILES))
-        tiles_n22HW = self.tiles_MHW[drawn_n4].reshape(n, 2, 2, TILE_PIXELS, TILE_PIXELS)
+        indices_n4 = rng.integers(len(self), size=(n, N_TILES))
+        tiles_n22HW = self.tiles_MHW[indices_n4].reshape(n, 2, 2, TILE_PIXELS, TILE_PIXELS)
         images_nHW = tiles_n22HW.swapaxes(2, 3).reshape(n, 2 * TILE_PIXELS, 2 * TILE_PIXELS)
-        return images_nHW, self.digit_M[drawn_n4]
+        return images_nHW, self.digit_M[indices_n4]
 
 
 def load_digit_splits(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
-    """Train and test digits, disjoint. Raises UsageError where scikit-learn is missing."""
+    """Load scikit-learn's digits and split them at random.
+
+    Args:
+        test_share: The fraction of the digit images to reserve for testing.
+        seed: The seed of the split.
+
+    Returns:
+        The training digits and the test digits, which are disjoint.
+
+    Raises:
+        UsageError: If scikit-learn is not installed.
+    """
     try:
         from sklearn.datasets import load_digits
     except ImportError:
-        raise UsageError("Set-Sum needs 'sklearn': pip install 'pixel-quorum[demo]'") from None
-    found = load_digits()
-    tiles_MHW = (found.images * 255 / 16).round().astype(np.uint8)  # 0..16 as they come
+        raise UsageError(
+            "The handwritten digits need scikit-learn. Run `pip install 'pixel-quorum[demo]'`."
+        ) from None
+    dataset = load_digits()
+    tiles_MHW = (dataset.images * 255 / 16).round().astype(np.uint8)  # The originals are 0 to 16.
     shuffled_M = np.random.default_rng([seed, 0]).permutation(len(tiles_MHW))
-    cut = round(len(tiles_MHW) * test_share)
-    test, train = (
-        Digits(tiles_MHW=tiles_MHW[chosen], digit_M=found.target[chosen].astype(np.int64))
-        for chosen in (shuffled_M[:cut], shuffled_M[cut:])
+    n_test = round(len(tiles_MHW) * test_share)
+    train, test = (
+        Digits(tiles_MHW=tiles_MHW[indices], digit_M=dataset.target[indices].astype(np.int64))
+        for indices in (shuffled_M[n_test:], shuffled_M[:n_test])
     )
     return train, test
 
 
 def compute_set_sum(digits_n4: np.ndarray, visible_n4: np.ndarray | None = None) -> np.ndarray:
-    """Sum of the distinct visible digits, int64 (n,); all are visible where nothing is said."""
+    """Sum the distinct visible digits of each composite.
+
+    Args:
+        digits_n4: The digit of each tile.
+        visible_n4: True for the visible tiles. By default, all tiles are visible.
+
+    Returns:
+        The sums, int64 (n,).
+    """
     if visible_n4 is None:
         visible_n4 = np.ones_like(digits_n4, dtype=bool)
-    shows_n10 = ((digits_n4[..., None] == np.arange(10)) & visible_n4[..., None]).any(-2)
-    return shows_n10 @ np.arange(10)
+    has_digit_n10 = ((digits_n4[..., None] == np.arange(10)) & visible_n4[..., None]).any(-2)
+    return has_digit_n10 @ np.arange(10)
 
 
 @dataclass(frozen=True)
 class DigitComposites:
-    """Composites to pack: an 8-bit grey PNG, the set-sum and the four digits of each."""
+    """A source for packing composites into shards.
+
+    Attributes:
+        images_nHW: The grey images, in uint8.
+        digits_n4: The digit of each tile.
+    """
 
     images_nHW: np.ndarray
     digits_n4: np.ndarray
 
     def entries(self) -> Iterator[Entry]:
-        """In order."""
+        """Yield each composite as a PNG, with its set-sum as the label and its digits as JSON."""
         labels_n = compute_set_sum(self.digits_n4)
         for index, image_HW in enumerate(self.images_nHW):
             yield Entry(
@@ -85,17 +123,31 @@ class DigitComposites:
             )
 
     def class_names(self) -> list[str]:
-        """The sums."""
+        """Return the possible sums as text."""
         return [str(total) for total in range(N_CLASSES)]
 
 
-def encode_png(picture: np.ndarray) -> bytes:
-    """A picture of bytes, grey or coloured, as a file."""
+def encode_png(pixels: np.ndarray) -> bytes:
+    """Encode an image as a PNG file.
+
+    Args:
+        pixels: A uint8 array, either grey (H, W) or RGB (H, W, 3).
+
+    Returns:
+        The content of the file.
+    """
     buffer = io.BytesIO()
-    Image.fromarray(picture).save(buffer, "PNG")
+    Image.fromarray(pixels).save(buffer, "PNG")
     return buffer.getvalue()
 
 
 def format_sample_key(index: int) -> str:
-    """Key of the index-th composite."""
+    """Build the key under which a generated image is packed.
+
+    Args:
+        index: The position of the image in its dataset.
+
+    Returns:
+        The index with leading zeros, so that `int(key)` gives it back.
+    """
     return f"{index:06d}"

@@ -1,8 +1,8 @@
-"""Rows of a Set-Sum run to the accuracy of partial composites, beside what is possible at all.
+"""Turn the rows of a Set-Sum run into the table and the figure of insertion accuracy.
 
-Accuracy at k visible tiles: the share of composites whose prediction is the label of the whole,
-over composites that are classified correctly when whole, as in the paper. Intervals are percentile
-bootstraps over composites.
+The accuracy at k visible tiles is the fraction of composites that get the label of the whole
+composite when only the first k tiles of the order are visible. As in the paper, only composites
+that are classified correctly as a whole count. Intervals are percentile bootstraps over composites.
 """
 
 import io
@@ -19,122 +19,183 @@ from pipeline.reproductions.setsum.digits import N_TILES, compute_set_sum
 from pipeline.statistics import Band, compute_bootstrap_intervals
 from pipeline.storage import RunDir
 
-BOUNDS = ("oracle", "largest digits first", "any order")
-
 
 @dataclass(frozen=True, kw_only=True)
 class MethodAccuracy:
-    """Accuracy by method, its lead over each other method (paired), and the bounds."""
+    """The accuracy of each method with 0 to 4 visible tiles.
 
-    composites: int
+    Attributes:
+        n_composites: The number of composites that the accuracies are computed from.
+        accuracy: The accuracy of each method, with its interval.
+        lead: The paired difference between the first method and each other method.
+        reference_curves: The result of `compute_reference_curves`.
+    """
+
+    n_composites: int
     accuracy: dict[str, Band]
     lead: dict[str, Band]
-    bounds: dict[str, np.ndarray]
+    reference_curves: dict[str, np.ndarray]
+
+
+def collect_top1_curves(
+    rows: pa.Table, fingerprints: Mapping[str, str]
+) -> tuple[list[str], dict[str, np.ndarray]]:
+    """Collect each method's top-1 insertion curves for the correctly classified composites.
+
+    Args:
+        rows: The result rows of the run.
+        fingerprints: The fingerprint of each method. Rows with other fingerprints are ignored.
+
+    Returns:
+        The sorted keys of the composites that all methods have explained, and for each method an
+        array (n, 5) that is 1 where the prediction is correct and 0 elsewhere.
+
+    Raises:
+        UsageError: If there is no such composite.
+    """
+    columns = ["key", "method", "fingerprint", "objective", "status", "label", "prediction", "top1"]
+    curves: dict[str, dict[str, list[bool]]] = {method: {} for method in fingerprints}
+    for row in rows.select(columns).to_pylist():
+        is_correct = row["status"] == "ok" and row["label"] == row["prediction"]
+        is_current = fingerprints.get(row["method"]) == row["fingerprint"]
+        if is_correct and is_current and row["objective"] == "insertion":
+            curves[row["method"]][row["key"]] = row["top1"]
+    keys = sorted(set.intersection(*(set(curve_by_key) for curve_by_key in curves.values())))
+    if not keys:
+        raise UsageError(
+            "No composite is both classified correctly and explained by every method. Raise "
+            "training.steps or composites.test, with a new out."
+        )
+    return keys, {
+        method: np.array([curve_by_key[key] for key in keys], dtype=np.float64)
+        for method, curve_by_key in curves.items()
+    }
 
 
 def summarise_accuracy(
     curves: Mapping[str, np.ndarray], digits_n4: np.ndarray, *, resamples: int, confidence: float
 ) -> MethodAccuracy:
-    """Statistics of curves (n, G) of the same n composites; the first method's lead over others."""
+    """Average each method's curves, and compare the first method with the other methods.
 
-    def mean(values_nG: np.ndarray) -> Band:
+    Args:
+        curves: The top-1 curves (n, G) of each method, for the same n composites.
+        digits_n4: The digits of those composites.
+        resamples: The number of bootstrap resamples.
+        confidence: The confidence level of the intervals.
+
+    Returns:
+        The accuracies, the differences and the reference curves.
+    """
+
+    def compute_band(values_nG: np.ndarray) -> Band:
+        """Return the mean over the composites with its bootstrap interval."""
         low_G, high_G = compute_bootstrap_intervals(
             values_nG, resamples=resamples, seed=0, confidence=confidence
         )
         return Band(mean_G=values_nG.mean(0), low_G=low_G, high_G=high_G)
 
-    first, *others = curves
+    first_method, *other_methods = curves
     return MethodAccuracy(
-        composites=len(digits_n4),
-        accuracy={name: mean(values_nG) for name, values_nG in curves.items()},
-        lead={name: mean(curves[first] - curves[name]) for name in others},
-        bounds=compute_reference_curves(digits_n4),
+        n_composites=len(digits_n4),
+        accuracy={method: compute_band(values_nG) for method, values_nG in curves.items()},
+        lead={
+            method: compute_band(curves[first_method] - curves[method]) for method in other_methods
+        },
+        reference_curves=compute_reference_curves(digits_n4),
     )
 
 
-def collect_top1_curves(rows: pa.Table, fingerprints: Mapping[str, str]) -> tuple[list[str], dict]:
-    """Keys of the composites classified correctly, and each method's curves of them, 0/1 (n, 5).
-
-    Raises UsageError where there is none that every method has explained.
-    """
-    columns = ["key", "method", "fingerprint", "objective", "status", "label", "prediction", "top1"]
-    found: dict[str, dict[str, list[bool]]] = {method: {} for method in fingerprints}
-    for row in rows.select(columns).to_pylist():
-        good = row["status"] == "ok" and row["label"] == row["prediction"]
-        mine = fingerprints.get(row["method"]) == row["fingerprint"]
-        if good and mine and row["objective"] == "insertion":
-            found[row["method"]][row["key"]] = row["top1"]
-    keys = sorted(set.intersection(*(set(curve) for curve in found.values())))
-    if not keys:
-        raise UsageError("no composite is classified correctly and explained by every method")
-    return keys, {
-        method: np.array([curve[key] for key in keys], dtype=np.float64)
-        for method, curve in found.items()
-        if curve
-    }
-
-
 def compute_reference_curves(digits_n4: np.ndarray) -> dict[str, np.ndarray]:
-    """What orders reach if the model sums perfectly, (5,) each, for these digits.
+    """Compute the accuracy that three ideal strategies would reach with a perfect model.
 
-    `oracle`: the best set of k tiles; `largest digits first`: tiles by their digit, duplicates
-    included, which is what scoring tiles alone gives for a game that is the sum itself; `any
-    order`: the mean over all sets of k.
+    Args:
+        digits_n4: The digits of the composites.
+
+    Returns:
+        The accuracy with 0 to 4 visible tiles, (5,), for each strategy:
+
+        - `oracle` shows the best set of k tiles.
+        - `largest digits first` sorts the tiles by digit, including duplicates. Scoring tiles
+          separately gives this order if the game is the sum itself.
+        - `any order` is the mean over all sets of k tiles.
     """
     coalitions_C4 = np.array(list(itertools.product([False, True], repeat=N_TILES)))
     size_C = coalitions_C4.sum(1)
     label_n = compute_set_sum(digits_n4)
-    right_nC = compute_set_sum(digits_n4[:, None], coalitions_C4[None]) == label_n[:, None]
-    place_n4 = np.argsort(np.argsort(-digits_n4, axis=1, kind="stable"), axis=1)
+    is_correct_nC = compute_set_sum(digits_n4[:, None], coalitions_C4[None]) == label_n[:, None]
+    rank_n4 = np.argsort(np.argsort(-digits_n4, axis=1, kind="stable"), axis=1)
     sizes = range(N_TILES + 1)
-    reached = (
-        [right_nC[:, size_C == k].any(1).mean() for k in sizes],
-        [(compute_set_sum(digits_n4, place_n4 < k) == label_n).mean() for k in sizes],
-        [right_nC[:, size_C == k].mean() for k in sizes],
-    )
-    return {name: np.array(values) for name, values in zip(BOUNDS, reached, strict=True)}
+    return {
+        "oracle": np.array([is_correct_nC[:, size_C == k].any(1).mean() for k in sizes]),
+        "largest digits first": np.array(
+            [(compute_set_sum(digits_n4, rank_n4 < k) == label_n).mean() for k in sizes]
+        ),
+        "any order": np.array([is_correct_nC[:, size_C == k].mean() for k in sizes]),
+    }
 
 
-def format_accuracy_table(found: MethodAccuracy) -> str:
-    """Accuracies, the first method's lead and the bounds, in per cent, a line each."""
+def format_accuracy_table(result: MethodAccuracy) -> str:
+    """Format the accuracies in percent for the terminal.
 
-    def line(name: str, cells: Sequence[str]) -> str:
-        return name.ljust(34) + "".join(cell.rjust(22) for cell in cells)
+    Args:
+        result: The result of `summarise_accuracy`.
 
-    def with_interval(mean: Band) -> list[str]:
-        values = zip(mean.mean_G, mean.low_G, mean.high_G, strict=True)
-        return [f"{100 * m:.1f} [{100 * low:.1f}, {100 * high:.1f}]" for m, low, high in values]
-
-    first = next(iter(found.accuracy))
-    return "\n".join(
-        [
-            line("accuracy (%) at tiles visible", [f"{100 * k // N_TILES} %" for k in range(5)]),
-            *(line(name, with_interval(mean)) for name, mean in found.accuracy.items()),
-            *(line(f"{first} - {name}", with_interval(m)) for name, m in found.lead.items()),
-            *(
-                line(f"{name}, perfect model", [f"{100 * value:.1f}" for value in values])
-                for name, values in found.bounds.items()
-            ),
-        ]
-    )
+    Returns:
+        One line for each method, for each difference from the first method, and for each reference.
+    """
+    headings = [f"{100 * k // N_TILES} %" for k in range(N_TILES + 1)]
+    lines = [_format_line("accuracy (%) at tiles visible", headings)]
+    for method, band in result.accuracy.items():
+        lines.append(_format_line(method, _format_band(band)))
+    first_method = next(iter(result.accuracy))
+    for method, band in result.lead.items():
+        lines.append(_format_line(f"{first_method} - {method}", _format_band(band)))
+    for name, accuracy_G in result.reference_curves.items():
+        cells = [f"{100 * accuracy:.1f}" for accuracy in accuracy_G]
+        lines.append(_format_line(f"{name}, perfect model", cells))
+    return "\n".join(lines)
 
 
-def write_figure(run: RunDir, found: MethodAccuracy) -> str:
-    """Write <out>/setsum.png; returns its place."""
+def write_figure(run: RunDir, result: MethodAccuracy) -> str:
+    """Plot the accuracies and the reference curves into `<out>/setsum.png`.
+
+    Args:
+        run: The run directory.
+        result: The result of `summarise_accuracy`.
+
+    Returns:
+        The path of the file.
+    """
     figure = Figure(figsize=(6.4, 4.2), layout="constrained")
-    panel = figure.subplots()
-    x_G = 100 * np.arange(N_TILES + 1) / N_TILES
-    for shift, (name, mean) in enumerate(found.accuracy.items()):
-        ends_2G = 100 * np.stack([mean.mean_G - mean.low_G, mean.high_G - mean.mean_G]).clip(0)
-        panel.errorbar(x_G + shift / 3, 100 * mean.mean_G, ends_2G, lw=1.8, capsize=3, label=name)
-    for style, (name, values_G) in zip((":", "--", "-."), found.bounds.items(), strict=True):
+    axes = figure.subplots()
+    visible_percent_G = 100 * np.arange(N_TILES + 1) / N_TILES
+    for index, (method, band) in enumerate(result.accuracy.items()):
+        errors_2G = 100 * np.stack([band.mean_G - band.low_G, band.high_G - band.mean_G]).clip(0)
+        x_G = visible_percent_G + index / 3  # The offset keeps the error bars apart.
+        axes.errorbar(x_G, 100 * band.mean_G, errors_2G, lw=1.8, capsize=3, label=method)
+    line_styles = (":", "--", "-.")
+    for style, (name, accuracy_G) in zip(line_styles, result.reference_curves.items(), strict=True):
         label = f"{name}, perfect model"
-        panel.plot(x_G, 100 * values_G, style, color="0.45", lw=1.0, label=label)
-    panel.set(xlabel="tiles visible (%)", ylabel="accuracy (%)", xticks=x_G, ylim=(-2, 102))
-    panel.set_title(f"Visual Set-Sum: insertion, {found.composites} composites")
-    panel.grid(alpha=0.25)
-    panel.legend(loc="upper left", fontsize=8, frameon=False)
+        axes.plot(visible_percent_G, 100 * accuracy_G, style, color="0.45", lw=1.0, label=label)
+    axes.set(
+        xlabel="tiles visible (%)", ylabel="accuracy (%)", xticks=visible_percent_G, ylim=(-2, 102)
+    )
+    axes.set_title(f"Visual Set-Sum: insertion, {result.n_composites} composites")
+    axes.grid(alpha=0.25)
+    axes.legend(loc="upper left", fontsize=8, frameon=False)
     buffer = io.BytesIO()
     figure.savefig(buffer, format="png", dpi=150, metadata={"Software": None})
-    run.write(run.path("setsum.png"), buffer.getvalue())
-    return run.path("setsum.png")
+    path = run.path("setsum.png")
+    run.write(path, buffer.getvalue())
+    return path
+
+
+def _format_line(name: str, cells: Sequence[str]) -> str:
+    """Return one line of the table, with columns of a fixed width."""
+    return name.ljust(34) + "".join(cell.rjust(22) for cell in cells)
+
+
+def _format_band(band: Band) -> list[str]:
+    """Return each point of a curve in percent, with its interval."""
+    points = zip(band.mean_G, band.low_G, band.high_G, strict=True)
+    return [f"{100 * mean:.1f} [{100 * low:.1f}, {100 * high:.1f}]" for mean, low, high in points]

@@ -1,7 +1,7 @@
-"""The Set-Sum classifier: a Vision Transformer whose tokens are tiles, each encoded on its own.
+"""The Set-Sum classifier: a Vision Transformer that encodes each tile separately into one token.
 
-A convolution over the whole composite would mix tiles; here a tile's token depends on that tile
-alone, so one player is one token and token drop hides it altogether.
+A convolution over the whole composite would mix the tiles. Here a token depends only on its own
+tile, so one player is one token, and token drop hides a tile completely.
 """
 
 from collections.abc import Collection, Mapping
@@ -23,7 +23,7 @@ from pipeline.reproductions.setsum.digits import N_CLASSES, TILE_PIXELS
 PREPROCESSING: Mapping[str, Any] = {
     "input_size": (3, 2 * TILE_PIXELS, 2 * TILE_PIXELS),
     "interpolation": "bilinear",
-    "mean": (0.305,) * 3,  # of scikit-learn's digits
+    "mean": (0.305,) * 3,  # The mean and standard deviation of scikit-learn's digits.
     "std": (0.376,) * 3,
     "crop_pct": 1.0,
     "crop_mode": "center",
@@ -32,7 +32,7 @@ CHANNELS_PER_HEAD = 32
 
 
 class TileEncoder(nn.Module):
-    """Convolutions over one tile: (B, 3, H, W) -> (B, D, H / 8, W / 8)."""
+    """A small CNN that maps each tile of 8 x 8 pixels to a vector of `width` channels."""
 
     def __init__(self, width: int):
         super().__init__()
@@ -47,18 +47,24 @@ class TileEncoder(nn.Module):
         )
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
-        """Encode each tile as an image of its own."""
-        B, C, H, W = x_BCHW.shape
-        rows, columns = H // TILE_PIXELS, W // TILE_PIXELS
-        tiles = x_BCHW.reshape(B, C, rows, TILE_PIXELS, columns, TILE_PIXELS).permute(
-            0, 2, 4, 1, 3, 5
-        )
-        tokens = self.layers(tiles.reshape(-1, C, TILE_PIXELS, TILE_PIXELS))
-        return tokens.reshape(B, rows, columns, -1).permute(0, 3, 1, 2)
+        """Encode each tile as if it were a separate image.
+
+        Args:
+            x_BCHW: The normalised composites.
+
+        Returns:
+            The tokens as a feature map (B, D, H / 8, W / 8).
+        """
+        n_images, n_channels, height, width = x_BCHW.shape
+        n_rows = height // TILE_PIXELS
+        n_columns = width // TILE_PIXELS
+        tiles = x_BCHW.reshape(n_images, n_channels, n_rows, TILE_PIXELS, n_columns, TILE_PIXELS)
+        tiles = tiles.permute(0, 2, 4, 1, 3, 5).reshape(-1, n_channels, TILE_PIXELS, TILE_PIXELS)
+        return self.layers(tiles).reshape(n_images, n_rows, n_columns, -1).permute(0, 3, 1, 2)
 
 
 class TileEmbed(PatchEmbed):
-    """timm's patch embedding with a TileEncoder for its projection."""
+    """timm's patch embedding, with a `TileEncoder` in place of its linear projection."""
 
     def __init__(self, *, embed_dim: int, **kwargs):
         super().__init__(embed_dim=embed_dim, **kwargs)
@@ -66,11 +72,22 @@ class TileEmbed(PatchEmbed):
 
 
 def build_network(*, width: int, depth: int) -> VisionTransformer:
-    """The module, its weights random. Raises UsageError for a width that heads do not divide."""
+    """Build the classifier with random weights.
+
+    Args:
+        width: The number of channels of a token.
+        depth: The number of transformer blocks.
+
+    Returns:
+        The network.
+
+    Raises:
+        UsageError: If the width is not a positive multiple of 32, or the depth is not positive.
+    """
     if width < 1 or width % CHANNELS_PER_HEAD or depth < 1:
         raise UsageError(
-            f"model.width={width}, model.depth={depth}: width must be a multiple of "
-            f"{CHANNELS_PER_HEAD}, depth positive"
+            f"model.width={width}, model.depth={depth}: The width must be a positive multiple of "
+            f"{CHANNELS_PER_HEAD}, and the depth must be at least 1."
         )
     return VisionTransformer(
         img_size=2 * TILE_PIXELS,
@@ -84,22 +101,28 @@ def build_network(*, width: int, depth: int) -> VisionTransformer:
 
 
 def normalise_composites(images_nHW: Tensor) -> Tensor:
-    """Grey uint8 images (n, H, W) as the model's input (n, 3, H, W): what `transform` makes."""
-    mean, std = (torch.tensor(PREPROCESSING[k])[:, None, None] for k in ("mean", "std"))
-    return (images_nHW[:, None].float() / 255 - mean) / std
+    """Convert composites into the model's input, exactly as `PREPROCESSING` does for PNG files.
+
+    Args:
+        images_nHW: Grey images in uint8.
+
+    Returns:
+        The normalised images (n, 3, H, W).
+    """
+    mean_C11 = torch.tensor(PREPROCESSING["mean"])[:, None, None]
+    std_C11 = torch.tensor(PREPROCESSING["std"])[:, None, None]
+    return (images_nHW[:, None].float() / 255 - mean_C11) / std_C11
 
 
 @dataclass(frozen=True, kw_only=True)
 class SetSumModel:
-    """How to obtain the classifier: `weights` is the file that `pixel-quorum setsum` wrote.
+    """The model component that loads a classifier which `pixel-quorum setsum` has trained."""
 
-    `label` overrides its name in rows and figures: setsum@<start of the weights' hash>.
-    """
-
-    weights: str  # the file that `pixel-quorum setsum` wrote
-    width: int = 128
-    depth: int = 3
-    label: str | None = None  # name in rows and figures; null: setsum@<start of the weights' hash>
+    weights: str  # The file that `pixel-quorum setsum` wrote.
+    width: int = 128  # The number of channels of a token. It must be a multiple of 32.
+    depth: int = 3  # The number of transformer blocks.
+    # The name in rows and figures. null gives setsum@<start of the weights' hash>.
+    label: str | None = None
 
     def load(
         self,
@@ -107,15 +130,27 @@ class SetSumModel:
         precision: str = "fp32",
         plugins: Collection[str] = (),
     ) -> Model:
-        """Build, fit the weights, make ready. Raises UsageError for weights that do not fit."""
+        """Build the network, load its weights and prepare it for evaluation.
+
+        Args:
+            device: The device onto which the network is moved.
+            precision: The value of `engine.precision`.
+            plugins: The packages whose classes the weights file may refer to.
+
+        Returns:
+            The model.
+
+        Raises:
+            UsageError: If the weights do not fit `width` and `depth`.
+        """
         module = build_network(width=self.width, depth=self.depth)
         state = read_weights(self.weights, plugins)
         load_matching_weights(module, state, match="name", source=self.weights)
-        digest = hash_weights(module)
+        weights_hash = hash_weights(module)
         return prepare_model(
             module,
-            name=self.label or f"setsum@{digest[:8]}",
-            weights_hash=digest,
+            name=self.label or f"setsum@{weights_hash[:8]}",
+            weights_hash=weights_hash,
             preprocessing=dict(PREPROCESSING),
             device=device,
             precision=precision,

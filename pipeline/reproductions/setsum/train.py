@@ -1,78 +1,47 @@
-"""Train the Set-Sum classifier: cross-entropy on composites drawn anew at each step. Other small
-networks go down their slopes as it does, by `Descent`."""
+"""Train the Set-Sum classifier with cross-entropy, on new random composites at every step."""
 
 import json
 import sys
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import safetensors.torch
 import torch
 from safetensors import safe_open
 from timm.models.vision_transformer import VisionTransformer
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn.functional import cross_entropy
 from tqdm import tqdm
 
-from pipeline.errors import UsageError
 from pipeline.reproductions.setsum.digits import N_CLASSES, N_TILES, Digits, compute_set_sum
 from pipeline.reproductions.setsum.model import build_network, normalise_composites
 from pipeline.storage import Storage
+from pipeline.training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
 
-WARM_UP = 0.1
-
-
-class OneCycleOptimiser:
-    """AdamW, a linear warm-up and a cosine; gradients are clipped."""
-
-    def __init__(
-        self, weights: Iterable[nn.Parameter], *, steps: int, rate: float, weight_decay: float
-    ):
-        self._weights = list(weights)
-        self._optimiser = torch.optim.AdamW(self._weights, lr=rate, weight_decay=weight_decay)
-        self._schedule = torch.optim.lr_scheduler.OneCycleLR(
-            self._optimiser, rate, total_steps=steps + 1, pct_start=WARM_UP
-        )
-
-    def step(self, loss: Tensor) -> float:
-        """Go down the slope of a loss; what it is."""
-        self._optimiser.zero_grad()
-        loss.backward()
-        torch.nn.utils.clip_grad_norm_(self._weights, 1.0)
-        self._optimiser.step()
-        self._schedule.step()
-        return loss.item()
-
-
-@contextmanager
-def use_one_thread() -> Iterator[None]:
-    """Kernels of small networks gain nothing from more, which wait for each other on busy cores;
-    and sums do not depend on the number of cores."""
-    threads = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        yield
-    finally:
-        torch.set_num_threads(threads)
-
-
-SECONDS_PER_LINE = 10.0
+PROGRESS_INTERVAL_S = 10.0
+"""The time between two progress lines when there is no terminal for a progress bar."""
+EVALUATION_BATCH_SIZE = 1024
 
 
 @dataclass(frozen=True, kw_only=True)
 class SetSumTraining:
-    """AdamW, a linear warm-up and a cosine.
+    """The training of the classifier. The fields are stored in the metadata of its weights.
 
-    `softness`: the target of set-sum s is p_k ~ exp(-|k - s| / softness), so that a nearer sum has
-    higher log-odds and the game of partial composites is, up to its scale, Set-Sum itself; with 0,
-    the plain label, the log-odds of sums that the model rules out are noise to a search.
-    `blanking`: also drop random tiles, the label then being the set-sum of those that remain, so
-    that the model knows partial composites; without it, it sees whole ones only.
+    Attributes:
+        steps: The number of optimiser steps.
+        batch: The number of composites per step.
+        rate: The highest learning rate.
+        weight_decay: The weight decay of AdamW.
+        softness: The target for the sum s gives class k a probability proportional to
+            exp(-|k - s| / softness). A nearer sum then has higher log-odds, so the game of partial
+            composites is Set-Sum itself, up to a factor. With 0, the targets are plain labels, and
+            the log-odds of wrong sums are noise to a search.
+        blanking: Whether to drop random tiles and use the set-sum of the remaining tiles as the
+            label. Without it, the model sees only whole composites.
+        seed: The seed of the initial weights and of the composites.
     """
 
     steps: int = 3500
@@ -84,35 +53,50 @@ class SetSumTraining:
     seed: int = 0
 
     def fit(self, vit: VisionTransformer, digits: Digits) -> list[float]:
-        """Train in place; returns the loss of each step."""
-        targets_KK, losses = build_soft_targets(self.softness), list[float]()
+        """Train a network in place, and leave it in evaluation mode.
+
+        Args:
+            vit: The result of `build_network`.
+            digits: The digits from which the training composites are drawn.
+
+        Returns:
+            The loss of each step.
+        """
+        targets_KK = build_soft_targets(self.softness)
+        losses: list[float] = []
         with use_one_thread():
-            weights = vit.parameters()
-            descent = OneCycleOptimiser(
-                weights, steps=self.steps, rate=self.rate, weight_decay=self.weight_decay
+            optimiser = OneCycleOptimiser(
+                vit.parameters(), steps=self.steps, rate=self.rate, weight_decay=self.weight_decay
             )
             rng = np.random.default_rng([self.seed, 1])
             vit.train()
-            for _ in _told(self.steps, losses):
+            for _ in _iterate_with_progress(self.steps, losses):
                 images_BHW, digits_B4 = digits.draw_composites(self.batch, rng)
-                visible_B4 = self._visible(rng)
-                logits_BK = _forward_visible_tiles(
-                    vit, normalise_composites(torch.from_numpy(images_BHW)), visible_B4
-                )
+                visible_B4 = self._draw_visible_tiles(rng)
+                x_BCHW = normalise_composites(torch.from_numpy(images_BHW))
+                logits_BK = _forward_visible_tiles(vit, x_BCHW, visible_B4)
                 loss = cross_entropy(logits_BK, targets_KK[compute_set_sum(digits_B4, visible_B4)])
-                losses.append(descent.step(loss))
+                losses.append(optimiser.step(loss))
             vit.eval()
         return losses
 
-    def _visible(self, rng: np.random.Generator) -> np.ndarray:
-        """Which tiles the step's composites show, (B, 4); as many in each, so that they batch."""
-        count = int(rng.integers(1, N_TILES + 1)) if self.blanking else N_TILES
-        order_B4 = rng.random((self.batch, N_TILES)).argsort(1)
-        return order_B4 < count
+    def _draw_visible_tiles(self, rng: np.random.Generator) -> np.ndarray:
+        """Return a mask (B, 4) with equally many visible tiles per row, so that the rows batch."""
+        n_visible = int(rng.integers(1, N_TILES + 1)) if self.blanking else N_TILES
+        permutations_B4 = rng.random((self.batch, N_TILES)).argsort(1)
+        return permutations_B4 < n_visible
 
 
 def build_soft_targets(softness: float) -> Tensor:
-    """Row s is the target distribution of set-sum s, (K, K): see `Training`."""
+    """Build the target distribution for every possible sum.
+
+    Args:
+        softness: The distance over which a target's probability falls by a factor of e. With 0, the
+            targets are one-hot.
+
+    Returns:
+        A matrix (K, K) whose row s is the target for the sum s.
+    """
     if not softness:
         return torch.eye(N_CLASSES)
     sums_K = torch.arange(N_CLASSES)
@@ -128,67 +112,83 @@ def load_or_train_classifier(
     depth: int,
     test_share: float,
 ) -> VisionTransformer:
-    """The classifier that these settings make, trained unless `path` holds it already.
+    """Load the classifier from a file, or train it and write the file if it does not exist.
 
-    Raises UsageError where `path` holds one that was made otherwise.
+    Args:
+        path: The safetensors file of the weights.
+        training: The settings of the training.
+        digits: The training digits.
+        width: The number of channels of a token.
+        depth: The number of transformer blocks.
+        test_share: The fraction that was used to split the digits. It is only recorded.
+
+    Returns:
+        The trained network, in evaluation mode.
+
+    Raises:
+        UsageError: If the file holds a classifier that was trained with other settings.
     """
-    made = {"width": width, "depth": depth, "test_share": test_share} | asdict(training)
-    recorded = json.dumps(made, sort_keys=True)
+    recipe = {"width": width, "depth": depth, "test_share": test_share} | asdict(training)
+    recipe_json = json.dumps(recipe, sort_keys=True)
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(training.seed)
         vit = build_network(width=width, depth=depth)
     if path.exists():
         with safe_open(path, "pt") as file:
-            known = (file.metadata() or {}).get("training")
+            stored_recipe_json = (file.metadata() or {}).get("training")
             state = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
-        check_training_settings(path, known, recorded)
+        check_training_settings(path, stored_recipe_json, recipe_json)
         vit.load_state_dict(state)
         return vit.eval()
-    started = time.monotonic()
+    start_time = time.monotonic()
     training.fit(vit, digits)
-    content = safetensors.torch.save(vit.state_dict(), metadata={"training": recorded})
+    content = safetensors.torch.save(vit.state_dict(), metadata={"training": recipe_json})
     Storage(str(path.parent)).write(str(path), content)
-    print(f"{path}: {training.steps} steps in {time.monotonic() - started:.0f} s")
+    print(f"{path}: trained for {training.steps} steps in {time.monotonic() - start_time:.0f} s")
     return vit
 
 
-def check_training_settings(place: Path, known: Any, asked: Any) -> None:
-    """Say that a network is there. Raises UsageError where it was trained otherwise."""
-    if known != asked:
-        raise UsageError(
-            f"{place} was trained with {known}, not {asked}; give those settings or a new out="
-        )
-    print(f"{place} is there")
-
-
 def measure_accuracy(vit: VisionTransformer, images_nHW: np.ndarray, labels_n: np.ndarray) -> float:
-    """Share of whole composites whose prediction is the label."""
+    """Measure the top-1 accuracy on whole composites.
+
+    Args:
+        vit: The trained network.
+        images_nHW: The grey composites, in uint8.
+        labels_n: The set-sum of each composite.
+
+    Returns:
+        The fraction of the composites that are classified correctly.
+    """
     with torch.inference_mode():
-        parts = torch.from_numpy(images_nHW).split(1024)
-        prediction_n = torch.cat([vit(normalise_composites(part)).argmax(1) for part in parts])
+        batches = torch.from_numpy(images_nHW).split(EVALUATION_BATCH_SIZE)
+        prediction_n = torch.cat([vit(normalise_composites(batch)).argmax(1) for batch in batches])
     return float((prediction_n.numpy() == labels_n).mean())
 
 
 def _forward_visible_tiles(
     vit: VisionTransformer, x_BCHW: Tensor, visible_B4: np.ndarray
 ) -> Tensor:
-    """Logits with the hidden tiles' tokens dropped; every row shows as many tiles."""
+    """Return the logits without the tokens of hidden tiles. All rows must show equally many."""
+    n_images = len(x_BCHW)
     tokens_BLD = vit._pos_embed(vit.patch_embed(x_BCHW))
-    kept_BL = torch.from_numpy(visible_B4).nonzero()[:, 1].view(len(x_BCHW), -1) + 1
-    kept_BL = torch.cat([torch.zeros(len(x_BCHW), 1, dtype=torch.int64), kept_BL], 1)
-    rows_B1 = torch.arange(len(x_BCHW))[:, None]
-    return vit.forward_head(vit.norm(vit.blocks(tokens_BLD[rows_B1, kept_BL])))
+    class_token_B1 = torch.zeros(n_images, 1, dtype=torch.int64)
+    tile_tokens_BL = torch.from_numpy(visible_B4).nonzero()[:, 1].view(n_images, -1) + 1
+    indices_BL = torch.cat([class_token_B1, tile_tokens_BL], 1)
+    visible_BLD = tokens_BLD[torch.arange(n_images)[:, None], indices_BL]
+    return vit.forward_head(vit.norm(vit.blocks(visible_BLD)))
 
 
-def _told(steps: int, losses: list[float]) -> Iterator[int]:
-    """Count steps on a bar, or where there is no terminal in a line now and then."""
-    bar = tqdm(range(steps), unit="step", dynamic_ncols=True, disable=not sys.stderr.isatty())
-    told = time.monotonic()
+def _iterate_with_progress(n_steps: int, losses: list[float]) -> Iterator[int]:
+    """Yield the step numbers, and show the last loss that the caller has appended to `losses`.
+
+    A terminal gets a progress bar. Otherwise a line is printed every `PROGRESS_INTERVAL_S`.
+    """
+    bar = tqdm(range(n_steps), unit="step", dynamic_ncols=True, disable=not sys.stderr.isatty())
+    last_print_time = time.monotonic()
     for step in bar:
         yield step
-        last = step == steps - 1
         if not bar.disable:
             bar.set_description(f"loss {losses[-1]:.3f}", refresh=False)
-        elif last or time.monotonic() - told > SECONDS_PER_LINE:
-            told = time.monotonic()
-            print(f"step {step + 1}/{steps}, loss {losses[-1]:.3f}", file=sys.stderr, flush=True)
+        elif step == n_steps - 1 or time.monotonic() - last_print_time > PROGRESS_INTERVAL_S:
+            last_print_time = time.monotonic()
+            print(f"step {step + 1}/{n_steps}, loss {losses[-1]:.3f}", file=sys.stderr, flush=True)
