@@ -83,7 +83,10 @@ def work(network, shard, **methods):
 def rows_of(job):
     job.check_settings()
     refs = list(job.data.index())
-    tasks = [job.explain(job.read(ref, job.wanted, {}), job.wanted, {}) for ref in refs]
+    tasks = [
+        job.compute_rows(job.prepare_image(ref, job.expected_rows, {}), job.expected_rows, {})
+        for ref in refs
+    ]
     found = [row for rows in Engine(job.model).run(tasks, in_flight=2) for row in rows]
     assert {row["status"] for row in found} == {"ok"}
     return found

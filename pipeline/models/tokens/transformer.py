@@ -17,7 +17,7 @@ from torch import Tensor, nn
 
 from pipeline.models.layers import make_example_image, replace_submodule
 from pipeline.models.tokens import openclip_vit, timm, torchvision_vit, transformers_vit
-from pipeline.models.tokens.network import TokenNetwork, replace_forward
+from pipeline.models.tokens.network import ExampleGetter, TokenNetwork, replace_forward
 
 Result = TypeVar("Result")
 
@@ -228,15 +228,30 @@ def find_plain_transformer(
     x_1CHW = make_example_image(size).to(like)
 
     def search() -> PlainTransformer | None:
-        """Offer each module to the adapters of each library."""
+        """Return the first module that has an adapter."""
         for path, module in body.named_modules():
-            get_example_input = partial(_capture_network_input, body, path, x_1CHW)
-            for adapt_network in ADAPTER_FACTORIES:
-                if network := adapt_network(module, get_example_input):
-                    return PlainTransformer(network, path, body, x_1CHW)
+            get_example = partial(_capture_network_input, body, path, x_1CHW)
+            if network := adapt_network(module, get_example):
+                return PlainTransformer(network, path, body, x_1CHW)
         return None
 
     return _run_in_new_thread(search, fallback=None)
+
+
+def adapt_network(module: nn.Module, get_example: ExampleGetter) -> TokenNetwork | None:
+    """Build the adapter for a module, if it is a supported Vision Transformer of any library.
+
+    Args:
+        module: Any module.
+        get_example: Returns an example input of the module.
+
+    Returns:
+        The adapter, or None for any other module.
+    """
+    for build_adapter in ADAPTER_FACTORIES:
+        if network := build_adapter(module, get_example):
+            return network
+    return None
 
 
 def _is_close(actual_BF: Tensor, expected_BF: Tensor) -> bool:
