@@ -49,7 +49,7 @@ class _StageTimer:
         self.seconds: defaultdict[str, float] = defaultdict(float)
         self._counted_seconds = 0.0
 
-    def wrap(self, coroutine: Generator, stage: str) -> Generator:
+    def wrap(self, coroutine: Generator[Any, Any, Any], stage: str) -> Generator[Any, Any, Any]:
         """Run a coroutine, and add its time to a stage, except for nested wrapped coroutines."""
         reply = None
         while True:

@@ -29,6 +29,7 @@ from pipeline.run.cluster import connect_to_ray, plan_actor_layout
 from pipeline.run.driver import Driver
 from pipeline.run.lock import StopSignal
 from pipeline.run.schedule import ActorReport
+from pipeline.run.settings import ClusterSettings
 from pipeline.run.worklist import Worklist
 from pipeline.storage import CommittedIndex
 
@@ -112,27 +113,17 @@ def build_worklist(n_images: int) -> Worklist:
     return worklist
 
 
-def measure_driver(n_images: int, n_actors: int) -> str:
+def measure_driver(n_images: int, cluster: ClusterSettings) -> str:
     """Let the driver lease all images to the actors. Ray must be connected.
 
     Args:
         n_images: The number of images.
-        n_actors: The number of actors.
+        cluster: The number of actors, their resources and the time limits.
 
     Returns:
         A line with the measurements. The rate of images excludes the start-up of the actors.
     """
     worklist = build_worklist(n_images)
-    cluster = {
-        "tries": 3,
-        "image_deadline_s": 60,
-        "grace_s": 5,
-        "placement_timeout_s": 60,
-        "actors": n_actors,
-        "threads": 1,
-        "gpus_per_actor": 1.0,
-        "cpu_actors": 0,
-    }
     first_result_times: list[float] = []
 
     def record_first_result(status: Any) -> None:
@@ -169,8 +160,20 @@ def main() -> None:
     if options.alone:
         schedule.PREFETCH_S = 0.0
     actors.Worker = _NullWorker
-    with connect_to_ray({"address": None}):
-        print(measure_driver(options.images, options.actors))
+    cluster = ClusterSettings(
+        address=None,
+        actors=options.actors,
+        threads=1,
+        gpus_per_actor=1.0,
+        cpu_actors=0,
+        placement_timeout_s=60,
+        image_deadline_s=60,
+        tries=3,
+        grace_s=5,
+        time_limit_s=None,
+    )
+    with connect_to_ray(cluster):
+        print(measure_driver(options.images, cluster))
 
 
 if __name__ == "__main__":

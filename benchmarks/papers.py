@@ -65,7 +65,14 @@ PATCH_COLUMNS = [
     ("insertion", "top1@2"),
     ("deletion", "top1@5"),
 ]
-MOXI_BASELINES = ("moxi_minus", "gradcam", "rise", "rollout", "kernel_shap", "random_0")
+MOXI_BASELINES: Sequence[str] = (
+    "moxi_minus",
+    "gradcam",
+    "rise",
+    "rollout",
+    "kernel_shap",
+    "random_0",
+)
 AGAINST_MOXI_FAST = dict.fromkeys(MOXI_BASELINES, "moxi_fast")
 AGAINST_MOXI_EXACT = dict.fromkeys(MOXI_BASELINES, "moxi_insertion")
 AGAINST_OWN_PRIOR = {

@@ -46,7 +46,9 @@ class ReducedPrecisionQuery:
 class ReducedPrecisionProgram(ProgramWrapper):
     """A wrapper that runs a coalition program on the bf16 copy of the model."""
 
-    def launch(self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter) -> Any:
+    def launch(
+        self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter
+    ) -> Any:
         """Cast the prepared images to the dtype of the copy, and launch the wrapped program."""
         reduced_model = get_reduced_precision_model(model)
         cast_pieces = [
