@@ -64,8 +64,8 @@ def until(out, work, **asked) -> EarlyStopping:
 
 def test_images_are_begun_in_an_order_that_is_random_and_always_the_same(tmp_path, work):
     one = until(tmp_path, work)
-    backlog = Mock(scanned=False, place=lambda image: ("s.tar", KEYS[image[1]]))
-    backlog.take.return_value = [Span(0, 0, 70), Span(0, 70, 120)]
+    backlog = Mock(is_scanned=False, get_shard_and_key=lambda image: ("s.tar", KEYS[image[1]]))
+    backlog.take_spans.return_value = [Span(0, 0, 70), Span(0, 70, 120)]
     assert (
         one.take_shuffled_spans(backlog) == []
     )  # the first image may be one that is not known yet

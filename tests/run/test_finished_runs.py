@@ -39,7 +39,7 @@ def asked(tmp_path, monkeypatch):
     run = seal(tmp_path / "run", (rows("red", "blue"), made("ab")))
     stamps = ShardStamps(run)
     for index, _ in Shards(name="x", shards=str(tar)).select_samples():
-        stamps.now[index.shard] = index.stamp
+        stamps.record(index)
     stamps.save()
 
     def settings(*more):

@@ -106,7 +106,7 @@ def test_images_become_durable_rows_and_each_is_told_once(run):
     assert one.wait_for_report().done == [] and one.wait_for_report().in_flight == 0
     one.close()
     assert sorted(run.read(["key"])["key"].to_pylist()) == [f"{i:03}" for i in range(30)]
-    assert run.names("staging", run.kind.folder) == []
+    assert run.list_names("staging", run.kind.folder) == []
 
 
 def test_images_that_share_the_engine_share_its_time_until_it_hangs(run, monkeypatch):
@@ -201,7 +201,7 @@ def test_rows_are_sealed_when_there_are_many_or_time_has_passed(run, monkeypatch
     one = line(run, Toy(), in_engine=1)
     one.add_leases(images(40))
     assert len(reported(one, 40)) == 40
-    assert one.wait_for_report().sealed >= 1 and run.sealed()
+    assert one.wait_for_report().sealed >= 1 and run.list_parts()
     one.close()
     monkeypatch.setattr(module, "FIRST_SEAL_INTERVAL_S", 0.1)
     one = line(run, Toy())

@@ -115,7 +115,7 @@ def test_a_list_whose_run_is_over_is_looked_at_no_further(tmp_path, shards):
     stamps = ShardStamps(run)
     worklist = prepare_worklist(run, of, chosen(), stamps, retry=False, log=print)
     worklist.scan(stamps)
-    assert len(worklist.shards) == len(stamps.now) == 1 and not worklist.is_scanned
+    assert len(worklist.shards) == len(stamps._stamps) == 1 and not worklist.is_scanned
 
 
 def test_orders_that_others_judged_are_known(tmp_path, shards):

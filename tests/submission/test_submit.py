@@ -179,7 +179,7 @@ def test_what_cannot_work_is_refused_before_anything_is_sent(name, command, said
 def test_a_sweep_is_checked_by_its_first_cell():
     command = ["evaluate", "-m", *DEMO, "players=patch2,patch7", "masking=zero,blur"]
     found = compose_job(command, backend("ray"))
-    assert "players=patch2,patch7" in found.overrides and "-m" in found.is_overrides
+    assert "players=patch2,patch7" in found.overrides and "-m" in found.overrides
     with pytest.raises(UsageError, match="players/no does not exist"):
         compose_job([*command[:4], "players=no,patch7"], backend("ray"))
 

@@ -86,7 +86,7 @@ def test_globs_and_choices_are_hydras():
     twice = list(iterate_combinations([Axis(option="x", values=["1", "1"])]))
     assert twice == [{"x": "1"}]
     (axis,) = sweep("methods.rise.keep=tag(log,interval(0.1,0.9))", "methods=[rise]").axes
-    assert axis == Axis(option="methods.rise.keep", low_watermark=0.1, high=0.9, log=True)
+    assert axis == Axis(option="methods.rise.keep", low=0.1, high=0.9, log=True)
 
 
 @pytest.mark.thorough
@@ -130,9 +130,7 @@ def test_a_search_needs_no_links(tmp_path, monkeypatch):
     """Which exFAT and Windows shares do not have."""
     monkeypatch.setattr(os, "symlink", Mock(side_effect=PermissionError(errno.EPERM, "no links")))
     search = Adaptive(trials=2, direction="maximize").search
-    said = list(
-        search(str(tmp_path), [Axis(option="x", low_watermark=0, high=1)], {}, lambda trial: 0.5)
-    )
+    said = list(search(str(tmp_path), [Axis(option="x", low=0, high=1)], {}, lambda trial: 0.5))
     assert len(said) == 3 and said[-1].startswith("best of 2 trials")
 
 
@@ -392,8 +390,8 @@ class Killed(BaseException):
 
 AXES = [
     Axis(option="masking", values=["zero", "blur"]),
-    Axis(option="p", low_watermark=0.0, high=1.0),
-    Axis(option="k", low_watermark=1, high=64, log=True, whole=True),
+    Axis(option="p", low=0.0, high=1.0),
+    Axis(option="k", low=1, high=64, log=True, whole=True),
 ]
 
 
