@@ -1,6 +1,7 @@
-"""Plots for the page: one look for a group in every plot, legends beside the axes, inline SVG."""
+"""Matplotlib helpers for the report: consistent line styles, legends, and inline SVG."""
 
 import io
+import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -10,85 +11,132 @@ from markupsafe import Markup, escape
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from pipeline.report import GroupName
+from pipeline.report.content import GroupName
 from pipeline.statistics import Band
 
 COLOURS = (
     *("#0072b2", "#009e73", "#e69f00", "#cc79a7", "#d55e00", "#56b4e9", "#7f5539"),
     *("#4b4b4b", "#8f6fc2", "#a3a500"),
 )
-"""Okabe and Ito's, told apart by the colour-blind, and a few more."""
+"""Okabe and Ito's palette, which colour-blind readers can distinguish, and a few more colours."""
 HEAT_COLORMAP = "viridis"
-"""Perceptually even, and told apart by the colour-blind."""
+"""A perceptually uniform colour map that also works for colour-blind readers."""
 SIGNED_COLORMAP = "RdBu_r"
-"""Of -1 (blue) to 0 (white) to 1 (red)."""
+"""A colour map from -1 (blue) over 0 (white) to 1 (red)."""
 DASHES = ("-", "--", ":", "-.")
 MARKERS = ("", "o", "s", "^", "D", "v", "P", "X")
 FIGURE_WIDTH_INCHES = 9.5
-"""Inches."""
+LEGEND_WIDTH_CHARACTERS = 130
+LEGEND_ROW_HEIGHT_INCHES = 0.19
 
 
 def assign_line_styles(names: Sequence[GroupName]) -> list[dict[str, Any]]:
-    """Looks of groups: methods differ by colour, variants by dashes and marker."""
+    """Choose line styles so that methods differ by colour, and variants by dashes and marker.
+
+    Args:
+        names: The groups that are plotted together.
+
+    Returns:
+        Keyword arguments for `Axes.plot`, one dictionary for each name.
+    """
     methods = list(dict.fromkeys(name.method for name in names))
     variants = list(dict.fromkeys(name.variant for name in names))
-    looks = []
+    styles = []
     for name in names:
-        marker, dash = divmod(variants.index(name.variant), len(DASHES))
-        looks.append(
+        marker_index, dash_index = divmod(variants.index(name.variant), len(DASHES))
+        styles.append(
             {
                 "color": COLOURS[methods.index(name.method) % len(COLOURS)],
-                "linestyle": DASHES[dash],
-                "marker": MARKERS[marker % len(MARKERS)],
+                "linestyle": DASHES[dash_index],
+                "marker": MARKERS[marker_index % len(MARKERS)],
                 "markevery": 0.1,
                 "markersize": 4,
             }
         )
-    return looks
+    return styles
 
 
 def create_panels(titles: Sequence[str], *, share: bool = False) -> tuple[Figure, Sequence[Axes]]:
-    """A figure of axes side by side, each with its title."""
+    """Create a figure of the report's width with a row of empty panels.
+
+    Args:
+        titles: The title of each panel.
+        share: Whether all panels use the same x and y ranges.
+
+    Returns:
+        The figure and its panels from left to right.
+    """
     figure = Figure(figsize=(FIGURE_WIDTH_INCHES, 3.6), layout="constrained")
-    (axes,) = figure.subplots(1, len(titles), sharex=share, sharey=share, squeeze=False)
-    for panel, title in zip(axes, titles, strict=True):
+    (panels,) = figure.subplots(1, len(titles), sharex=share, sharey=share, squeeze=False)
+    for panel, title in zip(panels, titles, strict=True):
         panel.set_title(title)
         panel.grid(alpha=0.25)
-    return figure, axes
+    return figure, panels
 
 
-def plot_band(panel: Axes, x_G: Any, found: Band, look: Mapping[str, Any], label: str) -> None:
-    """A mean over `x_G` and its interval."""
-    panel.plot(x_G, found.mean_G, lw=1.8, label=label, **look)
-    panel.fill_between(x_G, found.low_G, found.high_G, color=look["color"], alpha=0.15, lw=0)
+def plot_band(panel: Axes, x_G: Any, band: Band, style: Mapping[str, Any], label: str) -> None:
+    """Plot a mean as a line and its confidence interval as a shaded area.
+
+    Args:
+        panel: The axes to draw on.
+        x_G: The x coordinate of each point.
+        band: The mean and its bounds at each point.
+        style: A style from `assign_line_styles`.
+        label: The line's text in the legend.
+    """
+    panel.plot(x_G, band.mean_G, lw=1.8, label=label, **style)
+    panel.fill_between(x_G, band.low_G, band.high_G, color=style["color"], alpha=0.15, lw=0)
 
 
 def add_legend(figure: Figure, panel: Axes) -> None:
-    """What the panel shows, below all panels: never over a curve, whatever its length."""
+    """Add a legend below all panels, where it cannot cover a curve however long it is.
+
+    Args:
+        figure: The figure, which grows by the height of the legend.
+        panel: The panel whose labelled lines are listed. Without labels, nothing is added.
+    """
     handles, labels = panel.get_legend_handles_labels()
     if not labels:
         return
-    columns = max(1, min(len(labels), int(130 / (max(map(len, labels)) + 8))))
-    rows = -(-len(labels) // columns)
-    figure.set_figheight(figure.get_figheight() + 0.19 * rows)
+    column_width = max(map(len, labels)) + 8
+    n_columns = max(1, min(len(labels), LEGEND_WIDTH_CHARACTERS // column_width))
+    n_rows = math.ceil(len(labels) / n_columns)
+    figure.set_figheight(figure.get_figheight() + LEGEND_ROW_HEIGHT_INCHES * n_rows)
     figure.legend(
-        handles, labels, loc="outside lower center", ncols=columns, fontsize=8, frameon=False
+        handles, labels, loc="outside lower center", ncols=n_columns, fontsize=8, frameon=False
     )
 
 
 def render_svg(figure: Figure, salt: str, title: str) -> Markup:
-    """Inline SVG, the same for the same figure; `salt` tells its ids from other figures', `title`
-    is read to those who do not see it."""
+    """Render a figure as an SVG element for the page.
+
+    Args:
+        figure: The finished figure.
+        salt: A name that keeps the element IDs distinct from those of other figures on the page.
+        title: A description of the figure for screen readers.
+
+    Returns:
+        The `<svg>` element. The same figure always gives the same text.
+    """
     buffer = io.StringIO()
     with matplotlib.rc_context({"svg.hashsalt": salt}):
         figure.savefig(buffer, format="svg", metadata={"Date": None})
-    text = buffer.getvalue()
-    named = f'<svg role="img" aria-label="{escape(title)}" '
-    return Markup(named + text[text.index("<svg") + 5 :])
+    document = buffer.getvalue()
+    after_tag_name = document[document.index("<svg") + len("<svg ") :]
+    return Markup(f'<svg role="img" aria-label="{escape(title)}" {after_tag_name}')
 
 
 def highlight_image(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
-    """A photograph, in 0..1, as bright as its heat: what has none is dark and grey."""
+    """Darken an image where its heatmap is low, so that the important pixels stand out.
+
+    Args:
+        pixels_HWC: RGB values between 0 and 1.
+        heat_HW: The importance of each pixel, between 0 and 1.
+
+    Returns:
+        RGB values between 0 and 1. A pixel with importance 0 is dark grey, and a pixel with
+        importance 1 is unchanged.
+    """
     dark_HWC = 0.16 * pixels_HWC.mean(2, keepdims=True) + 0.09
-    share_HW = np.where(heat_HW > 0, 0.4 + 0.6 * heat_HW, 0)
-    return dark_HWC + (pixels_HWC - dark_HWC) * share_HW[..., None]
+    visibility_HW = np.where(heat_HW > 0, 0.4 + 0.6 * heat_HW, 0)
+    return dark_HWC + (pixels_HWC - dark_HWC) * visibility_HW[..., None]

@@ -1,16 +1,14 @@
-"""The page: what it is about, the verdict, then images, mistakes, failures and provenance.
+"""Write the report's HTML page: the overview, images, mistakes, failures and provenance.
 
-It stands alone: photographs and numbers lie in it, those of the first INLINE images, with its
-styles and scripts, modules of `app/` as one. Further images lie in chunks beside it, scripts that
-are loaded when somebody asks, so that a page opened from disk finds them too.
+The page contains its styles, scripts, numbers and the first `MAX_INLINE_IMAGES` images. Further
+images are written to chunk files beside it and are loaded on demand. The chunks are scripts,
+because a page that is opened from disk may load scripts but may not fetch data.
 """
 
 import base64
 import json
-import re
-from collections.abc import Iterable, Mapping, Sequence
-from functools import cache
-from itertools import islice
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import count, islice
 from pathlib import Path
 from typing import Any
 
@@ -18,17 +16,16 @@ import matplotlib
 import numpy as np
 from markupsafe import Markup
 
-from pipeline.report import GalleryEntry, MeanCurve, Section, figures
-from pipeline.report.provenance import collect_provenance, group_failures
-from pipeline.report.tables import render_template
+from pipeline.report import figures
+from pipeline.report.bundle import bundle_scripts, read_style_sheets, read_uplot_script
+from pipeline.report.content import GalleryEntry, MeanCurve, Section
+from pipeline.report.failures import group_failures
+from pipeline.report.provenance import collect_provenance
+from pipeline.report.templates import render_template
 from pipeline.storage import Storage
 
 MAX_INLINE_IMAGES = 200
-"""Images within the page."""
 IMAGES_PER_CHUNK = 50
-"""Images of a further file."""
-_IMPORT = re.compile(r'^import (\{[^}]*\}) from "\./([a-z_]+)\.js";$', re.MULTILINE)
-_EXPORT = re.compile(r"^export ((?:async )?(?:function|const) (\w+))", re.MULTILINE)
 
 
 def write_report(
@@ -40,145 +37,151 @@ def write_report(
     title: str = "",
     name: str = "index",
 ) -> str:
-    """Write <out>/report/<name>.html, `notes` on top; returns its place."""
-    exhibits = (exhibit for section in sections for exhibit in section.gallery_entries)
+    """Write `<out>/report/<name>.html` and the chunk files of its images.
+
+    Args:
+        run: The run directory.
+        sections: The content of the report.
+        confidence: The confidence level of the intervals, such as 0.95. It is only displayed.
+        notes: Warnings to show at the top of the page.
+        title: The heading. Without a title, the models and datasets are the heading.
+        name: The file name of the page, without the extension.
+
+    Returns:
+        The path or URL of the page.
+    """
+    entries = (entry for section in sections for entry in section.gallery_entries)
     index: list[dict[str, Any]] = []
-    inline = _chunk(islice(exhibits, MAX_INLINE_IMAGES), index, 0)
-    number = 0
-    while more := list(islice(exhibits, IMAGES_PER_CHUNK)):
-        number += 1
-        text = f"pixelQuorum.chunk({number}, {_json(_chunk(more, index, number))});\n"
-        run.write(run.path("report", "images", f"{number}.js"), text.encode())
-    runs = [section.run for section in sections if section.run is not None]
-    images = max([len(index), *(section.n_images for section in sections)])
-    mistakes = sum(image["mistaken"] or image["right"] is False for image in index)
-    data = {
-        "curves": [_curve(curve) for section in sections for curve in section.curves],
-        "index": index,
-        "colours": figures.COLOURS,
-        "roles": {title: role for section in sections for title, role in section.roles.items()},
-        "groups": {title: names for one in sections for title, names in one.image_groups.items()},
-        "images": images,
-        "heat": _lookup(figures.HEAT_COLORMAP),
-        "signed": _lookup(figures.SIGNED_COLORMAP),
-        "confidence": 100 * confidence,
-    }
+    inline_chunk = _build_chunk(islice(entries, MAX_INLINE_IMAGES), 0, index)
+    _write_chunk_files(run, entries, index)
+
+    n_images = max([len(index), *(section.n_images for section in sections)])
+    n_listed_mistakes = sum(image["mistaken"] or image["right"] is False for image in index)
+    row_sets = [section.run for section in sections if section.run is not None]
+    ordered_sections = sorted(sections, key=lambda section: not section.show_first)
     html = render_template(
         Path(__file__).with_name("page.html"),
         title=title,
         out=run.out,
-        models=list(dict.fromkeys(name for section in sections for name in section.models)),
-        datasets=list(dict.fromkeys(name for section in sections for name in section.datasets)),
-        confidence=f"{100 * confidence:g}",
+        models=list(dict.fromkeys(model for section in sections for model in section.models)),
+        datasets=list(dict.fromkeys(data for section in sections for data in section.datasets)),
+        confidence_percent=f"{100 * confidence:g}",
         notes=notes,
-        sections=[one.html for one in sorted(sections, key=lambda one: not one.show_first)],
-        mistakes=max([mistakes, *(section.n_mistakes for section in sections)]),
-        images=images,
-        whole=bool(runs),
-        failures=[reason for one in runs for reason in group_failures(one)],
-        errors=[(image["id"], error) for image in index for error in image["errors"]],
-        provenance=collect_provenance(run, runs),
+        sections=[section.html for section in ordered_sections],
+        n_mistakes=max([n_listed_mistakes, *(section.n_mistakes for section in sections)]),
+        n_images=n_images,
+        has_rows=bool(row_sets),
+        failures=[group for rows in row_sets for group in group_failures(rows)],
+        image_errors=[(image["id"], error) for image in index for error in image["errors"]],
+        provenance=collect_provenance(run, row_sets),
         style=Markup(read_style_sheets()),
         uplot=Markup(read_uplot_script()),
         script=Markup(bundle_scripts()),
-        data=_json(data),
-        inline=[(i, _json(image)) for i, image in enumerate(inline["images"])],
-        regions=_json(inline["regions"]),
+        data=_to_script_json(_build_page_data(sections, index, n_images, confidence)),
+        inline_images=[_to_script_json(image) for image in inline_chunk["images"]],
+        regions=_to_script_json(inline_chunk["regions"]),
     )
     run.write(run.path("report", f"{name}.html"), html.encode())
     return run.location("report", f"{name}.html")
 
 
-def _chunk(
-    exhibits: Iterable[GalleryEntry], index: list[dict[str, Any]], number: int
+def _write_chunk_files(
+    run: Storage, entries: Iterator[GalleryEntry], index: list[dict[str, Any]]
+) -> None:
+    """Write the remaining entries to `report/images/<number>.js`, and append them to `index`."""
+    for chunk_number in count(1):
+        chunk_entries = list(islice(entries, IMAGES_PER_CHUNK))
+        if not chunk_entries:
+            return
+        chunk = _build_chunk(chunk_entries, chunk_number, index)
+        script = f"pixelQuorum.chunk({chunk_number}, {_to_script_json(chunk)});\n"
+        run.write(run.path("report", "images", f"{chunk_number}.js"), script.encode())
+
+
+def _build_chunk(
+    entries: Iterable[GalleryEntry], chunk_number: int, index: list[dict[str, Any]]
 ) -> dict[str, Any]:
-    """What the page holds of some images: photographs and items, maps of players once each. What it
-    holds of all images, for lists and filters, is added to `index`."""
-    images, regions = list[dict[str, Any]](), dict[str, str]()
-    for exhibit in exhibits:
-        regions |= exhibit.regions
-        classes = exhibit.views[0].classes if exhibit.views else {}
-        label = classes.get("label")
-        items = [item for view in exhibit.views for item in view.items]
-        titles = dict.fromkeys(view.answer["title"] for view in exhibit.views if view.answer)
-        entry = {
-            **{"id": f"{exhibit.dataset}/{exhibit.shard}/{exhibit.key}", "key": exhibit.key},
-            **{"chunk": number, "place": len(images), "errors": exhibit.errors},
-            "target": classes.get("target", ""),
-            "predicted": classes.get("predicted", ""),
-            "label": label or "",
-            "said": "; ".join(titles),
-            "right": None if label is None else label == classes.get("predicted"),
-            "mistaken": any(view.mistaken for view in exhibit.views),
-            "cured": any((item.get("region") or {}).get("cured") for item in items),
-            "areas": [
-                (item["title"], item["objective"], round(item["area"], 4))
-                for item in items
-                if item["area"] is not None
-            ],
-            "titles": list(dict.fromkeys(item["title"] for item in items)),
-        }
-        index.append(entry)
-        images.append({"views": [vars(view) for view in exhibit.views], "errors": exhibit.errors})
+    """Return the views and distinct regions of some images, and append the images to `index`."""
+    images: list[dict[str, Any]] = []
+    regions: dict[str, str] = {}
+    for entry in entries:
+        index.append(_build_index_entry(entry, chunk_number, len(images)))
+        images.append({"views": [vars(view) for view in entry.views], "errors": entry.errors})
+        regions |= entry.regions
     return {"images": images, "regions": regions}
 
 
-def _curve(curve: MeanCurve) -> dict[str, Any]:
-    sides = {side: getattr(curve.band, f"{side}_G") for side in ("mean", "low", "high")}
-    lines = {"x": curve.x_G} | sides
+def _build_index_entry(entry: GalleryEntry, chunk_number: int, position: int) -> dict[str, Any]:
+    """Summarise an image so that the page can list, filter and sort it without its chunk."""
+    classes = entry.views[0].classes if entry.views else {}
+    label = classes.get("label")
+    items = [item for view in entry.views for item in view.items]
+    answer_titles = dict.fromkeys(view.answer["title"] for view in entry.views if view.answer)
     return {
-        **{"title": curve.name.title, "method": curve.name.method, "variant": curve.name.variant},
-        **{"labels": dict(curve.labels), "objective": curve.objective, "n": curve.n},
-        **{"quantity": curve.quantity, "subset": curve.subset},
-        **{name: [round(float(y), 4) for y in y_G] for name, y_G in lines.items()},
+        "id": f"{entry.dataset}/{entry.shard}/{entry.key}",
+        "key": entry.key,
+        "chunk": chunk_number,
+        "place": position,
+        "errors": entry.errors,
+        "target": classes.get("target", ""),
+        "predicted": classes.get("predicted", ""),
+        "label": label or "",
+        "said": "; ".join(answer_titles),
+        "right": None if label is None else label == classes.get("predicted"),
+        "mistaken": any(view.mistaken for view in entry.views),
+        "cured": any((item.get("region") or {}).get("cured") for item in items),
+        "areas": [
+            (item["title"], item["objective"], round(item["area"], 4))
+            for item in items
+            if item["area"] is not None
+        ],
+        "titles": list(dict.fromkeys(item["title"] for item in items)),
     }
 
 
-def _lookup(name: str) -> str:
-    """A colour map as 256 RGB bytes."""
+def _build_page_data(
+    sections: Sequence[Section], index: list[dict[str, Any]], n_images: int, confidence: float
+) -> dict[str, Any]:
+    """Return the object that the scripts know as `pageData`."""
+    return {
+        "curves": [_curve_to_dict(curve) for section in sections for curve in section.curves],
+        "index": index,
+        "colours": figures.COLOURS,
+        "roles": {title: role for section in sections for title, role in section.roles.items()},
+        "groups": {
+            title: images for section in sections for title, images in section.image_groups.items()
+        },
+        "images": n_images,
+        "heat": _encode_colormap(figures.HEAT_COLORMAP),
+        "signed": _encode_colormap(figures.SIGNED_COLORMAP),
+        "confidence": 100 * confidence,
+    }
+
+
+def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
+    """Return a mean curve as JSON-compatible values, rounded to four decimals."""
+    band = curve.band
+    arrays = {"x": curve.x_G, "mean": band.mean_G, "low": band.low_G, "high": band.high_G}
+    return {
+        "title": curve.name.title,
+        "method": curve.name.method,
+        "variant": curve.name.variant,
+        "labels": dict(curve.labels),
+        "objective": curve.objective,
+        "n": curve.n,
+        "quantity": curve.quantity,
+        "subset": curve.subset,
+        **{name: [round(float(value), 4) for value in array] for name, array in arrays.items()},
+    }
+
+
+def _encode_colormap(name: str) -> str:
+    """Return the 256 RGB colours of a Matplotlib colour map as bytes in base64."""
     colours = matplotlib.colormaps[name](np.arange(256))[:, :3]
     return base64.b64encode((colours * 255).round().astype(np.uint8).tobytes()).decode()
 
 
-def _json(value: Mapping[str, Any]) -> Markup:
-    """For a script element: nothing in it ends that element or begins a comment."""
+def _to_script_json(value: Mapping[str, Any]) -> Markup:
+    """Return JSON that cannot close its `<script>` element or start an HTML comment."""
     text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     return Markup(text.replace("<", "\\u003c").replace("\u2028", "\\u2028"))
-
-
-APP_DIRECTORY, ASSETS = Path(__file__).with_name("app"), Path(__file__).with_name("assets")
-
-
-@cache
-def bundle_scripts(entry: str = "main") -> str:
-    """`app/<entry>.js` and every module that it imports, each in a scope of its own, imported ones
-    first."""
-    found: dict[str, str] = {}
-    _gather(entry, found)
-    return '"use strict";\n(() => {\n' + "\n".join(found.values()) + "\n})();\n"
-
-
-@cache
-def read_uplot_script() -> str:
-    """uPlot's script, its licence before it."""
-    licence = (ASSETS / "uPlot.LICENSE.txt").read_text("utf-8").strip()
-    return f"/*!\n{licence}\n*/\n" + (ASSETS / "uPlot.iife.min.js").read_text("utf-8")
-
-
-def read_style_sheets() -> str:
-    """The page's style sheet and uPlot's."""
-    return "".join(
-        sheet.read_text("utf-8")
-        for sheet in (APP_DIRECTORY / "theme.css", ASSETS / "uPlot.min.css")
-    )
-
-
-def _gather(name: str, found: dict[str, str]) -> None:
-    if name in found:
-        return
-    code = (APP_DIRECTORY / f"{name}.js").read_text("utf-8")
-    for _, other in _IMPORT.findall(code):
-        _gather(other, found)
-    names = ", ".join(exported for _, exported in _EXPORT.findall(code))
-    body = _EXPORT.sub(r"\1", _IMPORT.sub(r"const \1 = module_\2;", code))
-    found[name] = f"const module_{name} = (() => {{\n{body}return {{ {names} }};\n}})();"

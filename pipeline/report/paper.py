@@ -1,8 +1,10 @@
-"""Mean curves as figures of a paper: a column or two wide, type of its size, no colour alone. They
-are read again from <out>/curves.parquet.
+"""Draw the mean curves of `<out>/curves.parquet` as figures for a paper.
+
+The figures are one or two columns wide, use a paper's font size, and do not rely on colour alone.
 """
 
 import io
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -15,15 +17,22 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from pipeline.errors import UsageError
-from pipeline.report import GroupName, MeanCurve, figures
-from pipeline.report.tables import slugify
+from pipeline.report import figures
+from pipeline.report.content import GroupName, MeanCurve
+from pipeline.report.file_names import slugify
 from pipeline.statistics import LABEL_COLUMNS, Band
 from pipeline.storage import Storage
 
-FILE = "curves.parquet"
-POINT = ("fraction", "mean", "low", "high")
-KEY = (*("title", *LABEL_COLUMNS, "objective", "fingerprint", "n", "seeds"), "subset", "quantity")
-STYLE: dict[Any, Any] = {
+CURVES_FILE = "curves.parquet"
+POINT_COLUMNS = ("fraction", "mean", "low", "high")
+CURVE_COLUMNS = (
+    *("title", *LABEL_COLUMNS, "objective", "fingerprint"),
+    *("n", "seeds", "subset", "quantity"),
+)
+"""Points with equal values in these columns belong to the same curve."""
+FIGURE_LABELS = ("dataset", "model", "curve_masking", "judge")
+"""Each combination of these labels gets its own figures."""
+PAPER_STYLE: dict[Any, Any] = {
     "font.size": 8,
     "axes.titlesize": 8,
     "axes.labelsize": 8,
@@ -31,7 +40,7 @@ STYLE: dict[Any, Any] = {
     "xtick.labelsize": 7,
     "ytick.labelsize": 7,
     "axes.linewidth": 0.6,
-    "pdf.fonttype": 42,  # conferences refuse Type 3
+    "pdf.fonttype": 42,  # Embed TrueType fonts, because conferences reject Type 3 fonts.
     "ps.fonttype": 42,
     "svg.fonttype": "none",
     "svg.hashsalt": "pixel-quorum",
@@ -41,115 +50,188 @@ SAID = {
     "top1": "accuracy",
     "log_odds": "log-odds of the target",
 }
-MOVED = {"insertion": "inserted", "deletion": "deleted"}
-CELL = ("dataset", "model", "curve_masking", "judge")
-"""Labels of which each combination is a figure of its own."""
+PIXEL_ACTIONS = {"insertion": "inserted", "deletion": "deleted"}
 UNDATED = {"pdf": {"CreationDate": None}, "svg": {"Date": None}, "png": {}}
+LEGEND_CHARACTERS_PER_INCH = 14
+LEGEND_ROW_HEIGHT_INCHES = 0.15
+
+LineStyles = Mapping[GroupName, dict[str, Any]]
 
 
 def load_mean_curves(run: Storage) -> list[MeanCurve]:
-    """Those of seeds of one control together, not those of each. Raises UsageError where the file
-    is not there."""
+    """Read the mean curves that `pixel-quorum aggregate` has stored.
+
+    Args:
+        run: The run directory.
+
+    Returns:
+        The curves that are based on at least one image and contain no NaN. For a control with
+        several seeds, only the pooled curve is returned.
+
+    Raises:
+        UsageError: If the file is missing or invalid.
+    """
+    points_by_curve: dict[tuple[Any, ...], list[dict[str, Any]]] = {}
+    for point in _read_points(run).to_pylist():
+        curve_key = tuple(point[column] for column in CURVE_COLUMNS)
+        points_by_curve.setdefault(curve_key, []).append(point)
+    curves = [
+        _build_curve(points) for points in points_by_curve.values() if points[0]["seeds"] != 1
+    ]
+    return [curve for curve in curves if curve.n and not np.isnan(curve.band.mean_G).any()]
+
+
+def _read_points(run: Storage) -> pa.Table:
+    """Read the file of mean curves, which has one row for each point."""
     try:
-        content: Any = run.fs.cat_file(run.path(FILE))
+        content: Any = run.fs.cat_file(run.path(CURVES_FILE))
     except FileNotFoundError:
         raise UsageError(
-            f"out={run.out}: no {FILE} there; run pixel-quorum aggregate first"
+            f"out={run.out}: The directory has no {CURVES_FILE}. Run pixel-quorum aggregate first."
         ) from None
     try:
-        table = pq.read_table(io.BytesIO(content)).select([*KEY, *POINT])
+        return pq.read_table(io.BytesIO(content)).select([*CURVE_COLUMNS, *POINT_COLUMNS])
     except (pa.ArrowException, KeyError) as error:
         raise UsageError(
-            f"{run.path(FILE)} does not hold mean curves ({error}); run pixel-quorum aggregate anew"
+            f"The file {run.path(CURVES_FILE)} does not contain mean curves ({error}). Run "
+            "pixel-quorum aggregate again."
         ) from None
-    lines: dict[tuple[Any, ...], list[dict[str, Any]]] = {}
-    for point in table.to_pylist():
-        lines.setdefault(tuple(point[name] for name in KEY), []).append(point)
-    every = [_curve(points) for points in lines.values() if points[0]["seeds"] != 1]
-    return [curve for curve in every if curve.n and not np.isnan(curve.band.mean_G).any()]
 
 
-def _curve(points: Sequence[dict[str, Any]]) -> MeanCurve:
-    one = points[0]
-    column = {c: np.array([p[c] for p in points], dtype=np.float64) for c in POINT}
-    variant = one["title"].removeprefix(one["method"]).removeprefix(", ")
+def _build_curve(points: Sequence[dict[str, Any]]) -> MeanCurve:
+    """Combine the rows of one curve's points into a `MeanCurve`."""
+    first = points[0]
+    arrays = {
+        column: np.array([point[column] for point in points], dtype=np.float64)
+        for column in POINT_COLUMNS
+    }
+    variant = first["title"].removeprefix(first["method"]).removeprefix(", ")
+    labels = {
+        column: first[column]
+        for column in LABEL_COLUMNS
+        if column != "method" and first[column] is not None
+    }
     return MeanCurve(
-        name=GroupName(method=one["method"], variant=variant, model=one["model"]),
-        labels={c: one[c] for c in LABEL_COLUMNS if c != "method" and one[c] is not None},
-        x_G=column["fraction"],
-        band=Band(mean_G=column["mean"], low_G=column["low"], high_G=column["high"]),
-        **{c: one[c] for c in ("objective", "quantity", "subset", "n")},
+        name=GroupName(method=first["method"], variant=variant, model=first["model"]),
+        labels=labels,
+        objective=first["objective"],
+        quantity=first["quantity"],
+        subset=first["subset"],
+        n=first["n"],
+        x_G=arrays["fraction"],
+        band=Band(mean_G=arrays["mean"], low_G=arrays["low"], high_G=arrays["high"]),
     )
 
 
 def draw_paper_figures(
     curves: Sequence[MeanCurve], single: float, double: float
 ) -> Iterator[tuple[str, Figure]]:
-    """Figures with their names: each objective in a column `single` inches wide, both beside each
-    other in `double`."""
-    cells: dict[tuple[str, ...], list[MeanCurve]] = {}
+    """Draw figures for each quantity and each combination of `FIGURE_LABELS`.
+
+    Args:
+        curves: The curves to draw.
+        single: The width in inches of a one-column figure, which shows one objective.
+        double: The width in inches of a two-column figure, which shows both objectives.
+
+    Yields:
+        The file name, without an extension, and the figure.
+    """
+    groups: dict[tuple[tuple[str, ...], str], list[MeanCurve]] = {}
     for curve in curves:
-        cell = (*(curve.labels.get(c, "") for c in CELL), curve.quantity)
-        cells.setdefault(cell, []).append(curve)
-    several = len({cell[:-1] for cell in cells}) > 1
+        labels = tuple(curve.labels.get(label, "") for label in FIGURE_LABELS)
+        groups.setdefault((labels, curve.quantity), []).append(curve)
+    needs_prefix = len({labels for labels, _ in groups}) > 1
     names = list(dict.fromkeys(curve.name for curve in curves))
-    looks = dict(zip(names, figures.assign_line_styles(names), strict=True))
-    for (*cell, quantity), mine in cells.items():
-        where = f"{slugify(' '.join(cell))}_" if several else ""
-        by = {o: [c for c in mine if c.objective == o] for o in MOVED}
-        there = {objective: found for objective, found in by.items() if found}
-        for objective, found in there.items():
-            one = {objective: found}
-            yield f"{where}{objective}_{quantity}_single", _figure(one, looks, single)
-        if len(there) > 1:
-            yield f"{where}{quantity}_double", _figure(there, looks, double)
+    styles = dict(zip(names, figures.assign_line_styles(names), strict=True))
+    for (labels, quantity), group in groups.items():
+        prefix = f"{slugify(' '.join(labels))}_" if needs_prefix else ""
+        curves_by_objective = _group_by_objective(group)
+        for objective, objective_curves in curves_by_objective.items():
+            figure = _draw_figure({objective: objective_curves}, quantity, styles, single)
+            yield f"{prefix}{objective}_{quantity}_single", figure
+        if len(curves_by_objective) > 1:
+            figure = _draw_figure(curves_by_objective, quantity, styles, double)
+            yield f"{prefix}{quantity}_double", figure
 
 
 def render_figure_files(
     figure: Figure, formats: Sequence[str], dpi: int
 ) -> Iterator[tuple[str, bytes]]:
-    """A figure by extension, the same bytes for the same figure."""
-    for form in formats:
+    """Render a figure in several formats. The same figure always gives the same bytes.
+
+    Args:
+        figure: A figure from `draw_paper_figures`.
+        formats: Any of "pdf", "svg" and "png".
+        dpi: The resolution of raster output.
+
+    Yields:
+        The extension and the content of each file.
+    """
+    for extension in formats:
         buffer = io.BytesIO()
-        with matplotlib.rc_context(STYLE):
-            figure.savefig(buffer, format=form, dpi=dpi, metadata=UNDATED[form])
-        yield form, buffer.getvalue()
+        with matplotlib.rc_context(PAPER_STYLE):
+            metadata = UNDATED[extension]
+            figure.savefig(buffer, format=extension, dpi=dpi, metadata=metadata)
+        yield extension, buffer.getvalue()
 
 
-def _figure(
-    by_objective: Mapping[str, Sequence[MeanCurve]], looks: Mapping, width: float
+def _group_by_objective(curves: Sequence[MeanCurve]) -> dict[str, list[MeanCurve]]:
+    """Group curves by objective, insertion first. An objective without curves is omitted."""
+    groups = {
+        objective: [curve for curve in curves if curve.objective == objective]
+        for objective in PIXEL_ACTIONS
+    }
+    return {objective: group for objective, group in groups.items() if group}
+
+
+def _draw_figure(
+    curves_by_objective: Mapping[str, Sequence[MeanCurve]],
+    quantity: str,
+    styles: LineStyles,
+    width_inches: float,
 ) -> Figure:
-    with matplotlib.rc_context(STYLE):
-        columns = len(by_objective)
-        figure = Figure(figsize=(width, 0.72 * width / columns), layout="constrained")
-        axes = figure.subplots(1, columns, sharey=True, squeeze=False)[0]
-        labels: dict[str, Artist] = {}
-        for panel, (objective, curves) in zip(axes, by_objective.items(), strict=True):
-            labels |= _panel(panel, objective, curves, looks)
-        axes[0].set_ylabel(SAID[curves[0].quantity])
-        across = max(1, min(len(labels), int(width * 14 / (max(map(len, labels)) + 6))))
-        rows = -(-len(labels) // across)
-        figure.set_figheight(figure.get_figheight() + 0.15 * rows)
-        figure.legend(
-            list(labels.values()),
-            list(labels),
-            loc="outside lower center",
-            ncols=across,
-            frameon=False,
-        )
+    """Draw one panel for each objective, with a shared legend below the panels."""
+    with matplotlib.rc_context(PAPER_STYLE):
+        n_panels = len(curves_by_objective)
+        height_inches = 0.72 * width_inches / n_panels
+        figure = Figure(figsize=(width_inches, height_inches), layout="constrained")
+        panels = figure.subplots(1, n_panels, sharey=True, squeeze=False)[0]
+        lines: dict[str, Artist] = {}
+        for panel, (objective, curves) in zip(panels, curves_by_objective.items(), strict=True):
+            lines |= _draw_panel(panel, objective, curves, styles)
+        panels[0].set_ylabel(SAID[quantity])
+        _add_legend(figure, lines, width_inches)
     return figure
 
 
-def _panel(panel: Axes, objective: str, curves: Sequence[MeanCurve], looks: Mapping) -> dict:
-    """Lines by title."""
-    found = {}
+def _draw_panel(
+    panel: Axes, objective: str, curves: Sequence[MeanCurve], styles: LineStyles
+) -> dict[str, Artist]:
+    """Plot curves with their intervals, and return the lines by title for the legend."""
+    lines: dict[str, Artist] = {}
     for curve in curves:
-        look, band = looks[curve.name] | {"markersize": 2.5}, curve.band
-        (line,) = panel.plot(curve.x_G, band.mean_G, lw=1.1, **look)
+        style = styles[curve.name] | {"markersize": 2.5}
+        band = curve.band
+        (lines[curve.name.title],) = panel.plot(curve.x_G, band.mean_G, lw=1.1, **style)
         panel.fill_between(
-            curve.x_G, band.low_G, band.high_G, color=look["color"], alpha=0.15, lw=0
+            curve.x_G, band.low_G, band.high_G, color=style["color"], alpha=0.15, lw=0
         )
-        found[curve.name.title] = line
-    panel.set(xlabel=f"fraction of pixels {MOVED[objective]}", xlim=(0, 1), title=objective)
+    panel.set(xlabel=f"fraction of pixels {PIXEL_ACTIONS[objective]}", xlim=(0, 1), title=objective)
     panel.grid(alpha=0.25, lw=0.4)
-    return found
+    return lines
+
+
+def _add_legend(figure: Figure, lines: Mapping[str, Artist], width_inches: float) -> None:
+    """Add a legend with as many columns as fit, and enlarge the figure by its height."""
+    column_width = max(map(len, lines)) + 6
+    max_columns = int(width_inches * LEGEND_CHARACTERS_PER_INCH / column_width)
+    n_columns = max(1, min(len(lines), max_columns))
+    n_rows = math.ceil(len(lines) / n_columns)
+    figure.set_figheight(figure.get_figheight() + LEGEND_ROW_HEIGHT_INCHES * n_rows)
+    figure.legend(
+        list(lines.values()),
+        list(lines),
+        loc="outside lower center",
+        ncols=n_columns,
+        frameon=False,
+    )

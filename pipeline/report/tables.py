@@ -1,88 +1,125 @@
-"""Numbers, tables and templates as text: tables in the forms that people paste."""
+"""Format numbers for table cells, and tables as plain text, CSV, Markdown and LaTeX."""
 
 import csv
 import io
 import math
-import re
-import unicodedata
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
-from zlib import crc32
 
-from markupsafe import Markup
+from pipeline.report.file_names import key_to_file_name as key_to_file_name
+from pipeline.report.file_names import slugify as slugify
+from pipeline.report.templates import render_template as render_template
 
-MOST = 6
-"""Digits after the point."""
-LONGEST = 150
-"""Bytes of a file's name, of the 255 that file systems take."""
-LATEX = {"\\": r"\textbackslash{}", "~": r"\textasciitilde{}", "^": r"\textasciicircum{}"}
-
-
-def render_template(template: Path, **values: Any) -> Markup:
-    """A template filled in; it may import the macros that lie beside this file."""
-    import jinja2  # only pages need it, workers have tables as well
-
-    loader = jinja2.FileSystemLoader([template.parent, Path(__file__).parent])
-    environment = jinja2.Environment(
-        loader=loader, autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True
-    )
-    return Markup(environment.get_template(template.name).render(**values))
+MAX_DECIMALS = 6
+LATEX_ESCAPES = {
+    "\\": r"\textbackslash{}",
+    "~": r"\textasciitilde{}",
+    "^": r"\textasciicircum{}",
+    "↓": r"$\downarrow$",
+    "↑": r"$\uparrow$",
+    **{character: f"\\{character}" for character in "&%$#_{}"},
+}
 
 
-def format_interval(summary: Mapping[str, Any], name: str, form: str = ".3f") -> str:
-    """Mean and bounds, the mean alone where there are none, or a dash."""
-    every = [summary[name], *(summary[f"{name}_{side}"] for side in ("low", "high"))]
-    if math.isnan(every[0]):
+def format_interval(summary: Mapping[str, Any], name: str, number_format: str = ".3f") -> str:
+    """Format a mean with its confidence interval, as in "0.512 [0.480, 0.544]".
+
+    Args:
+        summary: A row with the columns `<name>`, `<name>_low` and `<name>_high`.
+        name: The column of the mean.
+        number_format: A fixed-point format. Decimals are added if a value would read as zero.
+
+    Returns:
+        The text. It is only the mean if the interval is NaN, and "-" if the mean is NaN.
+    """
+    mean, low, high = summary[name], summary[f"{name}_low"], summary[f"{name}_high"]
+    if math.isnan(mean):
         return "-"
-    form = choose_number_format([value for value in every if not math.isnan(value)], form)
-    mean, low, high = (format(value, form) for value in every)
-    return mean if math.isnan(every[1]) else f"{mean} [{low}, {high}]"
+    known_values = [value for value in (mean, low, high) if not math.isnan(value)]
+    spec = choose_number_format(known_values, number_format)
+    if math.isnan(low):
+        return format(mean, spec)
+    return f"{mean:{spec}} [{low:{spec}}, {high:{spec}}]"
 
 
-def format_number(value: float, form: str) -> str:
-    """A number, or a dash for NaN."""
-    return "-" if math.isnan(value) else format(value, form)
+def format_number(value: float, number_format: str) -> str:
+    """Format a number that may be missing.
+
+    Args:
+        value: The number, or NaN.
+        number_format: A format specification, such as ".3f".
+
+    Returns:
+        The formatted number, or "-" for NaN.
+    """
+    return "-" if math.isnan(value) else format(value, number_format)
 
 
-def choose_number_format(values: Sequence[float], form: str) -> str:
-    """`.3f` or `+.3f` with more digits, up to MOST, where something else than 0 would read as 0; 0
-    has no sign."""
-    start, _, digits = form.removesuffix("f").partition(".")
-    shown = range(int(digits), MOST + 1)
-    for places in shown:
-        if all(value == 0 or abs(value) >= 0.5 * 10**-places for value in values):
-            return f"{start}z.{places}f"
-    hidden = max(map(abs, values)) < 0.5 * 10 ** -shown[0]
-    return f"{start}.1e" if hidden else f"{start}z.{digits}f"
+def choose_number_format(values: Sequence[float], number_format: str) -> str:
+    """Add decimals to a format until no non-zero value is rounded to zero.
+
+    Args:
+        values: The numbers that are shown together.
+        number_format: A fixed-point format with the minimum decimals, such as ".3f" or "+.3f".
+
+    Returns:
+        A format that never prints a negative zero. If `MAX_DECIMALS` are not enough, the original
+        decimals are kept, or scientific notation is used if all values would read as zero.
+    """
+    prefix, _, decimals_text = number_format.removesuffix("f").partition(".")
+    min_decimals = int(decimals_text)
+    for decimals in range(min_decimals, MAX_DECIMALS + 1):
+        if all(value == 0 or abs(value) >= 0.5 * 10**-decimals for value in values):
+            return f"{prefix}z.{decimals}f"
+    all_read_as_zero = max(map(abs, values)) < 0.5 * 10**-min_decimals
+    return f"{prefix}.1e" if all_read_as_zero else f"{prefix}z.{min_decimals}f"
 
 
-def format_image_count(summary: Mapping[str, Any], what: str = "") -> str:
-    """Images that went in, and what failed."""
-    return f"{summary['n']}" + (
-        f" (+{summary['failed']} {what}failed)" if summary["failed"] else ""
-    )
+def format_image_count(summary: Mapping[str, Any], failed_unit: str = "") -> str:
+    """Format the number of images behind a mean, as in "98 (+2 failed)".
+
+    Args:
+        summary: A row with the counts `n` and `failed`.
+        failed_unit: The unit of `failed` with a trailing space, such as "rows ", if not images.
+
+    Returns:
+        The text. The part in brackets is omitted if nothing failed.
+    """
+    if not summary["failed"]:
+        return str(summary["n"])
+    return f"{summary['n']} (+{summary['failed']} {failed_unit}failed)"
 
 
-def format_text_table(heads: Sequence[str], cells: Sequence[Sequence[str]]) -> str:
-    """A table as text."""
-    widths = [max(len(row[i]) for row in [heads, *cells]) for i in range(len(heads))]
-    lines = [heads, ["-" * w for w in widths], *cells]
+def format_text_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """Lay out a table for the terminal.
+
+    Args:
+        headers: The title of each column.
+        rows: The cells of each row.
+
+    Returns:
+        Left-aligned columns with a line of dashes below the headers, without a final line break.
+    """
+    widths = [max(len(row[column]) for row in [headers, *rows]) for column in range(len(headers))]
+    rule = ["-" * width for width in widths]
     return "\n".join(
-        "  ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)).rstrip()
-        for row in lines
+        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
+        for row in [headers, rule, *rows]
     )
-
-
-LATEX |= {c: f"\\{c}" for c in "&%$#_{}"}
-LATEX |= {"↓": r"$\downarrow$", "↑": r"$\uparrow$"}
 
 
 @dataclass(frozen=True)
 class Table:
-    """Heads and cells as people read them; `records`, where there are some, are what machines do:
-    a mapping a row, numbers as numbers."""
+    """A table of formatted cells that can be written in several formats.
+
+    Attributes:
+        heads: The title of each column.
+        rows: The cells of each row, formatted for people.
+        title: An optional caption.
+        records: Optional unformatted values for programs, one mapping for each row. If they are
+            given, the CSV contains them instead of `heads` and `rows`.
+    """
 
     heads: Sequence[str]
     rows: Sequence[Sequence[str]]
@@ -90,40 +127,47 @@ class Table:
     records: Sequence[Mapping[str, Any]] = field(default_factory=tuple)
 
     def to_text(self) -> str:
-        """In columns of one width."""
-        return "\n".join(
-            [*([self.title] if self.title else []), format_text_table(self.heads, self.rows)]
-        )
+        """Return the title and the aligned columns, for the terminal."""
+        body = format_text_table(self.heads, self.rows)
+        return f"{self.title}\n{body}" if self.title else body
 
     def to_csv(self) -> str:
-        """With a head line."""
+        """Return the records, or else the formatted cells, as CSV with a header line."""
         records = self.records or [dict(zip(self.heads, row, strict=True)) for row in self.rows]
-        names = list(dict.fromkeys(name for record in records for name in record))
+        columns = list(dict.fromkeys(column for record in records for column in record))
         buffer = io.StringIO()
-        writer = csv.DictWriter(buffer, names or self.heads, lineterminator="\n")
+        writer = csv.DictWriter(buffer, columns or self.heads, lineterminator="\n")
         writer.writeheader()
         writer.writerows(records)
         return buffer.getvalue()
 
     def to_markdown(self) -> str:
-        """As GitHub shows it."""
-        lines = [self.heads, ["---"] * len(self.heads), *self.rows]
-        body = "\n".join(
-            f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in line)} |" for line in lines
-        )
-        return f"**{self.title}**\n\n{body}\n" if self.title else f"{body}\n"
+        """Return the table in GitHub's Markdown, below its title in bold."""
+        rows = [self.heads, ["---"] * len(self.heads), *self.rows]
+        body = "".join(map(_format_markdown_row, rows))
+        return f"**{self.title}**\n\n{body}" if self.title else body
 
     def to_latex(self) -> str:
-        """A table of booktabs."""
-        lines = [" & ".join(map(_escaped, line)) + r" \\" for line in (self.heads, *self.rows)]
-        body = [r"\toprule", lines[0], r"\midrule", *lines[1:], r"\bottomrule"]
-        columns = "l" + "c" * (len(self.heads) - 1)
-        inner = [rf"\begin{{tabular}}{{{columns}}}", *body, r"\end{tabular}"]
-        caption = [rf"\caption{{{_escaped(self.title)}}}"] if self.title else []
-        return "\n".join([r"\begin{table}", r"\centering", *caption, *inner, r"\end{table}", ""])
+        """Return a LaTeX `table` environment, which needs the booktabs package."""
+        alignment = "l" + "c" * (len(self.heads) - 1)
+        caption = [rf"\caption{{{_escape_latex(self.title)}}}"] if self.title else []
+        lines = [
+            r"\begin{table}",
+            r"\centering",
+            *caption,
+            rf"\begin{{tabular}}{{{alignment}}}",
+            r"\toprule",
+            _format_latex_row(self.heads),
+            r"\midrule",
+            *map(_format_latex_row, self.rows),
+            r"\bottomrule",
+            r"\end{tabular}",
+            r"\end{table}",
+        ]
+        return "\n".join(lines) + "\n"
 
     def to_all_formats(self) -> dict[str, str]:
-        """By extension."""
+        """Return the content of the table's file for each extension: txt, csv, md and tex."""
         return {
             "txt": f"{self.to_text()}\n",
             "csv": self.to_csv(),
@@ -132,23 +176,16 @@ class Table:
         }
 
 
-def slugify(title: str) -> str:
-    """A title as a file's name: letters and digits of any alphabet."""
-    plain = re.sub(r"[\W_]+", "_", unicodedata.normalize("NFC", title).lower()).strip("_")
-    return plain or (_number(title) if title else "table")
+def _format_markdown_row(cells: Sequence[str]) -> str:
+    """Return one line of a Markdown table, including its line break."""
+    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
 
 
-def key_to_file_name(key: str) -> str:
-    """An image's key as the name of a file that is no other image's: `cat (1)` is not `cat 1`."""
-    name = slugify(key)
-    short = name.encode()[:LONGEST].decode(errors="ignore")
-    same = short == name and not re.search(r"[^\w\s/.-]", key)
-    return name if same else f"{short}_{_number(key)}"
+def _format_latex_row(cells: Sequence[str]) -> str:
+    """Return one row of a LaTeX `tabular` environment."""
+    return " & ".join(map(_escape_latex, cells)) + r" \\"
 
 
-def _number(text: str) -> str:
-    return f"{crc32(text.encode()):08x}"
-
-
-def _escaped(text: str) -> str:
-    return "".join(LATEX.get(character, character) for character in text)
+def _escape_latex(text: str) -> str:
+    """Replace the characters that LaTeX would misread or cannot typeset."""
+    return "".join(LATEX_ESCAPES.get(character, character) for character in text)

@@ -1,6 +1,7 @@
-"""The report in headless Chromium, opened from disk: what it shows, does and says aloud.
+"""Open the report from disk in headless Chromium, and test its content, controls and accessibility.
 
-Opt-in: `pytest -m browser`, with the extra `browser` and a Chromium of the system or of Playwright.
+These tests run only with `pytest -m browser`. They need the extra `browser`, and Chromium from the
+system or from Playwright.
 """
 
 import re
@@ -83,10 +84,10 @@ def address(tmp_path_factory) -> str:
     run = seal(folder / "run", *parts)
     (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
     section = replace(
-        found.build_section(len(KEYS)), groups={GROUP: [f"toy/s.tar/{k}" for k in KEYS[:3]]}
+        found.build_section(len(KEYS)), image_groups={GROUP: [f"toy/s.tar/{k}" for k in KEYS[:3]]}
     )
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(report, "INLINE", 20)
+        patch.setattr(report, "MAX_INLINE_IMAGES", 20)
         place = report.write_report(run, [section], confidence=0.95, notes=["a note"])
     return f"file://{place}"
 
@@ -206,16 +207,16 @@ def test_the_slider_changes_pictures_and_probabilities(tab):
     replay(tab)
     slider, said = tab.locator(".player input"), tab.locator(".stage p")
     # at the step that decides, and not with two black pictures
-    opened = re.match(r"(\d+) of 16 players.*, the prediction$", said.first.inner_text())
+    opened = re.match(r"(\d+) of 16 players.*, the target is predicted$", said.first.inner_text())
     assert opened and 0 < int(opened[1]) < 16
     tab.keyboard.press("ArrowLeft")
-    assert said.first.inner_text().endswith(", not the prediction")
+    assert said.first.inner_text().endswith(", the target is not predicted")
     slider.fill("0")
     before = [picture(tab, ".stage canvas", side) for side in (0, 1)]
     slider.fill("5")
     for side in (0, 1):
         picture(tab, ".stage canvas", side, but=before[side])
-    told = r"5 of 16 players, 31 % of the pixels shown: probability 0\.\d{3}"
+    told = r"5 of 16 players, 31% of the pixels shown: probability 0\.\d{3}"
     assert re.match(told, said.first.inner_text())
     slider.focus()
     tab.keyboard.press("ArrowRight")
@@ -236,10 +237,10 @@ def test_play_moves_on_and_stops(tab):
 def test_an_address_brings_the_same_state_back(tab):
     replay(tab, 1, "?a=gradcam&b=random_1&o=deletion&q=log_odds&k=7")
     assert tab.get_by_label("order of", exact=True).input_value() == "gradcam"
-    assert tab.get_by_label("beside", exact=True).input_value() == "random_1"
+    assert tab.get_by_label("compared with", exact=True).input_value() == "random_1"
     tab.get_by_label("order of", exact=True).select_option("moxi")
     url, said = address_of(tab), tab.locator(".stage p").first.inner_text()
-    assert said.startswith("7 of 16 players, 44 % of the pixels hidden")
+    assert said.startswith("7 of 16 players, 44% of the pixels hidden")
     tab.goto("about:blank")
     tab.goto(url)
     tab.wait_for_selector('.stage canvas[data-k="7"]')
@@ -260,11 +261,11 @@ def test_filters_choose_and_order_images(tab):
 
     chosen("prediction").select_option("wrong")
     assert count.inner_text() == "5 of 30 images"
-    chosen("class explained").select_option(label="goldfish (1)")
+    chosen("target class").select_option(label="goldfish (1)")
     assert count.inner_text() == "5 of 30 images" and "class=goldfish" in address_of(tab)
-    chosen("class explained").select_option("")
+    chosen("target class").select_option("")
     chosen("prediction").select_option("")
-    chosen("order").select_option("disagreement")
+    chosen("sort by").select_option("disagreement")
     first = cards.first.locator(".quiet").inner_text()
     areas = "pixel => JSON.parse(document.getElementById('data').textContent).index"
     spread = {}
@@ -310,7 +311,9 @@ def test_curves_switch_between_objectives_quantities_and_images(tab):
         seen.add(plot.get_attribute("aria-label"))
     tab.locator(".curves").get_by_label("objective", exact=True).select_option("deletion")
     said = plot.get_attribute("aria-label")
-    assert said.startswith("log-odds of the target along deletion, mistaken: ") and len(seen) == 4
+    assert (
+        said.startswith("log-odds of the target along deletion, misclassified: ") and len(seen) == 4
+    )
     legend = tab.locator(".curves .legend button")
     assert [text.strip() for text in legend.all_inner_texts()] == [
         "moxi",
@@ -343,7 +346,7 @@ def test_links_lead_somewhere(tab):
     assert tab.locator("[data-cards=images] > li").count() == 3
     assert tab.get_by_label("finding").input_value() == GROUP
     go(tab, "#/image/toy/s.tar/none")
-    assert tab.get_by_text("The report shows no toy/s.tar/none").is_visible()
+    assert tab.get_by_text("This report does not contain the image toy/s.tar/none").is_visible()
     go(tab, "#/mistakes")
     assert tab.locator("[data-cards=mistakes] > li").count() == 5
     tab.wait_for_function(

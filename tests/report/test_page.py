@@ -1,4 +1,4 @@
-"""The page stands alone, holds every image once, and nothing of the data becomes markup."""
+"""Test that the page is self-contained, stores each image once, and escapes all data."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from PIL import Image
 
 from pipeline import statistics, studies
 from pipeline.errors import UsageError
-from pipeline.report import page, paper
+from pipeline.report import bundle, page, paper
 from pipeline.storage import RunDir, Storage
 from tests.support.files import encode, write_tar
 from tests.support.shown import read_image_index, read_inline_images, read_json_element
@@ -137,9 +137,7 @@ def test_curves_are_kept_as_they_are_drawn(run):
 
 
 def test_curves_that_are_not_there_are_asked_for(tmp_path):
-    with pytest.raises(
-        UsageError, match=r"no curves.parquet there; run pixel-quorum aggregate first"
-    ):
+    with pytest.raises(UsageError, match=r"no curves.parquet\. Run pixel-quorum aggregate first"):
         paper.load_mean_curves(Storage(str(tmp_path)))
 
 
@@ -151,13 +149,13 @@ def test_the_page_says_how_it_was_made(run):
 
 
 def test_modules_are_inlined_once_each_after_what_they_import():
-    text = page.bundle_scripts()
+    text = bundle.bundle_scripts()
     names = re.findall(r"^const module_(\w+) = ", text, re.MULTILINE)
-    assert sorted(names) == sorted(path.stem for path in page.APP_DIRECTORY.glob("*.js"))
+    assert sorted(names) == sorted(path.stem for path in bundle.APP_DIRECTORY.glob("*.js"))
     for name in names:
         for other in re.findall(
             r'^import .* from "\./(\w+)\.js"',
-            (page.APP_DIRECTORY / f"{name}.js").read_text(),
+            (bundle.APP_DIRECTORY / f"{name}.js").read_text(),
             re.MULTILINE,
         ):
             assert names.index(other) < names.index(name)

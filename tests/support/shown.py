@@ -1,4 +1,4 @@
-"""What a report's page holds, read as its script does."""
+"""Read the data of a report's page and sections in the same way as the page's scripts do."""
 
 import base64
 import json
@@ -11,19 +11,19 @@ from pipeline.report import Section
 
 
 def read_json_element(html: str, name: str) -> Any:
-    """One of the page's JSON elements."""
+    """Parse the page's JSON `<script>` element whose ID is `name`."""
     pattern = rf'<script type="application/json" id="{name}">(.*?)</script>'
-    (found,) = re.findall(pattern, html, re.DOTALL)
-    return json.loads(found)
+    (content,) = re.findall(pattern, html, re.DOTALL)
+    return json.loads(content)
 
 
 def read_image_index(html: str) -> list[dict]:
-    """What the page lists of its images."""
+    """Return the page's summary of each image, including the images in chunk files."""
     return read_json_element(html, "data")["index"]
 
 
 def read_inline_images(html: str) -> list[dict]:
-    """Photographs and items of the images that lie in the page."""
+    """Return the views and errors of each image that is embedded in the page itself."""
     return [
         read_json_element(html, f"image-{entry['place']}")
         for entry in read_image_index(html)
@@ -32,15 +32,15 @@ def read_inline_images(html: str) -> list[dict]:
 
 
 def list_views(section: Section) -> list[dict]:
-    """Photographs of a section with their items."""
-    return [vars(view) for exhibit in section.gallery_entries for view in exhibit.views]
+    """Return the views of all images in a section's gallery, as dictionaries."""
+    return [vars(view) for entry in section.gallery_entries for view in entry.views]
 
 
 def list_items(section: Section) -> list[dict]:
-    """What is drawn over the photographs of a section."""
+    """Return the results that are drawn over all images in a section's gallery."""
     return [item for view in list_views(section) for item in view["items"]]
 
 
-def decode_numbers(text: str, kind: str = "<u2") -> np.ndarray:
-    """Coded numbers as they are stored."""
-    return np.frombuffer(base64.b64decode(text), kind)
+def decode_numbers(text: str, dtype: str = "<u2") -> np.ndarray:
+    """Return the raw integers of an array that `report.encoding` has encoded, without scaling."""
+    return np.frombuffer(base64.b64decode(text), dtype)

@@ -1,107 +1,145 @@
-// Lines with bands over fractions of the pixels, by uPlot; the legend below switches lines.
-import { element, number } from "./dom.js";
-import { colour } from "./theme.js";
+// Draw curves and their confidence bands with uPlot. The legend below a chart toggles the lines.
+import { createElement, formatNumber, isMissing } from "./dom.js";
+import { getThemeColour } from "./theme.js";
 
-const HEIGHT = 340;
+const DEFAULT_HEIGHT_PX = 340;
+const MIN_WIDTH_PX = 260;
+const BAND_OPACITY_HEX = "29";
+const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 
-// `lines`: {title, look, x, mean, low, high, dot}; low, high and dot (an index) may be missing.
-// Returns {move(indices)}, which moves the lines' dots.
-export function chart(host, { lines, x, y, range, said, height = HEIGHT }) {
+/**
+ * Draw a chart into `host`, replacing its content. The x axis is the fraction of pixels.
+ *
+ * Each line is {title, style, x, mean, low, high, dot}. `low` and `high` bound an optional band,
+ * and `dot` is the index of an optional highlighted point. Screen readers read `description`.
+ * Returns an object whose `moveDots(indices)` moves the dot of each line.
+ */
+export function drawChart(host, { lines, xLabel, yLabel, yRange, description, height = DEFAULT_HEIGHT_PX }) {
   host.plot?.destroy();
-  const wide = lines.map((line) => [line.x, line.mean, ...(line.low ? [line.high, line.low] : [])]);
-  const data = uPlot.join(wide);
-  const series = [{}];
-  const bands = [];
-  const places = [];
-  for (const line of lines) {
-    places.push(series.length);
-    series.push({ label: line.title, stroke: line.look.colour, width: 2, dash: line.look.dash, spanGaps: true, points: { show: false } });
-    if (line.low) {
-      const edge = { width: 0, spanGaps: true, points: { show: false } };
-      bands.push({ series: [series.length, series.length + 1], fill: `${line.look.colour}29` });
-      series.push({ ...edge }, { ...edge });
-    }
-  }
-  const dots = lines.map((line) => line.dot ?? null);
-  const axis = { stroke: colour("quiet"), grid: { stroke: colour("grid"), width: 1 }, ticks: { stroke: colour("grid"), width: 1 }, font: "12px system-ui" };
+  const data = uPlot.join(lines.map((line) => [line.x, line.mean, ...(line.low ? [line.high, line.low] : [])]));
+  const { series, bands, seriesIndices } = buildSeries(lines);
+  const dotIndices = lines.map((line) => line.dot ?? null);
+  const readouts = lines.map(() => createElement("output", {}));
+
   const drawDots = (plot) => {
-    const { ctx } = plot;
     lines.forEach((line, i) => {
-      if (dots[i] === null || !series[places[i]] || plot.series[places[i]].show === false) return;
-      const at = Math.min(dots[i], line.x.length - 1);
-      const [left, top] = [plot.valToPos(line.x[at], "x", true), plot.valToPos(line.mean[at], "y", true)];
-      ctx.save();
-      ctx.beginPath();
-      ctx.setLineDash([]); // the line's own dashes are still set
-      ctx.arc(left, top, 6 * devicePixelRatio, 0, 2 * Math.PI);
-      ctx.fillStyle = line.look.colour;
-      ctx.strokeStyle = colour("ground");
-      ctx.lineWidth = 2 * devicePixelRatio;
-      ctx.fill();
-      ctx.stroke();
-      ctx.restore();
+      const isHidden = plot.series[seriesIndices[i]].show === false;
+      if (dotIndices[i] !== null && !isHidden) drawDot(plot, line, dotIndices[i]);
     });
   };
-  const legend = element("ul", { class: "legend", "aria-label": "lines" });
-  const values = [];
-  const area = element("div", { class: "plot", role: "img", "aria-label": said });
-  host.replaceChildren(area, legend);
-  const plot = new uPlot({
-    width: Math.max(260, host.clientWidth), height,
-    scales: { x: { time: false, range: [0, 1] }, y: { range } },
-    axes: [
-      { ...axis, label: x, labelSize: 22, labelFont: "13px system-ui" },
-      { ...axis, label: y, labelSize: 22, labelFont: "13px system-ui", size: 44 },
-    ],
-    series, bands,
+  const showValuesAtCursor = ({ cursor }) => {
+    readouts.forEach((readout, i) => {
+      readout.textContent = isMissing(cursor.idx) ? "" : formatNumber(data[seriesIndices[i]][cursor.idx]);
+    });
+  };
+
+  const legend = createElement("ul", { class: "legend", "aria-label": "lines" });
+  const plotArea = createElement("div", { class: "plot", role: "img", "aria-label": description });
+  host.replaceChildren(plotArea, legend);
+  const options = {
+    width: Math.max(MIN_WIDTH_PX, host.clientWidth),
+    height,
+    scales: { x: { time: false, range: [0, 1] }, y: { range: yRange } },
+    axes: [buildAxis(xLabel), { ...buildAxis(yLabel), size: 44 }],
+    series,
+    bands,
     legend: { show: false },
     cursor: { y: false, points: { show: false }, drag: { x: false, y: false } },
-    hooks: {
-      draw: [drawDots],
-      setCursor: [({ cursor }) => {
-        values.forEach((output, i) => {
-          output.textContent = cursor.idx === null || cursor.idx === undefined ? "" : number(data[places[i]][cursor.idx]);
-        });
-      }],
-    },
-  }, data, area);
+    hooks: { draw: [drawDots], setCursor: [showValuesAtCursor] },
+  };
+  const plot = new uPlot(options, data, plotArea);
   host.plot = plot;
-  lines.forEach((line, i) => {
-    const output = element("output", {});
-    values.push(output);
-    const button = element("button", { type: "button", "aria-pressed": "true" }, sample(line.look), line.title, output);
-    button.addEventListener("click", () => {
-      const on = button.getAttribute("aria-pressed") !== "true";
-      button.setAttribute("aria-pressed", String(on));
-      const own = line.low ? [0, 1, 2] : [0];
-      for (const more of own) plot.setSeries(places[i] + more, { show: on });
-    });
-    legend.append(element("li", {}, button));
-  });
-  watch(host);
+  legend.append(...lines.map((line, i) => createLegendItem(plot, line, seriesIndices[i], readouts[i])));
+  followHostWidth(host);
   return {
-    move(indices) {
-      indices.forEach((index, i) => (dots[i] = index));
+    moveDots(indices) {
+      indices.forEach((index, i) => (dotIndices[i] = index));
       plot.redraw(false);
     },
   };
 }
 
-function sample({ colour: stroke, dash }) {
-  const drawn = document.createElementNS("http://www.w3.org/2000/svg", "svg");
-  const line = document.createElementNS("http://www.w3.org/2000/svg", "line");
-  const given = { x1: 0, x2: 26, y1: 5, y2: 5, stroke, "stroke-width": 3, "stroke-dasharray": dash.join(" ") };
-  for (const [name, value] of Object.entries(given)) line.setAttribute(name, value);
-  drawn.setAttribute("aria-hidden", "true");
-  drawn.append(line);
-  return drawn;
+/**
+ * Return uPlot's series and bands, and the index of each line's series.
+ * A band needs two invisible series for its edges, which follow the series of its line.
+ */
+function buildSeries(lines) {
+  const series = [{}]; // The first series of uPlot is the x axis.
+  const bands = [];
+  const seriesIndices = [];
+  for (const { title, style, low } of lines) {
+    seriesIndices.push(series.length);
+    series.push({ label: title, stroke: style.colour, width: 2, dash: style.dash, spanGaps: true, points: { show: false } });
+    if (low) {
+      const edge = { width: 0, spanGaps: true, points: { show: false } };
+      bands.push({ series: [series.length, series.length + 1], fill: `${style.colour}${BAND_OPACITY_HEX}` });
+      series.push({ ...edge }, { ...edge });
+    }
+  }
+  return { series, bands, seriesIndices };
 }
 
-function watch(host) {
-  if (host.watched) return;
-  host.watched = new ResizeObserver(() => {
-    const width = Math.max(260, host.clientWidth);
-    if (host.plot && host.clientWidth && Math.abs(host.plot.width - width) > 1) host.plot.setSize({ width, height: host.plot.height });
+/** Return uPlot's options for a labelled axis in the colours of the current theme. */
+function buildAxis(label) {
+  return {
+    label,
+    labelSize: 22,
+    labelFont: "13px system-ui",
+    font: "12px system-ui",
+    stroke: getThemeColour("quiet"),
+    grid: { stroke: getThemeColour("grid"), width: 1 },
+    ticks: { stroke: getThemeColour("grid"), width: 1 },
+  };
+}
+
+/** Highlight a point of a line. An index beyond the end highlights the last point. */
+function drawDot(plot, line, dotIndex) {
+  const index = Math.min(dotIndex, line.x.length - 1);
+  const left = plot.valToPos(line.x[index], "x", true);
+  const top = plot.valToPos(line.mean[index], "y", true);
+  const { ctx } = plot;
+  ctx.save();
+  ctx.beginPath();
+  ctx.setLineDash([]); // The dash pattern of the line is still set.
+  ctx.arc(left, top, 6 * devicePixelRatio, 0, 2 * Math.PI);
+  ctx.fillStyle = line.style.colour;
+  ctx.strokeStyle = getThemeColour("ground");
+  ctx.lineWidth = 2 * devicePixelRatio;
+  ctx.fill();
+  ctx.stroke();
+  ctx.restore();
+}
+
+/** Create a legend entry whose button shows or hides a line together with its band. */
+function createLegendItem(plot, line, seriesIndex, readout) {
+  const button = createElement("button", { type: "button", "aria-pressed": "true" }, createLineSample(line.style), line.title, readout);
+  button.addEventListener("click", () => {
+    const show = button.getAttribute("aria-pressed") !== "true";
+    button.setAttribute("aria-pressed", String(show));
+    const offsets = line.low ? [0, 1, 2] : [0];
+    for (const offset of offsets) plot.setSeries(seriesIndex + offset, { show });
   });
-  host.watched.observe(host);
+  return createElement("li", {}, button);
+}
+
+/** Create a short SVG line that shows a line style in the legend. */
+function createLineSample({ colour, dash }) {
+  const svg = document.createElementNS(SVG_NAMESPACE, "svg");
+  const line = document.createElementNS(SVG_NAMESPACE, "line");
+  const attributes = { x1: 0, x2: 26, y1: 5, y2: 5, stroke: colour, "stroke-width": 3, "stroke-dasharray": dash.join(" ") };
+  for (const [name, value] of Object.entries(attributes)) line.setAttribute(name, value);
+  svg.setAttribute("aria-hidden", "true");
+  svg.append(line);
+  return svg;
+}
+
+/** Resize the host's current plot whenever the width of the host changes. */
+function followHostWidth(host) {
+  if (host.resizeObserver) return;
+  host.resizeObserver = new ResizeObserver(() => {
+    if (!host.plot || !host.clientWidth) return;
+    const width = Math.max(MIN_WIDTH_PX, host.clientWidth);
+    if (Math.abs(host.plot.width - width) > 1) host.plot.setSize({ width, height: host.plot.height });
+  });
+  host.resizeObserver.observe(host);
 }

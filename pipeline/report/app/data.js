@@ -1,78 +1,83 @@
-// What the page holds: numbers as short text, images one by one or in chunks beside the page.
+// Read the data that page.py embeds in the page or writes to chunk files beside it.
+// The decoders are the inverses of the encoders in encoding.py.
 
-const text = (id) => document.getElementById(id).textContent;
+const readJsonElement = (id) => JSON.parse(document.getElementById(id).textContent);
 
-export const page = JSON.parse(text("data"));
-export const entries = new Map(page.index.map((entry) => [entry.id, entry]));
+export const pageData = readJsonElement("data");
+export const entriesById = new Map(pageData.index.map((entry) => [entry.id, entry]));
 
-const maps = new Map(Object.entries(JSON.parse(text("regions"))));
-const images = new Map();
-const chunks = new Map();
+const regionUris = new Map(Object.entries(readJsonElement("regions")));
+const imagesById = new Map();
+const chunkRequests = new Map();
 
+// Each chunk file is a script that calls `pixelQuorum.chunk`. A page that is opened from disk may
+// load scripts, but the browser does not let it fetch data files.
 globalThis.pixelQuorum = {
-  chunk(number, content) {
-    for (const [name, uri] of Object.entries(content.regions)) maps.set(name, uri);
-    for (const entry of page.index) {
-      if (entry.chunk === number) images.set(entry.id, content.images[entry.place]);
+  chunk(chunkNumber, content) {
+    for (const [name, uri] of Object.entries(content.regions)) regionUris.set(name, uri);
+    for (const entry of pageData.index) {
+      if (entry.chunk === chunkNumber) imagesById.set(entry.id, content.images[entry.place]);
     }
   },
 };
 
-function load(number) {
-  if (!chunks.has(number)) {
-    chunks.set(number, new Promise((done, failed) => {
+/** Load a chunk file once, and return a promise that resolves when its images are available. */
+function loadChunk(chunkNumber) {
+  if (!chunkRequests.has(chunkNumber)) {
+    const path = `images/${chunkNumber}.js`;
+    chunkRequests.set(chunkNumber, new Promise((resolve, reject) => {
       const script = document.createElement("script");
-      script.src = `images/${number}.js`;
-      script.onload = done;
-      script.onerror = () => failed(new Error(`images/${number}.js is not beside the page`));
+      script.src = path;
+      script.onload = resolve;
+      script.onerror = () => reject(new Error(`The file ${path} is missing. Copy the whole report directory, not only the page.`));
       document.head.append(script);
     }));
   }
-  return chunks.get(number);
+  return chunkRequests.get(chunkNumber);
 }
 
-// Images lie at the end of the page, which works before they are there; one may be there in part.
-async function arrived() {
+/** Wait for the end of the page. The inline images come last, so they may still be incomplete. */
+async function waitUntilParsed() {
   if (document.readyState === "loading") {
-    await new Promise((done) => document.addEventListener("DOMContentLoaded", done, { once: true }));
+    await new Promise((resolve) => document.addEventListener("DOMContentLoaded", resolve, { once: true }));
   }
 }
 
-// Photographs and items of an image of the index.
-export async function imageOf(entry) {
-  if (!images.has(entry.id)) {
-    if (entry.chunk) await load(entry.chunk);
-    else {
-      await arrived();
-      images.set(entry.id, JSON.parse(text(`image-${entry.place}`)));
+/** Return the views and errors of the image that an entry of the index describes. */
+export async function loadImage(entry) {
+  if (!imagesById.has(entry.id)) {
+    if (entry.chunk) {
+      await loadChunk(entry.chunk);
+    } else {
+      await waitUntilParsed();
+      imagesById.set(entry.id, readJsonElement(`image-${entry.place}`));
     }
   }
-  return images.get(entry.id);
+  return imagesById.get(entry.id);
 }
 
-// A map of players as a data URI.
-export const mapOf = (name) => maps.get(name);
+/** Return the data URI of the PNG that assigns a player to each pixel. */
+export const getRegionsUri = (name) => regionUris.get(name);
 
-function bytes(coded) {
-  const raw = atob(coded);
-  const found = new Uint8Array(raw.length);
-  for (let i = 0; i < raw.length; i++) found[i] = raw.charCodeAt(i);
-  return found;
+/** Decode base64 text into bytes. */
+export function decodeBytes(encoded) {
+  const characters = atob(encoded);
+  const bytes = new Uint8Array(characters.length);
+  for (let i = 0; i < characters.length; i++) bytes[i] = characters.charCodeAt(i);
+  return bytes;
 }
 
-export const shares = (coded) => Array.from(bytes(coded), (value) => value / 255);
-export const lookup = (coded) => bytes(coded);
-export const whole = (coded) => Array.from(new Uint16Array(bytes(coded).buffer));
-const units = (coded) => Array.from(new Uint16Array(bytes(coded).buffer), (value) => value / 65535);
-const hundredths = (coded) => Array.from(new Int16Array(bytes(coded).buffer), (v) => v / 100);
+export const decodeUnitUint8 = (encoded) => Array.from(decodeBytes(encoded), (value) => value / 255);
+export const decodeIntegers = (encoded) => Array.from(new Uint16Array(decodeBytes(encoded).buffer));
+const decodeUnitUint16 = (encoded) => decodeIntegers(encoded).map((value) => value / 65535);
+const decodeLogOdds = (encoded) => Array.from(new Int16Array(decodeBytes(encoded).buffer), (value) => value / 100);
 
-// An item's curve: fractions and each quantity that it has.
-export function curveOf(item) {
-  const found = {};
+/** Return an item's fractions of pixels and each quantity that it has, or null without a curve. */
+export function decodeCurve(item) {
   if (!item.fraction) return null;
-  found.fraction = units(item.fraction);
-  if (item.probability) found.probability = units(item.probability);
-  if (item.top1) found.top1 = Array.from(item.top1, Number);
-  if (item.log_odds) found.log_odds = hundredths(item.log_odds);
-  return found;
+  const curve = { fraction: decodeUnitUint16(item.fraction) };
+  if (item.probability) curve.probability = decodeUnitUint16(item.probability);
+  if (item.top1) curve.top1 = Array.from(item.top1, Number);
+  if (item.log_odds) curve.log_odds = decodeLogOdds(item.log_odds);
+  return curve;
 }

@@ -1,22 +1,46 @@
-// Elements in a line. Text is always text, never markup.
+// Helpers that build DOM elements and format values. Text is never interpreted as markup.
 
-export function element(tag, given = {}, ...children) {
-  const made = document.createElement(tag);
-  for (const [name, value] of Object.entries(given)) {
-    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
-    else if (value !== null && value !== false) made.setAttribute(name, value === true ? "" : value);
+/**
+ * Create an element. An attribute named `on<event>` adds a listener, `true` sets an empty
+ * attribute, and `null` or `false` omits the attribute.
+ */
+export function createElement(tag, attributes = {}, ...children) {
+  const element = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (name.startsWith("on")) {
+      element.addEventListener(name.slice(2), value);
+    } else if (value !== null && value !== false) {
+      element.setAttribute(name, value === true ? "" : value);
+    }
   }
-  made.append(...children);
-  return made;
+  element.append(...children);
+  return element;
 }
 
-// A labelled choice; `options` are [value, text] pairs.
-export function choice(label, options, value, changed) {
-  const select = element("select", { "aria-label": label, onchange: () => changed(select.value) },
-    ...options.map(([key, said]) => element("option", { value: key }, said)));
-  select.value = value;
-  return element("label", {}, label, select);
+/** Create a labelled drop-down list. `options` are [value, text] pairs. */
+export function createSelect(label, options, selectedValue, onChange) {
+  const select = createElement(
+    "select",
+    { "aria-label": label, onchange: () => onChange(select.value) },
+    ...options.map(([value, text]) => createElement("option", { value }, text)),
+  );
+  select.value = selectedValue;
+  return createElement("label", {}, label, select);
 }
 
-export const distinct = (values) => [...new Set(values)];
-export const number = (value, digits = 3) => (value === undefined || value === null ? "–" : value.toFixed(digits));
+/** Create the canvas of an image. It takes the image's size when the image is painted. */
+export function createCanvas(attributes) {
+  return createElement("canvas", { width: 224, height: 224, role: "img", ...attributes });
+}
+
+/** Turn values into options for `createSelect` whose text is the value itself. */
+export const toOptions = (values) => values.map((value) => [value, value]);
+
+/** Remove duplicates, keeping the first occurrence of each value. */
+export const removeDuplicates = (values) => [...new Set(values)];
+
+/** Return whether a value is null or undefined. */
+export const isMissing = (value) => value === undefined || value === null;
+
+/** Format a number with a fixed count of decimals. A missing value becomes a dash. */
+export const formatNumber = (value, digits = 3) => (isMissing(value) ? "–" : value.toFixed(digits));

@@ -1,166 +1,226 @@
-// Lists of images: filters, order, cards that are drawn when they come into sight.
-import { entries, imageOf, page } from "./data.js";
-import { choice, distinct, element, number } from "./dom.js";
-import { plain, region, thumbnail } from "./paint.js";
-import { address, replaced } from "./route.js";
+// The lists of images: filtering, sorting, and cards that are painted when they scroll into view.
+import { entriesById, loadImage, pageData } from "./data.js";
+import { createCanvas, createElement, createSelect, isMissing, removeDuplicates, toOptions } from "./dom.js";
+import { paintImage, paintRegion, paintThumbnail, paintWhenVisible } from "./paint.js";
+import { buildHash, replaceHash } from "./route.js";
 
-const STEP = 24;
-const FRONT = 8;
-const RIGHT = [["", "all"], ["right", "predicted right"], ["wrong", "mistaken"], ["unknown", "label unknown"]];
-const ORDERS = [["", "as in the data set"], ["disagreement", "biggest disagreement"], ["best", "the method's best first"], ["worst", "the method's worst first"]];
-export const FILTERS = ["class", "right", "method", "order", "key", "finding"];
-const BETTER = { insertion: 1, deletion: -1 };
+const CARDS_PER_PAGE = 24;
+const OVERVIEW_CARDS = 8;
+const ALL_OPTION = ["", "all"];
+const CORRECTNESS_OPTIONS = [ALL_OPTION, ["right", "correctly classified"], ["wrong", "misclassified"], ["unknown", "label unknown"]];
+const SORT_OPTIONS = [
+  ["", "dataset order"],
+  ["disagreement", "largest disagreement first"],
+  ["best", "best AUC first"],
+  ["worst", "worst AUC first"],
+];
+const FILTER_PARAMETERS = ["class", "right", "method", "order", "key", "finding"];
+const AUC_SIGNS = { insertion: 1, deletion: -1 };
 
-// How far methods' areas of an image are apart, for the objective where they are most.
-export function disagreement(entry) {
-  const by = {};
-  for (const [, objective, area] of entry.areas) (by[objective] ??= []).push(area);
-  return Math.max(0, ...Object.values(by).map((areas) => Math.max(...areas) - Math.min(...areas)));
+/** Return the parameters of a URL query that filter or sort the images, as a plain object. */
+export function getFilters(query) {
+  return Object.fromEntries([...query].filter(([name]) => FILTER_PARAMETERS.includes(name)));
 }
 
-// How well a method, or the best of all, does on an image: larger is better.
-function merit(entry, method) {
-  const mine = entry.areas.filter(([title, objective]) => (!method || title === method) && objective in BETTER);
-  return mine.length ? Math.max(...mine.map(([, objective, area]) => BETTER[objective] * area)) : -Infinity;
+/** Return the spread of the methods' AUCs on an image, for the objective with the largest spread. */
+function computeDisagreement(entry) {
+  const aucsByObjective = {};
+  for (const [, objective, auc] of entry.areas) (aucsByObjective[objective] ??= []).push(auc);
+  return Math.max(0, ...Object.values(aucsByObjective).map((aucs) => Math.max(...aucs) - Math.min(...aucs)));
 }
 
-export function chosen(query) {
-  const asked = { right: query.get("right") ?? "", target: query.get("class") ?? "", method: query.get("method") ?? "", order: query.get("order") ?? "", key: query.get("key") ?? "", finding: query.get("finding") ?? "" };
-  const said = (entry) => (entry.right === null ? "unknown" : entry.right ? "right" : "wrong");
-  const mine = page.index.filter((entry) => (!asked.right || said(entry) === asked.right)
-    && (!asked.target || entry.target === asked.target)
-    && (!asked.method || entry.titles.includes(asked.method))
-    && (!asked.finding || page.groups[asked.finding]?.includes(entry.id))
-    && (!asked.key || entry.id.toLowerCase().includes(asked.key.toLowerCase())));
-  if (asked.order === "disagreement") mine.sort((one, other) => disagreement(other) - disagreement(one));
-  if (asked.order === "best") mine.sort((one, other) => merit(other, asked.method) - merit(one, asked.method));
-  if (asked.order === "worst") mine.sort((one, other) => merit(one, asked.method) - merit(other, asked.method));
-  return mine;
+/** Return the best signed AUC of a method (or of any method) on an image. Larger is better. */
+function computeBestScore(entry, method) {
+  const aucs = entry.areas.filter(([title, objective]) => (!method || title === method) && objective in AUC_SIGNS);
+  return Math.max(-Infinity, ...aucs.map(([, objective, auc]) => AUC_SIGNS[objective] * auc));
 }
 
-const part = (name, list) => document.querySelector(`[data-${name}="${list}"]`);
+/** Return the value of the `right` filter that matches an image. */
+function getCorrectness(entry) {
+  if (entry.right === null) return "unknown";
+  return entry.right ? "right" : "wrong";
+}
 
-export function images({ query }) {
-  const form = part("filters", "images");
-  const set = (name, value) => {
-    const next = new URLSearchParams(location.hash.split("?")[1] ?? "");
-    if (value) next.set(name, value);
-    else next.delete(name);
-    replaced("images", "", Object.fromEntries(next));
-    list("images", chosen(next), next, next.get("method") ?? "");
+/** Return the index entries that pass the filters of a URL query, in the requested order. */
+function selectEntries(query) {
+  const { right, class: target, method, order, key, finding } = getFilters(query);
+  const entries = pageData.index.filter((entry) => (!right || getCorrectness(entry) === right)
+    && (!target || entry.target === target)
+    && (!method || entry.titles.includes(method))
+    && (!finding || pageData.groups[finding]?.includes(entry.id))
+    && (!key || entry.id.toLowerCase().includes(key.toLowerCase())));
+  if (order === "disagreement") entries.sort((a, b) => computeDisagreement(b) - computeDisagreement(a));
+  if (order === "best") entries.sort((a, b) => computeBestScore(b, method) - computeBestScore(a, method));
+  if (order === "worst") entries.sort((a, b) => computeBestScore(a, method) - computeBestScore(b, method));
+  return entries;
+}
+
+/** Return the entries before and after an image in the filtered list. Either may be undefined. */
+export function findNeighbours(id, query) {
+  const ids = selectEntries(query).map((entry) => entry.id);
+  const index = ids.indexOf(id);
+  if (index < 0) return [undefined, undefined];
+  return [entriesById.get(ids[index - 1]), entriesById.get(ids[index + 1])];
+}
+
+/** Return the element with a role, such as "cards", in the list "images" or "mistakes". */
+const findListElement = (role, listName) => document.querySelector(`[data-${role}="${listName}"]`);
+
+/** Show the view of all images, with the filters that the URL query selects. */
+export function showImages({ query }) {
+  const setFilter = (name, value) => {
+    const newQuery = new URLSearchParams(location.hash.split("?")[1] ?? "");
+    if (value) newQuery.set(name, value);
+    else newQuery.delete(name);
+    replaceHash("images", "", Object.fromEntries(newQuery));
+    showList("images", selectEntries(newQuery), newQuery);
   };
-  const targets = distinct(page.index.map((entry) => entry.target)).filter(Boolean).sort();
-  const titles = distinct(page.index.flatMap((entry) => entry.titles));
+  const form = findListElement("filters", "images");
   form.setAttribute("aria-label", "filters");
   form.onsubmit = (event) => event.preventDefault();
-  const groups = Object.keys(page.groups).map((title) => [title, title]);
-  form.replaceChildren(
-    ...(groups.length ? [choice("finding", [["", "all"], ...groups], query.get("finding") ?? "", (value) => set("finding", value))] : []),
-    choice("class explained", [["", "all"], ...targets.map((name) => [name, name])], query.get("class") ?? "", (value) => set("class", value)),
-    choice("prediction", RIGHT, query.get("right") ?? "", (value) => set("right", value)),
-    choice("method", [["", "all"], ...titles.map((name) => [name, name])], query.get("method") ?? "", (value) => set("method", value)),
-    choice("order", ORDERS, query.get("order") ?? "", (value) => set("order", value)),
-    element("label", {}, "name", element("input", { type: "search", "aria-label": "name", value: query.get("key") ?? "", oninput: (event) => set("key", event.target.value) })),
-  );
-  list("images", chosen(query), query, query.get("method") ?? "");
+  form.replaceChildren(...createFilterControls(query, setFilter));
+  showList("images", selectEntries(query), query);
 }
 
-// The first images that a method explains as the model sees them, lit where it decides.
-export function front(host) {
-  const title = host.dataset.front;
-  const mine = page.index.filter((entry) => !entry.mistaken && entry.titles.includes(title));
-  host.append(...mine.slice(0, FRONT).map((entry) => card(entry, new URLSearchParams(), title)));
+/** Create the controls of the filters. They call `setFilter(name, value)` when they change. */
+function createFilterControls(query, setFilter) {
+  const createFilter = (label, name, options) => createSelect(label, options, query.get(name) ?? "", (value) => setFilter(name, value));
+  const findings = Object.keys(pageData.groups);
+  const targets = removeDuplicates(pageData.index.map((entry) => entry.target)).filter(Boolean).sort();
+  const methods = removeDuplicates(pageData.index.flatMap((entry) => entry.titles));
+  const searchField = createElement("input", {
+    type: "search",
+    "aria-label": "name",
+    value: query.get("key") ?? "",
+    oninput: (event) => setFilter("key", event.target.value),
+  });
+  return [
+    ...(findings.length ? [createFilter("finding", "finding", [ALL_OPTION, ...toOptions(findings)])] : []),
+    createFilter("target class", "class", [ALL_OPTION, ...toOptions(targets)]),
+    createFilter("prediction", "right", CORRECTNESS_OPTIONS),
+    createFilter("method", "method", [ALL_OPTION, ...toOptions(methods)]),
+    createFilter("sort by", "order", SORT_OPTIONS),
+    createElement("label", {}, "name", searchField),
+  ];
 }
 
-export function mistakes() {
-  list("mistakes", page.index.filter((entry) => entry.mistaken || entry.right === false), new URLSearchParams(), "");
+/** Fill `host` with the first images whose prediction the method in `data-front` explains. */
+export function showOverviewCards(host) {
+  const method = host.dataset.front;
+  const entries = pageData.index.filter((entry) => !entry.mistaken && entry.titles.includes(method));
+  host.append(...entries.slice(0, OVERVIEW_CARDS).map((entry) => createCard(entry, new URLSearchParams(), method)));
 }
 
-function list(name, mine, query, method) {
-  const [cards, more, count] = [part("cards", name), part("more", name), part("count", name)];
-  const cured = mine.filter((entry) => entry.cured).length;
-  const shown = `${mine.length} of ${page.index.length} images${cured && name === "mistakes" ? `; ${cured} can be cured by hiding a part` : ""}`;
-  const rest = page.images > page.index.length ? `; the run has ${page.images}, gallery=${page.images} of jobs.aggregate shows them all` : "";
-  count.textContent = page.index.length ? shown + rest : "No image is shown; gallery=<number> of jobs.aggregate sets how many.";
+/** Show the view of the images whose prediction differs from their label or their target. */
+export function showMistakes() {
+  const entries = pageData.index.filter((entry) => entry.mistaken || entry.right === false);
+  showList("mistakes", entries, new URLSearchParams());
+}
+
+/** Show the first cards of a list, and let its "Show more" button append the next cards. */
+function showList(listName, entries, query) {
+  const cards = findListElement("cards", listName);
+  const moreButton = findListElement("more", listName);
+  const method = query.get("method") ?? "";
+  const createListCard = (entry) => (entry.mistaken && listName === "mistakes" ? createMistakeCard(entry) : createCard(entry, query, method));
+
+  findListElement("count", listName).textContent = formatImageCount(listName, entries);
   cards.replaceChildren();
-  let drawn = 0;
-  const grow = () => {
-    const next = mine.slice(drawn, drawn + STEP);
-    cards.append(...next.map((entry) => (entry.mistaken && name === "mistakes" ? mistake(entry) : card(entry, query, method))));
-    drawn += next.length;
-    more.hidden = drawn >= mine.length;
+  let shownCount = 0;
+  const appendCards = () => {
+    const nextEntries = entries.slice(shownCount, shownCount + CARDS_PER_PAGE);
+    cards.append(...nextEntries.map(createListCard));
+    shownCount += nextEntries.length;
+    moreButton.hidden = shownCount >= entries.length;
   };
-  more.onclick = grow;
-  grow();
+  moreButton.onclick = appendCards;
+  appendCards();
 }
 
-const waiting = new Map();
-const seen = new IntersectionObserver((found) => {
-  for (const { isIntersecting, target } of found) {
-    if (isIntersecting && waiting.has(target)) {
-      seen.unobserve(target);
-      waiting.get(target)();
-      waiting.delete(target);
-    }
+/** Describe how many images a list has, and how to include the images that the report omits. */
+function formatImageCount(listName, entries) {
+  if (!pageData.index.length) {
+    return "This report contains no images. Run pixel-quorum aggregate with gallery=<number> to include images.";
   }
-}, { rootMargin: "300px" });
-
-// A canvas that is drawn once it is near.
-export function lazily(canvas, draw) {
-  waiting.set(canvas, draw);
-  seen.observe(canvas);
+  let text = `${entries.length} of ${pageData.index.length} images`;
+  const correctableCount = entries.filter((entry) => entry.cured).length;
+  if (correctableCount && listName === "mistakes") text += `; hiding a part of the image corrects ${correctableCount} of them`;
+  if (pageData.images > pageData.index.length) {
+    text += `. The run has ${pageData.images} images; run pixel-quorum aggregate with gallery=${pageData.images} to include all of them.`;
+  }
+  return text;
 }
 
-// The item of a method, or the one with the best area, insertion before deletion.
-function favourite(image, method) {
+/**
+ * Return the [view, item] that a card shows: an item of the given method, or of any method.
+ * Insertion is preferred to deletion, and then the largest AUC. The item is null if none exists.
+ */
+function chooseCardItem(image, method) {
+  const compareItems = (a, b) => (a.objective !== "insertion") - (b.objective !== "insertion") || (b.area ?? 0) - (a.area ?? 0);
   for (const view of image.views) {
-    const mine = view.items.filter((item) => !method || item.title === method);
-    const [first] = mine.sort((one, other) => (one.objective !== "insertion") - (other.objective !== "insertion") || (other.area ?? 0) - (one.area ?? 0));
-    if (first) return [view, first];
+    const [item] = view.items.filter((candidate) => !method || candidate.title === method).sort(compareItems);
+    if (item) return [view, item];
   }
   return [image.views[0], null];
 }
 
-// Names of classes without their numbers.
-const named = (said) => said.replace(/ \(\d+\)$/, "");
+/** Turn "goldfish (1)" into "goldfish". */
+const removeClassIndex = (className) => className.replace(/ \(\d+\)$/, "");
 
-function card(entry, query, method) {
-  const answer = named(entry.said || entry.predicted || entry.errors[0] || "");
-  const canvas = element("canvas", { width: 224, height: 224, role: "img", "aria-label": `${entry.key}: ${answer}` });
-  const said = element("span", {});
-  const wrong = entry.right === false ? [element("span", { class: "error" }, "wrong", element("span", {}, `, labelled ${named(entry.label)}`)), element("br")] : [];
-  const href = address("image", entry.id, Object.fromEntries([...query, ...(method ? [["a", method]] : [])]));
-  const made = element("li", {}, element("a", { href }, canvas, element("b", {}, answer), element("br"), said, element("br"), ...wrong, element("span", { class: "quiet" }, entry.key)));
-  lazily(canvas, async () => {
-    const [view, item] = favourite(await imageOf(entry), method);
+/** Create a card that shows an image with the result of `method`, and links to the image's view. */
+function createCard(entry, query, method) {
+  const prediction = removeClassIndex(entry.said || entry.predicted || entry.errors[0] || "");
+  const canvas = createCanvas({ "aria-label": `${entry.key}: ${prediction}` });
+  const caption = createElement("span", {});
+  const href = buildHash("image", entry.id, { ...Object.fromEntries(query), ...(method ? { a: method } : {}) });
+  const link = createElement("a", { href }, canvas, createElement("b", {}, prediction), createElement("br"), caption, createElement("br"));
+  if (entry.right === false) {
+    const label = createElement("span", {}, `, labelled ${removeClassIndex(entry.label)}`);
+    link.append(createElement("span", { class: "error" }, "wrong", label), createElement("br"));
+  }
+  link.append(createElement("span", { class: "quiet" }, entry.key));
+
+  paintWhenVisible(canvas, async () => {
+    const [view, item] = chooseCardItem(await loadImage(entry), method);
     if (item) {
-      said.textContent = item.flip === null || item.flip === undefined ? item.caption : `${item.flip} of ${item.n}`;
-      await thumbnail(canvas, view, item);
-    } else if (view) await plain(canvas, view);
+      caption.textContent = isMissing(item.flip) ? item.caption : `${item.flip} of ${item.n}`;
+      await paintThumbnail(canvas, view, item);
+    } else if (view) {
+      await paintImage(canvas, view);
+    }
   });
-  return made;
+  return createElement("li", {}, link);
 }
 
-function mistake(entry) {
-  const canvas = element("canvas", { width: 224, height: 224, role: "img", "aria-label": `${entry.key}: ${entry.target}` });
-  const said = element("span", {});
-  const made = element("li", {}, element("a", { href: address("image", entry.id) }, canvas, element("b", {}, entry.key), element("br"),
-    `predicted ${entry.predicted}, explained for ${entry.target}`, element("br"), said));
-  lazily(canvas, async () => {
-    const { views } = await imageOf(entry);
-    const found = views.flatMap((view) => view.items.map((item) => [view, item])).filter(([view]) => view.mistaken);
-    const best = found.filter(([, item]) => item.region).sort(([, one], [, other]) => other.region.cured - one.region.cured)[0] ?? found[0];
-    if (!best) return;
-    const [view, item] = best;
-    said.textContent = `${item.title}: ${item.region?.caption ?? item.caption}`;
-    canvas.setAttribute("aria-label", `${entry.key}: ${said.textContent}`);
-    await (item.region ? region(canvas, view, item) : thumbnail(canvas, view, item));
-  });
-  return made;
+/** Return the [view, item] that explains a mistake best, preferring a region that corrects it. */
+function chooseMistakeItem(image) {
+  const candidates = image.views.filter((view) => view.mistaken).flatMap((view) => view.items.map((item) => [view, item]));
+  const withRegion = candidates.filter(([, item]) => item.region);
+  withRegion.sort(([, a], [, b]) => b.region.cured - a.region.cured);
+  return withRegion[0] ?? candidates[0];
 }
 
-export const neighbours = (id, query) => {
-  const mine = chosen(query).map((entry) => entry.id);
-  const at = mine.indexOf(id);
-  return [mine[at - 1], at < 0 ? undefined : mine[at + 1]].map((other) => entries.get(other));
-};
+/** Create the card of an image whose target class differs from its prediction. */
+function createMistakeCard(entry) {
+  const canvas = createCanvas({ "aria-label": `${entry.key}: ${entry.target}` });
+  const caption = createElement("span", {});
+  const link = createElement(
+    "a",
+    { href: buildHash("image", entry.id) },
+    canvas,
+    createElement("b", {}, entry.key),
+    createElement("br"),
+    `predicted ${entry.predicted}, explained for ${entry.target}`,
+    createElement("br"),
+    caption,
+  );
+  paintWhenVisible(canvas, async () => {
+    const chosen = chooseMistakeItem(await loadImage(entry));
+    if (!chosen) return;
+    const [view, item] = chosen;
+    caption.textContent = `${item.title}: ${item.region?.caption ?? item.caption}`;
+    canvas.setAttribute("aria-label", `${entry.key}: ${caption.textContent}`);
+    await (item.region ? paintRegion(canvas, view, item) : paintThumbnail(canvas, view, item));
+  });
+  return createElement("li", {}, link);
+}

@@ -1,22 +1,25 @@
-// The page comes alive: theme, tables, curves, views.
-import { curves } from "./curves.js";
-import { front, images, mistakes } from "./gallery.js";
-import { coloured } from "./looks.js";
-import { image } from "./replay.js";
-import { onView, start } from "./route.js";
-import { sortable } from "./table.js";
-import { theme } from "./theme.js";
+// The entry point of the report: set up the theme, the tables, the views and the charts.
+import { showMeanCurves } from "./curves.js";
+import { showImages, showMistakes, showOverviewCards } from "./gallery.js";
+import { showImage } from "./image.js";
+import { handleArrowKeys } from "./replay.js";
+import { registerView, startRouter } from "./route.js";
+import { applyBarColour } from "./styles.js";
+import { makeSortable } from "./table.js";
+import { setUpTheme } from "./theme.js";
 
-theme();
-document.querySelectorAll("table.sortable").forEach(sortable);
-onView("images", images);
-onView("image", image);
-onView("mistakes", mistakes);
+setUpTheme();
+document.querySelectorAll("table.sortable").forEach(makeSortable);
+registerView("images", showImages);
+registerView("image", showImage);
+registerView("mistakes", showMistakes);
+document.addEventListener("keydown", handleArrowKeys);
+// The skip link must not change the URL's hash, because the hash selects the view.
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   document.getElementById("main").focus();
 });
-start();
-document.querySelectorAll("[data-method]").forEach(coloured);
-document.querySelectorAll("[data-front]").forEach(front);
-document.querySelectorAll("[data-chart]").forEach(curves);
+startRouter();
+document.querySelectorAll("[data-method]").forEach(applyBarColour);
+document.querySelectorAll("[data-front]").forEach(showOverviewCards);
+document.querySelectorAll("[data-chart]").forEach(showMeanCurves);

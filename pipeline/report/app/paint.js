@@ -1,15 +1,37 @@
-// Pictures on a canvas: a photograph whose players are lit or dark, regions, blur.
-import { outline } from "./answer.js";
-import { lookup, mapOf, page, shares, whole } from "./data.js";
+// Paint images on canvases, with visible and hidden players, heatmaps, regions or blur masks.
+// A "view" is an image as one model sees it, and an "item" is the result of one method for a view.
+import { computeOutline } from "./answer.js";
+import { decodeBytes, decodeIntegers, decodeUnitUint8, getRegionsUri, pageData } from "./data.js";
+import { isMissing } from "./dom.js";
 
-const HEAT = lookup(page.heat);
-const SIGNED = lookup(page.signed);
-const DARK = 0.3;
-const HALF = 0.5;
-const EDGE = [255, 94, 0];
-const ANSWER = [0, 178, 255];
+const HEAT_COLORMAP = decodeBytes(pageData.heat);
+const SIGNED_COLORMAP = decodeBytes(pageData.signed);
+const BRIGHTNESS_OUTSIDE_CORRECTING_REGION = 0.3;
+const BRIGHTNESS_OUTSIDE_REGION = 0.5;
+const EDGE_RGB = [255, 94, 0];
+const ANSWER_OUTLINE_RGB = [0, 178, 255];
+const MAX_CACHE_ENTRIES = 60;
+const MIN_MATRIX_SIZE_PX = 176;
 
-async function pixels(uri, width, height) {
+const pendingPaints = new Map();
+const visibilityObserver = new IntersectionObserver((changes) => {
+  for (const { isIntersecting, target } of changes) {
+    if (isIntersecting && pendingPaints.has(target)) {
+      visibilityObserver.unobserve(target);
+      pendingPaints.get(target)();
+      pendingPaints.delete(target);
+    }
+  }
+}, { rootMargin: "300px" });
+
+/** Call `paint` once, when the canvas comes close to the visible part of the page. */
+export function paintWhenVisible(canvas, paint) {
+  pendingPaints.set(canvas, paint);
+  visibilityObserver.observe(canvas);
+}
+
+/** Decode a data URI into ImageData, resized if a size is given. */
+async function decodePixels(uri, width, height) {
   const image = new Image();
   image.src = uri;
   await image.decode();
@@ -21,136 +43,149 @@ async function pixels(uri, width, height) {
   return context.getImageData(0, 0, canvas.width, canvas.height);
 }
 
-const opened = new Map();
+// A replay paints the same image at every step, so decoded pixels and players are cached.
+const pixelsByView = new Map();
+const playersByRegions = new Map();
 
-// A photograph's pixels, and which of them outline the box or region that is explained; kept, since
-// a replay asks often.
-export async function photograph(view) {
-  if (!opened.has(view)) {
-    if (opened.size > 60) opened.clear();
-    const photo = await pixels(view.photo);
+/** Return a view's ImageData. Its `outline` marks the explained box or region, if there is one. */
+async function loadPixels(view) {
+  if (!pixelsByView.has(view)) {
+    if (pixelsByView.size > MAX_CACHE_ENTRIES) pixelsByView.clear();
+    const pixels = await decodePixels(view.photo);
     const { box, inside } = view.answer;
-    const region = inside && await pixels(inside, photo.width, photo.height);
-    if (box || region) photo.outline = outline(photo, view.answer, region);
-    opened.set(view, photo);
+    const regionPixels = inside && await decodePixels(inside, pixels.width, pixels.height);
+    if (box || regionPixels) pixels.outline = computeOutline(pixels, view.answer, regionPixels);
+    pixelsByView.set(view, pixels);
   }
-  return opened.get(view);
+  return pixelsByView.get(view);
 }
 
-const cut = new Map();
-
-async function playersOf(item) {
-  if (!cut.has(item.regions)) {
-    if (cut.size > 60) cut.clear();
-    const { data } = await pixels(mapOf(item.regions));
-    cut.set(item.regions, Uint16Array.from({ length: data.length / 4 }, (_, i) => data[4 * i] + 256 * data[4 * i + 1]));
+/** Return the player of each pixel. The PNG stores a player's index as red + 256 * green. */
+async function loadPlayers(item) {
+  if (!playersByRegions.has(item.regions)) {
+    if (playersByRegions.size > MAX_CACHE_ENTRIES) playersByRegions.clear();
+    const { data } = await decodePixels(getRegionsUri(item.regions));
+    const players = Uint16Array.from({ length: data.length / 4 }, (_, i) => data[4 * i] + 256 * data[4 * i + 1]);
+    playersByRegions.set(item.regions, players);
   }
-  return cut.get(item.regions);
+  return playersByRegions.get(item.regions);
 }
 
-// `pixel(i, r, g, b)` gives the colour of pixel i.
-function painted(canvas, photo, pixel) {
-  const { width, height, data, outline: asked } = photo;
-  const made = new ImageData(width, height);
+/** Fill a canvas. `computeColour(i, r, g, b)` maps pixel i of the source to its [r, g, b]. */
+function paintPixels(canvas, { width, height, data, outline }, computeColour) {
+  const output = new ImageData(width, height);
   for (let i = 0; i < width * height; i++) {
-    const [r, g, b] = asked?.[i] ? ANSWER : pixel(i, data[4 * i], data[4 * i + 1], data[4 * i + 2]);
-    made.data.set([r, g, b, 255], 4 * i);
+    const [r, g, b] = outline?.[i] ? ANSWER_OUTLINE_RGB : computeColour(i, data[4 * i], data[4 * i + 1], data[4 * i + 2]);
+    output.data.set([r, g, b, 255], 4 * i);
   }
   canvas.width = width;
   canvas.height = height;
-  canvas.getContext("2d").putImageData(made, 0, 0);
+  canvas.getContext("2d").putImageData(output, 0, 0);
 }
 
-const grey = (r, g, b) => (r + g + b) / 3;
-
-function mixed(r, g, b, table, value, share) {
-  const at = 3 * Math.round(255 * value);
-  return [r, g, b].map((part, c) => (1 - share) * part + share * table[at + c]);
+/** Blend a colour with the colour map's entry for a value between 0 and 1. */
+function blendWithColormap(rgb, colormap, value, opacity) {
+  const offset = 3 * Math.round(255 * value);
+  return rgb.map((level, channel) => (1 - opacity) * level + opacity * colormap[offset + channel]);
 }
 
-// Whether a pixel has a neighbour of which `inside` says otherwise.
-function edge(i, width, length, inside) {
-  const mine = inside(i);
+/** Return whether `isInside` differs between pixel i and one of its four neighbours. */
+function isOnEdge(i, width, pixelCount, isInside) {
+  const inside = isInside(i);
   const column = i % width;
-  return (column > 0 && inside(i - 1) !== mine) || (column < width - 1 && inside(i + 1) !== mine)
-    || (i >= width && inside(i - width) !== mine) || (i + width < length && inside(i + width) !== mine);
+  return (column > 0 && isInside(i - 1) !== inside)
+    || (column < width - 1 && isInside(i + 1) !== inside)
+    || (i >= width && isInside(i - width) !== inside)
+    || (i + width < pixelCount && isInside(i + width) !== inside);
 }
 
-const dimmed = (r, g, b) => 0.16 * grey(r, g, b) + 22;
+/** Return the dark grey level in which a hidden pixel is shown. */
+const computeHiddenLevel = (r, g, b) => 0.16 * ((r + g + b) / 3) + 22;
 
-// The coalition after `k` steps along an order; the player of the last step is outlined, if asked.
-export async function coalition(canvas, view, item, k, outlined = true) {
-  const [photo, players] = [await photograph(view), await playersOf(item)];
-  const order = whole(item.order);
-  const moved = new Set(k > order.length ? players : order.slice(0, k)); // a search that stopped early is closed by the rest
-  const last = outlined && k > 0 && k <= order.length ? order[k - 1] : -1;
-  const appear = item.objective !== "deletion";
-  painted(canvas, photo, (i, r, g, b) => {
-    if (players[i] === last && edge(i, photo.width, players.length, (j) => players[j] === last)) return EDGE;
-    if (moved.has(players[i]) === appear) return [r, g, b];
-    return Array(3).fill(dimmed(r, g, b));
+/** Return the first `count` players. If a search stopped early, the step after it picks all players. */
+const getPickedPlayers = (order, count, players) => new Set(count > order.length ? players : order.slice(0, count));
+
+/** Paint the coalition after `step` steps along an item's order, and outline the last player. */
+export async function paintCoalition(canvas, view, item, step, outlineLastPlayer = true) {
+  const pixels = await loadPixels(view);
+  const players = await loadPlayers(item);
+  const order = decodeIntegers(item.order);
+  const picked = getPickedPlayers(order, step, players);
+  const lastPlayer = outlineLastPlayer && step > 0 && step <= order.length ? order[step - 1] : -1;
+  const isLastPlayer = (i) => players[i] === lastPlayer;
+  const pickedAreVisible = item.objective !== "deletion";
+  paintPixels(canvas, pixels, (i, r, g, b) => {
+    if (isLastPlayer(i) && isOnEdge(i, pixels.width, players.length, isLastPlayer)) return EDGE_RGB;
+    if (picked.has(players[i]) === pickedAreVisible) return [r, g, b];
+    return Array(3).fill(computeHiddenLevel(r, g, b));
   });
 }
 
-// Each player as bright as its value.
-export async function light(canvas, view, item, coded = item.heat) {
-  const [photo, players] = [await photograph(view), await playersOf(item)];
-  const values = shares(coded);
-  painted(canvas, photo, (i, r, g, b) => {
-    const dim = dimmed(r, g, b);
-    return [r, g, b].map((part) => dim + (part - dim) * values[players[i]]);
+/** Paint each player with a brightness that grows with its value. */
+export async function paintPlayerValues(canvas, view, item, encodedValues = item.heat) {
+  const pixels = await loadPixels(view);
+  const players = await loadPlayers(item);
+  const values = decodeUnitUint8(encodedValues);
+  paintPixels(canvas, pixels, (i, r, g, b) => {
+    const hiddenLevel = computeHiddenLevel(r, g, b);
+    return [r, g, b].map((level) => hiddenLevel + (level - hiddenLevel) * values[players[i]]);
   });
 }
 
-// The region that a search found, outlined; what hides a mistake's class is darker.
-export async function region(canvas, view, item) {
-  const [photo, players] = [await photograph(view), await playersOf(item)];
-  const order = whole(item.order);
-  const { k, cured } = item.region;
-  const picked = new Set(k > order.length ? players : order.slice(0, k));
-  const inside = (i) => picked.has(players[i]);
-  const outside = cured ? DARK : HALF;
-  painted(canvas, photo, (i, r, g, b) => {
-    if (edge(i, photo.width, players.length, inside)) return EDGE;
-    return inside(i) ? [r, g, b] : [outside * r, outside * g, outside * b];
+/** Outline the region that a search found. The rest is darker if hiding it corrects a mistake. */
+export async function paintRegion(canvas, view, item) {
+  const pixels = await loadPixels(view);
+  const players = await loadPlayers(item);
+  const picked = getPickedPlayers(decodeIntegers(item.order), item.region.k, players);
+  const isInside = (i) => picked.has(players[i]);
+  const brightness = item.region.cured ? BRIGHTNESS_OUTSIDE_CORRECTING_REGION : BRIGHTNESS_OUTSIDE_REGION;
+  paintPixels(canvas, pixels, (i, r, g, b) => {
+    if (isOnEdge(i, pixels.width, players.length, isInside)) return EDGE_RGB;
+    return isInside(i) ? [r, g, b] : [brightness * r, brightness * g, brightness * b];
   });
 }
 
-// How much of each place a mask blurs.
-export async function blur(canvas, view, item) {
-  const photo = await photograph(view);
-  const blurred = await pixels(item.blur, photo.width, photo.height);
-  painted(canvas, photo, (i, r, g, b) => {
-    const value = blurred.data[4 * i] / 255;
-    const lifted = [r, g, b].map((part) => 0.3 * 255 + 0.6 * part);
-    return mixed(...lifted, HEAT, value, 0.7 * Math.min(1, value / item.threshold));
+/** Paint how strongly a mask blurs each pixel, as a heatmap over the brightened image. */
+async function paintBlurMask(canvas, view, item) {
+  const pixels = await loadPixels(view);
+  const mask = await decodePixels(item.blur, pixels.width, pixels.height);
+  paintPixels(canvas, pixels, (i, r, g, b) => {
+    const strength = mask.data[4 * i] / 255;
+    const brightened = [r, g, b].map((level) => 0.3 * 255 + 0.6 * level);
+    return blendWithColormap(brightened, HEAT_COLORMAP, strength, 0.7 * Math.min(1, strength / item.threshold));
   });
 }
 
-// Interactions of all pairs of players as a matrix.
-export function pairs(canvas, item) {
-  const halves = shares(item.pairs.halves);
+/** Paint the interactions of all pairs of players as a symmetric matrix. */
+export function paintInteractions(canvas, item) {
+  const upperTriangle = decodeUnitUint8(item.pairs.halves);
   const { n } = item;
-  const matrix = new Float64Array(n * n).fill(0.5);
-  let at = 0;
-  for (let one = 0; one < n; one++) {
-    for (let other = one + 1; other < n; other++, at++) matrix[one * n + other] = matrix[other * n + one] = halves[at];
+  const matrix = new Float64Array(n * n).fill(0.5); // The value 0.5 stands for no interaction.
+  let pairIndex = 0;
+  for (let row = 0; row < n; row++) {
+    for (let column = row + 1; column < n; column++) {
+      matrix[row * n + column] = upperTriangle[pairIndex];
+      matrix[column * n + row] = upperTriangle[pairIndex];
+      pairIndex++;
+    }
   }
-  const scale = Math.ceil(176 / n);
-  const side = n * scale;
-  painted(canvas, { width: side, height: side, data: new Uint8Array(4 * side * side) }, (i) => {
-    const [row, column] = [Math.floor(i / side / scale), Math.floor((i % side) / scale)];
-    return mixed(0, 0, 0, SIGNED, matrix[row * n + column], 1);
+  const cellSize = Math.ceil(MIN_MATRIX_SIZE_PX / n);
+  const size = n * cellSize;
+  paintPixels(canvas, { width: size, height: size, data: new Uint8Array(4 * size * size) }, (i) => {
+    const row = Math.floor(i / size / cellSize);
+    const column = Math.floor((i % size) / cellSize);
+    return blendWithColormap([0, 0, 0], SIGNED_COLORMAP, matrix[row * n + column], 1);
   });
 }
 
-export async function plain(canvas, view) {
-  const photo = await photograph(view);
-  painted(canvas, photo, (_, r, g, b) => [r, g, b]);
+/** Paint a view's image without the result of any method. */
+export async function paintImage(canvas, view) {
+  paintPixels(canvas, await loadPixels(view), (_, r, g, b) => [r, g, b]);
 }
 
-// What an item looks like in a list: the players that decide, if some do.
-export function thumbnail(canvas, view, item) {
-  if (item.blur) return blur(canvas, view, item);
-  return item.flip === null || item.flip === undefined ? light(canvas, view, item) : coalition(canvas, view, item, item.flip, false);
+/** Paint the summary of an item: its blur mask, its coalition at the flip, or else its heatmap. */
+export function paintThumbnail(canvas, view, item) {
+  if (item.blur) return paintBlurMask(canvas, view, item);
+  if (isMissing(item.flip)) return paintPlayerValues(canvas, view, item);
+  return paintCoalition(canvas, view, item, item.flip, false);
 }

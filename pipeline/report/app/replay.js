@@ -1,187 +1,188 @@
-// One image: two orders replayed player by player beside each other, while dots move along curves.
-import { explained } from "./answer.js";
-import { chart } from "./chart.js";
-import { curveOf, entries, imageOf } from "./data.js";
-import { QUANTITIES, axes } from "./curves.js";
-import { choice, distinct, element, number } from "./dom.js";
-import { FILTERS, lazily, neighbours } from "./gallery.js";
-import { look } from "./looks.js";
-import { coalition, light, pairs, plain, region, thumbnail } from "./paint.js";
-import { address, replaced } from "./route.js";
+// Replay two orders of an image side by side, player by player, while dots move along their curves.
+import { drawChart } from "./chart.js";
+import { QUANTITY_NAMES, getYRange } from "./curves.js";
+import { decodeCurve } from "./data.js";
+import { createCanvas, createElement, createSelect, formatNumber, removeDuplicates, toOptions } from "./dom.js";
+import { getFilters } from "./gallery.js";
+import { paintCoalition } from "./paint.js";
+import { replaceHash } from "./route.js";
+import { getLineStyle } from "./styles.js";
 
-const PAUSE_MS = 350;
-let stop = () => {};
+const STEP_INTERVAL_MS = 350;
+const CHART_HEIGHT_PX = 260;
+const SIDES = ["left", "right"];
+const SIDE_LABELS = { left: "order of", right: "compared with" };
 
-export async function image({ id, query }) {
-  stop();
-  const entry = entries.get(id);
-  const [title, place, host] = ["title", "place", "replay"].map((name) => document.querySelector(`[data-${name}]`));
-  title.textContent = entry?.key ?? "No such image";
-  place.replaceChildren();
-  host.replaceChildren();
-  if (!entry) {
-    host.append(element("p", {}, `The report shows no ${id}. `, element("a", { href: address("images") }, "All images")));
-    return;
-  }
-  const [before, after] = neighbours(id, query);
-  const passed = Object.fromEntries([...query].filter(([name]) => FILTERS.includes(name)));
-  place.append(id, " · ", element("a", { href: address("images", "", passed) }, "all images"),
-    ...(before ? [" · ", element("a", { href: address("image", before.id, passed), rel: "prev" }, `← ${before.key}`)] : []),
-    ...(after ? [" · ", element("a", { href: address("image", after.id, passed), rel: "next" }, `${after.key} →`)] : []));
-  try {
-    const { views, errors } = await imageOf(entry);
-    for (const error of errors) host.append(element("p", { class: "error" }, error));
-    views.forEach((view, i) => host.append(...shown(entry, view, views.length > 1, i === 0, query)));
-  } catch (error) {
-    host.append(element("p", { class: "error" }, `The image could not be loaded: ${error.message}`));
-  }
-}
+// The {button, timer} of the replay that is playing. At most one replay plays at a time.
+let playback = null;
 
-function shown(entry, view, several, first, query) {
-  const said = ["predicted", ...(view.mistaken ? ["target"] : []), "label"].filter((name) => view.classes[name]).map((name) => `${name} ${view.classes[name]}`).join(", ");
-  const seen = element("canvas", { width: 224, height: 224, role: "img", "aria-label": "the photograph" });
-  lazily(seen, () => plain(seen, view));
-  const played = view.items.filter((item) => item.fraction);
-  const asked = explained(view);
-  const parts = [element("p", {}, ...(several ? [element("b", {}, `As ${view.model} sees it`), ": "] : []), asked.length ? "" : said), ...asked];
-  const tiles = element("ul", { class: "tiles" }, element("li", {}, seen, element("b", {}, "as the model sees it"), element("br"), view.answer.title ?? said));
-  if (played.length) parts.push(player(entry, view, played, first, query));
-  for (const item of view.items) tiles.append(...pictures(view, item));
-  parts.push(element("h2", {}, "Orders on the photograph"),
-    element("p", { class: "quiet" }, "Lit: the players picked until the flip. Values of a search: the more a pick changes, the brighter it is. The region, outlined, is where an insertion curve is highest; of a mistake it is where the class explained becomes the prediction, and the rest is dark."),
-    tiles);
-  return parts;
-}
-
-function pictures(view, item) {
-  const objective = item.objective === "mask" ? "" : `, ${item.objective}`;
-  const tile = (name, caption, draw) => {
-    const canvas = element("canvas", { width: 224, height: 224, role: "img", "aria-label": `${name}: ${caption}` });
-    lazily(canvas, () => draw(canvas));
-    return element("li", {}, canvas, element("b", {}, name), element("br"), caption);
+/**
+ * Create the replay of a view's items, all of which must have a curve.
+ *
+ * If `query` is not null, the replay reads its state from the URL query and writes it back:
+ * `a` and `b` are the two methods, `o` is the objective, `q` the quantity and `k` the step.
+ */
+export function createReplay(entry, view, items, query) {
+  const host = createElement("div", { class: "replayed" });
+  const objectives = removeDuplicates(items.map((item) => item.objective));
+  const state = readState(query ?? new URLSearchParams(), objectives);
+  const saveState = () => {
+    if (!query) return;
+    const { left, right, objective, quantity, step } = state;
+    replaceHash("image", entry.id, { ...getFilters(query), a: left, b: right, o: objective, q: quantity, k: step });
   };
-  const found = [tile(`${item.title}${objective}`, item.caption, (canvas) => thumbnail(canvas, view, item))];
-  if (item.pairs) {
-    const most = item.pairs.largest.toPrecision(2);
-    found.push(tile(`${item.title}, pairs`, `interactions of all pairs, blue -${most} to red ${most}`, (canvas) => pairs(canvas, item)));
-  }
-  if (item.values) found.push(tile(`${item.title}, values`, `brighter by what each pick changes${item.both ? ", both ways" : ""}`, (canvas) => light(canvas, view, item, item.values)));
-  if (item.region) found.push(tile(`${item.title}, ${item.region.cured ? "dark regions" : "searched region"}`, item.region.caption, (canvas) => region(canvas, view, item)));
-  return found;
-}
-
-function player(entry, view, items, first, query) {
-  const host = element("div", { class: "replayed" });
-  const objectives = distinct(items.map((item) => item.objective));
-  const asked = first ? query : new URLSearchParams();
-  const state = { o: objectives.includes(asked.get("o")) ? asked.get("o") : objectives[0], q: asked.get("q") ?? "probability", k: asked.get("k") };
-  const of = (objective) => items.filter((item) => item.objective === objective);
-  const start = () => {
-    const mine = of(state.o);
-    const ranked = [...mine].sort((one, other) => (state.o === "deletion" ? 1 : -1) * ((one.area ?? 0) - (other.area ?? 0)));
-    const pick = (name, otherwise) => (mine.find((item) => item.title === name) ?? otherwise).title;
-    state.a = pick(state.a ?? asked.get("a") ?? asked.get("method"), ranked[0]);
-    state.b = pick(state.b ?? asked.get("b"), ranked.find((item) => item.title !== state.a) ?? ranked[0]);
+  const setState = (name, value) => {
+    state[name] = value;
+    if (name === "objective") state.step = null;
+    render();
   };
-  // where the answer comes about, unless another step is asked for
-  const decided = () => of(state.o).find((item) => item.title === state.a).flip ?? 0;
-  const draw = () => {
-    stop();
-    const sides = ["a", "b"].map((side) => of(state.o).find((item) => item.title === state[side]));
-    const curves = sides.map(curveOf);
-    const most = Math.max(...curves.map((curve) => curve.fraction.length - 1));
-    state.k = Math.min(Number(state.k ?? decided()) || 0, most);
-    const quantities = Object.keys(QUANTITIES).filter((name) => curves.every((curve) => curve[name]));
-    if (!quantities.includes(state.q)) [state.q] = quantities;
-    const titles = of(state.o).map((item) => [item.title, item.title]);
-    const change = (name) => (value) => {
-      state[name] = value;
-      if (name === "o") {
-        start();
-        state.k = null;
-      }
-      draw();
-    };
-    const canvases = sides.map((item) => element("canvas", { width: 224, height: 224, role: "img", "data-canvas": item.title }));
-    const told = sides.map(() => element("p", {}));
-    const slider = element("input", { type: "range", min: 0, max: most, value: state.k, step: 1, "aria-label": "players along the order" });
-    const play = element("button", { type: "button" }, "Play");
-    const drawn = element("div", {});
-    const live = element("p", { class: "quiet", role: "status" });
-    host.replaceChildren(
-      element("form", { class: "controls", "aria-label": "what is replayed" },
-        choice("objective", objectives.map((name) => [name, name]), state.o, change("o")),
-        choice("quantity", quantities.map((name) => [name, QUANTITIES[name]]), state.q, change("q"))),
-      element("div", { class: "stage" }, ...["a", "b"].map((side, i) => element("div", {}, choice(i ? "beside" : "order of", titles, state[side], change(side)), canvases[i], told[i]))),
-      element("div", { class: "player" }, play, slider), live, drawn);
-    const lines = sides.map((item, i) => ({ title: `${item.title}${i && state.a === state.b ? " " : ""}`, look: { ...look(item.title), dash: i ? [7, 4] : [] }, x: curves[i].fraction, mean: curves[i][state.q], dot: state.k }));
-    const plot = chart(drawn, { lines, x: `fraction of pixels ${state.o === "deletion" ? "deleted" : "inserted"}`, y: QUANTITIES[state.q], range: axes(state.q), said: `${QUANTITIES[state.q]} of ${state.a} and ${state.b} along ${state.o}`, height: 260 });
-    const step = (k) => {
-      state.k = Math.max(0, Math.min(most, k));
-      slider.value = state.k;
-      slider.setAttribute("aria-valuetext", `${state.k} of ${most}`);
-      sides.forEach((item, i) => {
-        const at = Math.min(state.k, curves[i].fraction.length - 1);
-        told[i].textContent = sentence(view, item, curves[i], at);
-        canvases[i].setAttribute("aria-label", `${item.title}: ${told[i].textContent}`);
-        canvases[i].dataset.k = at;
-        coalition(canvases[i], view, item, at);
-      });
-      live.textContent = `Step ${state.k} of ${most}. Arrow keys move the slider.`;
-      plot.move(sides.map((_, i) => Math.min(state.k, curves[i].fraction.length - 1)));
-      if (first) remember();
-    };
-    const remember = () => {
-      const filters = Object.fromEntries([...query].filter(([name]) => FILTERS.includes(name)));
-      replaced("image", entry.id, { ...filters, a: state.a, b: state.b, o: state.o, q: state.q, k: state.k });
-    };
-    slider.addEventListener("input", () => step(Number(slider.value)));
-    play.addEventListener("click", () => running(play, () => {
-      step(state.k >= most ? 0 : state.k + 1);
-      return state.k < most;
-    }));
-    if (first) host.move = (by) => step(state.k + by);
-    step(state.k);
+  const render = () => {
+    stopPlayback();
+    const goToStep = renderReplay(host, view, items, state, { objectives, setState, saveState });
+    if (query) host.moveBy = (steps) => goToStep(state.step + steps);
   };
-  start();
-  draw();
-  const again = () => (host.isConnected ? draw() : document.removeEventListener("theme", again));
-  document.addEventListener("theme", again);
+  render();
+  const onThemeChange = () => (host.isConnected ? render() : document.removeEventListener("theme", onThemeChange));
+  document.addEventListener("theme", onThemeChange);
   return host;
 }
 
-function running(button, next) {
-  if (button.dataset.timer) {
-    stop();
-    return;
-  }
-  const timer = setInterval(() => next() || stop(), PAUSE_MS);
-  button.dataset.timer = timer;
-  button.textContent = "Pause";
-  stop = () => {
-    clearInterval(timer);
-    delete button.dataset.timer;
-    button.textContent = "Play";
-    stop = () => {};
+/** Read the initial state from a URL query. Missing methods and a missing step are null. */
+function readState(query, objectives) {
+  return {
+    objective: objectives.includes(query.get("o")) ? query.get("o") : objectives[0],
+    quantity: query.get("q") ?? "probability",
+    left: query.get("a") ?? query.get("method"),
+    right: query.get("b"),
+    step: query.get("k"),
   };
 }
 
-function sentence(view, item, curve, k) {
-  const share = `${Math.round(100 * curve.fraction[k])} % of the pixels ${item.objective === "deletion" ? "hidden" : "shown"}`;
-  const said = curve.probability ? `probability ${number(curve.probability[k])}` : `output ${number(curve.log_odds?.[k])}`;
-  const [there, gone] = view.answer.kind ? ["the answer holds", "the answer does not hold"] : ["the prediction", "not the prediction"];
-  const top = curve.top1 ? `, ${curve.top1[k] ? there : gone}` : "";
-  return `${k} of ${item.n} players, ${share}: ${said}${top}`;
+/** Return the items of the left and the right side. The best items replace unavailable methods. */
+function chooseItems(items, state) {
+  const direction = state.objective === "deletion" ? 1 : -1;
+  const bestFirst = [...items].sort((a, b) => direction * ((a.area ?? 0) - (b.area ?? 0)));
+  const findItem = (title) => items.find((item) => item.title === title);
+  const left = findItem(state.left) ?? bestFirst[0];
+  const right = findItem(state.right) ?? bestFirst.find((item) => item.title !== left.title) ?? bestFirst[0];
+  return [left, right];
 }
 
-// Arrow keys move the replay wherever no control wants them for itself.
-export function keys(event) {
-  const by = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
+/** Fill `host` for the current state, and return a function that moves the replay to a step. */
+function renderReplay(host, view, allItems, state, { objectives, setState, saveState }) {
+  const availableItems = allItems.filter((item) => item.objective === state.objective);
+  const items = chooseItems(availableItems, state);
+  const curves = items.map(decodeCurve);
+  const lastStep = Math.max(...curves.map((curve) => curve.fraction.length - 1));
+  const quantities = Object.keys(QUANTITY_NAMES).filter((name) => curves.every((curve) => curve[name]));
+  [state.left, state.right] = items.map((item) => item.title);
+  // The replay starts at the flip of the left method, unless another step was requested.
+  state.step = Math.min(Number(state.step ?? items[0].flip) || 0, lastStep);
+  if (!quantities.includes(state.quantity)) [state.quantity] = quantities;
+
+  const createControl = (label, name, options) => createSelect(label, options, state[name], (value) => setState(name, value));
+  const methodOptions = toOptions(availableItems.map((item) => item.title));
+  const canvases = items.map((item) => createCanvas({ "data-canvas": item.title }));
+  const captions = items.map(() => createElement("p", {}));
+  const panels = SIDES.map((side, i) => createElement("div", {}, createControl(SIDE_LABELS[side], side, methodOptions), canvases[i], captions[i]));
+  const slider = createElement("input", { type: "range", min: 0, max: lastStep, value: state.step, step: 1, "aria-label": "step along the order" });
+  const playButton = createElement("button", { type: "button" }, "Play");
+  const status = createElement("p", { class: "quiet", role: "status" });
+  const chartHost = createElement("div", {});
+  host.replaceChildren(
+    createElement(
+      "form",
+      { class: "controls", "aria-label": "replay settings" },
+      createControl("objective", "objective", toOptions(objectives)),
+      createControl("quantity", "quantity", quantities.map((name) => [name, QUANTITY_NAMES[name]])),
+    ),
+    createElement("div", { class: "stage" }, ...panels),
+    createElement("div", { class: "player" }, playButton, slider),
+    status,
+    chartHost,
+  );
+  const chart = drawReplayChart(chartHost, items, curves, state);
+
+  const goToStep = (step) => {
+    state.step = Math.max(0, Math.min(lastStep, step));
+    slider.value = state.step;
+    slider.setAttribute("aria-valuetext", `${state.step} of ${lastStep}`);
+    const steps = curves.map((curve) => Math.min(state.step, curve.fraction.length - 1));
+    items.forEach((item, i) => {
+      captions[i].textContent = describeStep(view, item, curves[i], steps[i]);
+      canvases[i].setAttribute("aria-label", `${item.title}: ${captions[i].textContent}`);
+      canvases[i].dataset.k = steps[i];
+      paintCoalition(canvases[i], view, item, steps[i]);
+    });
+    status.textContent = `Step ${state.step} of ${lastStep}. The arrow keys move the slider.`;
+    chart.moveDots(steps);
+    saveState();
+  };
+  slider.addEventListener("input", () => goToStep(Number(slider.value)));
+  playButton.addEventListener("click", () => togglePlayback(playButton, () => {
+    goToStep(state.step >= lastStep ? 0 : state.step + 1);
+    return state.step < lastStep;
+  }));
+  goToStep(state.step);
+  return goToStep;
+}
+
+/** Draw the curves of the two replayed items. The curve of the right item is dashed. */
+function drawReplayChart(host, items, curves, { left, right, objective, quantity, step }) {
+  const lines = items.map((item, i) => ({
+    // A trailing space keeps the labels distinct when both sides show the same method.
+    title: i && left === right ? `${item.title} ` : item.title,
+    style: { ...getLineStyle(item.title), dash: i ? [7, 4] : [] },
+    x: curves[i].fraction,
+    mean: curves[i][quantity],
+    dot: step,
+  }));
+  return drawChart(host, {
+    lines,
+    xLabel: `fraction of pixels ${objective === "deletion" ? "deleted" : "inserted"}`,
+    yLabel: QUANTITY_NAMES[quantity],
+    yRange: getYRange(quantity),
+    description: `${QUANTITY_NAMES[quantity]} of ${left} and ${right} along ${objective}`,
+    height: CHART_HEIGHT_PX,
+  });
+}
+
+/** Pause this button's replay, or start calling `advance` on a timer until it returns false. */
+function togglePlayback(button, advance) {
+  const wasPlaying = playback?.button === button;
+  stopPlayback();
+  if (wasPlaying) return;
+  const timer = setInterval(() => {
+    if (!advance()) stopPlayback();
+  }, STEP_INTERVAL_MS);
+  playback = { button, timer };
+  button.textContent = "Pause";
+}
+
+/** Stop the replay that is playing, if any. */
+export function stopPlayback() {
+  if (!playback) return;
+  clearInterval(playback.timer);
+  playback.button.textContent = "Play";
+  playback = null;
+}
+
+/** Describe the coalition at a step and the model's output for it. */
+function describeStep(view, item, curve, step) {
+  const pixels = `${Math.round(100 * curve.fraction[step])}% of the pixels ${item.objective === "deletion" ? "hidden" : "shown"}`;
+  const output = curve.probability ? `probability ${formatNumber(curve.probability[step])}` : `output ${formatNumber(curve.log_odds?.[step])}`;
+  const text = `${step} of ${item.n} players, ${pixels}: ${output}`;
+  if (!curve.top1) return text;
+  const subject = view.answer.kind ? "the explained output" : "the target";
+  return `${text}, ${subject} ${curve.top1[step] ? "is predicted" : "is not predicted"}`;
+}
+
+/** Move the first replay with the arrow keys, unless the focused control uses these keys. */
+export function handleArrowKeys(event) {
+  const steps = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
   const host = document.querySelector("#image.shown .replayed");
-  if (!by || !host?.move || event.altKey || event.ctrlKey || event.metaKey) return;
+  if (!steps || !host?.moveBy || event.altKey || event.ctrlKey || event.metaKey) return;
   if (event.target.closest?.("input, select, textarea, .scroll")) return;
   event.preventDefault();
-  host.move(by);
+  host.moveBy(steps);
 }
-
-document.addEventListener("keydown", keys);

@@ -1,42 +1,49 @@
-// The address says what is shown: #/view, #/image/<data set>/<shard>/<key>?a=...&k=3.
+// The URL's hash selects the view, as in #/mistakes or #/image/<dataset>/<shard>/<key>?a=moxi&k=3.
 
 const VIEWS = ["overview", "images", "image", "mistakes", "failures", "provenance"];
-const shown = new Map();
+const viewHandlers = new Map();
 
-export function parsed() {
+/** Return the {view, id, query} of the current URL. An unknown view means the overview. */
+function parseHash() {
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
-  const [view, ...rest] = path.split("/").map(decodeURIComponent);
-  return { view: VIEWS.includes(view) ? view : "overview", id: rest.join("/"), query: new URLSearchParams(query) };
+  const [view, ...idParts] = path.split("/").map(decodeURIComponent);
+  return { view: VIEWS.includes(view) ? view : "overview", id: idParts.join("/"), query: new URLSearchParams(query) };
 }
 
-export function address(view, id = "", query = {}) {
+/** Return the hash of a view. Query parameters that are empty or null are omitted. */
+export function buildHash(view, id = "", query = {}) {
   const path = [view, ...(id ? id.split("/") : [])].map(encodeURIComponent).join("/");
-  const asked = new URLSearchParams(Object.entries(query).filter(([, value]) => value !== "" && value !== null)).toString();
-  return `#/${path}${asked ? `?${asked}` : ""}`;
+  const parameters = Object.entries(query).filter(([, value]) => value !== "" && value !== null);
+  const queryText = new URLSearchParams(parameters).toString();
+  return queryText ? `#/${path}?${queryText}` : `#/${path}`;
 }
 
-// Change the address without a step in the history, and without showing anything anew.
-export const replaced = (view, id, query) => history.replaceState(null, "", address(view, id, query));
+/** Change the hash without adding a history entry and without rendering the view again. */
+export const replaceHash = (view, id, query) => history.replaceState(null, "", buildHash(view, id, query));
 
-// `show` is called with what the address says whenever it names the view.
-export const onView = (view, show) => shown.set(view, show);
+/** Call `handler({view, id, query})` whenever the URL selects this view. */
+export const registerView = (view, handler) => viewHandlers.set(view, handler);
 
-export function start() {
+/** Show the view that the URL selects, and mark its link in the navigation bar. */
+function showCurrentView() {
+  const route = parseHash();
+  for (const view of VIEWS) document.getElementById(view).classList.toggle("shown", view === route.view);
+  const currentHref = `#/${route.view === "image" ? "images" : route.view}`;
+  for (const link of document.querySelectorAll("nav a")) {
+    if (link.getAttribute("href") === currentHref) link.setAttribute("aria-current", "page");
+    else link.removeAttribute("aria-current");
+  }
+  viewHandlers.get(route.view)?.(route);
+}
+
+/** Show the current view, and follow later changes of the hash. */
+export function startRouter() {
+  // Without this class, the style sheet shows all views below each other.
   document.documentElement.classList.add("js");
-  const go = (moved) => {
-    const asked = parsed();
-    for (const view of VIEWS) document.getElementById(view).classList.toggle("shown", view === asked.view);
-    for (const link of document.querySelectorAll("nav a")) {
-      const mine = link.getAttribute("href") === `#/${asked.view === "image" ? "images" : asked.view}`;
-      if (mine) link.setAttribute("aria-current", "page");
-      else link.removeAttribute("aria-current");
-    }
-    shown.get(asked.view)?.(asked);
-    if (moved) {
-      scrollTo(0, 0);
-      document.getElementById("main").focus({ preventScroll: true });
-    }
-  };
-  addEventListener("hashchange", () => go(true));
-  go(false);
+  addEventListener("hashchange", () => {
+    showCurrentView();
+    scrollTo(0, 0);
+    document.getElementById("main").focus({ preventScroll: true });
+  });
+  showCurrentView();
 }

@@ -1,38 +1,49 @@
-// Light and dark: what the system prefers until somebody chooses.
+// The light and dark themes. The system's preference applies until the reader chooses a theme.
+// Every change dispatches a "theme" event on the document, so that charts can redraw themselves.
 
-const KEY = "pixel-quorum-theme";
+const STORAGE_KEY = "pixel-quorum-theme";
 const root = document.documentElement;
 
-function remembered() {
+/** Return the theme that the reader chose earlier, or null. */
+function loadChosenTheme() {
   try {
-    return localStorage.getItem(KEY);
+    return localStorage.getItem(STORAGE_KEY);
   } catch {
-    return null; // pages from disk may have no storage
+    return null; // A page that is opened from disk may have no storage.
   }
 }
 
-export function theme() {
+/** Remember the reader's choice for later visits, if the browser allows it. */
+function saveChosenTheme(theme) {
+  try {
+    localStorage.setItem(STORAGE_KEY, theme);
+  } catch {
+    // Without storage, the choice lasts until the page is closed.
+  }
+}
+
+/** Apply the preferred theme, and let the theme button switch it. */
+export function setUpTheme() {
   const button = document.getElementById("theme");
-  const system = matchMedia("(prefers-color-scheme: dark)");
-  const show = (name) => {
-    root.dataset.theme = name;
-    button.textContent = name === "dark" ? "Light" : "Dark";
-    button.setAttribute("aria-label", name === "dark" ? "Light colours" : "Dark colours");
+  const systemPrefersDark = matchMedia("(prefers-color-scheme: dark)");
+  const getPreferredTheme = () => loadChosenTheme() ?? (systemPrefersDark.matches ? "dark" : "light");
+  const applyTheme = (theme) => {
+    root.dataset.theme = theme;
+    button.textContent = theme === "dark" ? "Light" : "Dark";
+    button.setAttribute("aria-label", theme === "dark" ? "Light colours" : "Dark colours");
     document.dispatchEvent(new CustomEvent("theme"));
   };
-  const preferred = () => remembered() ?? (system.matches ? "dark" : "light");
-  show(preferred());
-  system.addEventListener("change", () => show(preferred()));
+  applyTheme(getPreferredTheme());
+  systemPrefersDark.addEventListener("change", () => applyTheme(getPreferredTheme()));
   button.addEventListener("click", () => {
-    const name = root.dataset.theme === "dark" ? "light" : "dark";
-    try {
-      localStorage.setItem(KEY, name);
-    } catch {
-      // it holds until the page is closed
-    }
-    show(name);
+    const theme = isDarkTheme() ? "light" : "dark";
+    saveChosenTheme(theme);
+    applyTheme(theme);
   });
 }
 
-export const isDark = () => root.dataset.theme === "dark";
-export const colour = (name) => getComputedStyle(root).getPropertyValue(`--${name}`).trim();
+/** Return whether the dark theme is active. */
+export const isDarkTheme = () => root.dataset.theme === "dark";
+
+/** Return the current value of a colour variable of theme.css, such as "accent". */
+export const getThemeColour = (name) => getComputedStyle(root).getPropertyValue(`--${name}`).trim();

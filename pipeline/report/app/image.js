@@ -1,0 +1,107 @@
+// The view of a single image: navigation, the replay of its orders, and a tile for each result.
+import { describeAnswer } from "./answer.js";
+import { entriesById, loadImage } from "./data.js";
+import { createCanvas, createElement } from "./dom.js";
+import { findNeighbours, getFilters } from "./gallery.js";
+import { paintImage, paintInteractions, paintPlayerValues, paintRegion, paintThumbnail, paintWhenVisible } from "./paint.js";
+import { createReplay, stopPlayback } from "./replay.js";
+import { buildHash } from "./route.js";
+
+const TILES_HELP = "Each order is shown at its flip: the bright players are visible at that step. "
+  + "In the tile of a search's values, a player is brighter the more its pick changes the output. "
+  + "The outlined region is the coalition at the highest point of the insertion curve. "
+  + "For a misclassified image, it is the coalition that makes the target class the prediction, and the rest is dark.";
+
+/** Show the image with this id. The URL query holds the list's filters and the replay's state. */
+export async function showImage({ id, query }) {
+  stopPlayback();
+  const entry = entriesById.get(id);
+  const navigation = document.querySelector("[data-place]");
+  const host = document.querySelector("[data-replay]");
+  document.querySelector("[data-title]").textContent = entry?.key ?? "Image not found";
+  navigation.replaceChildren();
+  host.replaceChildren();
+  if (!entry) {
+    const link = createElement("a", { href: buildHash("images") }, "All images");
+    host.append(createElement("p", {}, `This report does not contain the image ${id}. `, link));
+    return;
+  }
+  navigation.append(...createNavigation(id, query));
+  try {
+    const { views, errors } = await loadImage(entry);
+    for (const error of errors) host.append(createElement("p", { class: "error" }, error));
+    views.forEach((view, i) => {
+      // Only the replay of the first view keeps its state in the URL.
+      host.append(...createViewElements(entry, view, views.length > 1, i === 0 ? query : null));
+    });
+  } catch (error) {
+    host.append(createElement("p", { class: "error" }, `The image could not be loaded. ${error.message}`));
+  }
+}
+
+/** Create the links to the filtered list of images and to the image's neighbours in that list. */
+function createNavigation(id, query) {
+  const filters = getFilters(query);
+  const [previous, next] = findNeighbours(id, query);
+  const nodes = [id, " · ", createElement("a", { href: buildHash("images", "", filters) }, "all images")];
+  if (previous) {
+    nodes.push(" · ", createElement("a", { href: buildHash("image", previous.id, filters), rel: "prev" }, `← ${previous.key}`));
+  }
+  if (next) {
+    nodes.push(" · ", createElement("a", { href: buildHash("image", next.id, filters), rel: "next" }, `${next.key} →`));
+  }
+  return nodes;
+}
+
+/** List the prediction, the label and, if it differs from the prediction, the target class. */
+function formatClasses({ classes, mistaken }) {
+  const roles = mistaken ? ["predicted", "target", "label"] : ["predicted", "label"];
+  return roles.filter((role) => classes[role]).map((role) => `${role} ${classes[role]}`).join(", ");
+}
+
+/** Create the description, the replay and the tiles of the image as one model sees it. */
+function createViewElements(entry, view, showModelName, query) {
+  const classes = formatClasses(view);
+  const answerParagraphs = describeAnswer(view);
+  const modelName = showModelName ? [createElement("b", {}, `Input of ${view.model}`), ": "] : [];
+  const elements = [createElement("p", {}, ...modelName, answerParagraphs.length ? "" : classes), ...answerParagraphs];
+
+  const itemsWithCurve = view.items.filter((item) => item.fraction);
+  if (itemsWithCurve.length) elements.push(createReplay(entry, view, itemsWithCurve, query));
+
+  const inputTile = createTile("model input", view.answer.title ?? classes, (canvas) => paintImage(canvas, view));
+  const itemTiles = view.items.flatMap((item) => createItemTiles(view, item));
+  elements.push(
+    createElement("h2", {}, "Orders on the image"),
+    createElement("p", { class: "quiet" }, TILES_HELP),
+    createElement("ul", { class: "tiles" }, inputTile, ...itemTiles),
+  );
+  return elements;
+}
+
+/** Create a captioned tile. `paint(canvas)` is called when the tile scrolls into view. */
+function createTile(title, caption, paint) {
+  const canvas = createCanvas({ "aria-label": `${title}: ${caption}` });
+  paintWhenVisible(canvas, () => paint(canvas));
+  return createElement("li", {}, canvas, createElement("b", {}, title), createElement("br"), caption);
+}
+
+/** Create an item's thumbnail, and tiles for its interactions, values and region if it has them. */
+function createItemTiles(view, item) {
+  const title = item.objective === "mask" ? item.title : `${item.title}, ${item.objective}`;
+  const tiles = [createTile(title, item.caption, (canvas) => paintThumbnail(canvas, view, item))];
+  if (item.pairs) {
+    const largest = item.pairs.largest.toPrecision(2);
+    const caption = `pairwise interactions, from -${largest} (blue) to ${largest} (red)`;
+    tiles.push(createTile(`${item.title}, pairs`, caption, (canvas) => paintInteractions(canvas, item)));
+  }
+  if (item.values) {
+    const caption = `brighter where a pick changes the output more${item.both ? ", in insertion and deletion" : ""}`;
+    tiles.push(createTile(`${item.title}, values`, caption, (canvas) => paintPlayerValues(canvas, view, item, item.values)));
+  }
+  if (item.region) {
+    const name = item.region.cured ? "dark regions" : "searched region";
+    tiles.push(createTile(`${item.title}, ${name}`, item.region.caption, (canvas) => paintRegion(canvas, view, item)));
+  }
+  return tiles;
+}
