@@ -3,24 +3,24 @@ defaults:
   - compare_schema
   - _self_
 
-out: ???  # a run directory; what is found is written there
-against: ???  # the run directory that it is held against
-across: []  # what may differ between the two: model, masking, curve_masking, order_model, method
-where: {}  # rows of out that count, by column: +where.model=v2, +where.masking=[zero,blur]
-against_where: {}  # the same of against; the two may be one directory
-top: 0.1  # share of the players whose overlap is told, at the head of the order
-resamples: 2000  # changes nothing: intervals are not drawn
-confidence: 0.95
-seed: 0
-gallery: 12  # images on the page, those that drifted most
-fail_if:  # exit status 3 where any game, method and objective is beyond; null: no threshold
-  same_order: null  # share of equal orders below
-  same_picks: null  # share of equal picks, place by place, below
-  overlap: null  # overlap of the first picks below
-  iou: null  # overlap of the players up to the flip (intersection over union) below
-  spearman: null  # rank correlation of orders below
-  kendall: null
-  flips: null  # share of changed predictions above
-  loss: null  # mean loss above: an insertion area that falls, a deletion area that rises
-  change: null  # mean difference of the measure above, in either direction
-plugins: []  # packages whose classes the rows' files may name: plugins=[mypkg]
+out: ???  # The run directory to test. The results are written there.
+against: ???  # The run directory to compare it with. It may be the same directory.
+across: []  # The settings that may differ between the runs: model, masking, curve_masking, order_model, method.
+where: {}  # Selects rows of out by column, such as +where.model=v2 or +where.masking=[zero,blur].
+against_where: {}  # Selects rows of against in the same way.
+top: 0.1  # The fraction of the top players that the overlap of two orders compares.
+resamples: 2000  # Has no effect, because the intervals are computed without resampling.
+confidence: 0.95  # The confidence level of the intervals.
+seed: 0  # Has no effect, because the intervals use no random numbers.
+gallery: 12  # The number of most drifted images that the report shows.
+fail_if:  # The exit status is 3 if any game, method and objective violates a threshold. null disables a threshold.
+  same_order: null  # The minimum fraction of identical orders.
+  same_picks: null  # The minimum fraction of positions with the same player.
+  overlap: null  # The minimum overlap of the top players.
+  iou: null  # The minimum intersection over union of the players up to the flip.
+  spearman: null  # The minimum Spearman correlation of the orders.
+  kendall: null  # The minimum Kendall correlation of the orders.
+  flips: null  # The maximum fraction of changed predictions.
+  loss: null  # The maximum mean loss, which is a falling insertion AUC or a rising deletion AUC.
+  change: null  # The maximum mean difference of the metric, in either direction.
+plugins: []  # Other packages whose classes the stored settings may name, such as plugins=[mypkg].

@@ -5,33 +5,33 @@ defaults:
   - tracking: offline
   - _self_
 
-out: ???  # run directory of the re-evaluations, the same every night
-baseline: ???  # a name that was promoted, or a run directory
-baselines: baselines  # directory of names: a path, or any fsspec URL
-promote: false  # true: point the name at what out holds, its last checkpoint; nothing is computed
-where: {}  # of a directory that holds several: +where.model=v1, +where.masking=zero
-model:  # what differs from the baseline's model; null: as it was; more with +model.<name>=
-  weights: null  # another checkpoint
-  label: null  # its name in rows and figures, such as v2; null: by its weights
-shards: null  # where the pinned images are; null: where they were
-tolerance:  # how much worse, on average over images; null: not looked at
-  auc: 0.02  # area, or what the judge measures: lower of insertion, higher of deletion
-  orders: 0.2  # 1 - Spearman's correlation of orders
-  flips: 0.05  # share of images whose prediction changed
-  moved: 0.05  # share of heat that has left the object's boxes, of samples that have some
+out: ???  # The run directory of the re-evaluations. Use the same directory every night.
+baseline: ???  # A promoted name, or a run directory.
+baselines: baselines  # The directory of promoted names, as a path or an fsspec URL.
+promote: false  # With true, nothing is computed, and the name in baseline is pointed to the latest checkpoint in out.
+where: {}  # Selects rows if a directory has several configurations, such as +where.model=v1.
+model:  # Changes to the baseline's model. null keeps a setting. Add other settings with +model.<name>=.
+  weights: null  # The new checkpoint.
+  label: null  # The name of the checkpoint in rows and figures, such as v2. null identifies it by its weights.
+shards: null  # The new location of the baseline's images. null means that they have not moved.
+tolerance:  # How much worse each quantity may become, on average over the images. null skips a quantity.
+  auc: 0.02  # The fall of the insertion AUC or the rise of the deletion AUC, or the change of another metric.
+  orders: 0.2  # 1 minus Spearman's correlation of the orders.
+  flips: 0.05  # The fraction of images whose prediction changed.
+  moved: 0.05  # The fraction of the heatmap that has left the object's boxes, for samples with boxes.
 boxes:
-  field: boxes  # field of the sample's json; null: do not look
-  form: xyxy  # xyxy: left, top, right, bottom | xywh
-strict: false  # true: exit status 4 where nothing is decided
-confidence: 0.95  # of the intervals
-power: 0.8  # chance with which the images that are asked for should decide
-resamples: 2000  # changes nothing: intervals are not drawn
-seed: 0
-top: 0.1  # share of the players whose overlap is told, at the head of the order
-gallery: 12  # images on the page, those that changed most
-history: ${out}/history  # directory of a record for each night that differs
-retry: none  # failed: rows that failed before are computed again
-max_failed: 0.05  # share of failed rows beyond which the command ends with exit status 1
+  field: boxes  # The field of a sample's JSON that holds its boxes. null ignores boxes.
+  form: xyxy  # xyxy (left, top, right, bottom) or xywh (left, top, width, height).
+strict: false  # With true, an inconclusive verdict gives exit status 4.
+confidence: 0.95  # The confidence level of the intervals.
+power: 0.8  # The probability that the suggested number of images gives a verdict.
+resamples: 2000  # Has no effect, because the intervals are computed without resampling.
+seed: 0  # Has no effect, because the intervals use no random numbers.
+top: 0.1  # The fraction of the top players that the overlap of two orders compares.
+gallery: 12  # The number of most changed images that the report shows.
+history: ${out}/history  # The directory that keeps a record of each distinct re-evaluation.
+retry: none  # With "failed", rows that failed earlier are computed again.
+max_failed: 0.05  # The exit status is 1 if a larger fraction of the rows fails.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
-plugins: []  # packages whose classes the baseline may name: plugins=[mypkg]
+  wait_s: 600  # The seconds to wait for another command that writes into out. With 0, the command fails at once.
+plugins: []  # Other packages whose classes the baseline's settings may name, such as plugins=[mypkg].

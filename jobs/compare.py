@@ -1,30 +1,31 @@
-"""Compare two runs of the same games, image by image: orders, predictions, areas under curves.
+"""Compare the orders, predictions and AUCs of two runs, image by image.
 
-pixel-quorum evaluate experiment=quickstart out=runs/fp32
-pixel-quorum evaluate experiment=quickstart out=runs/bf16 engine.precision=bf16
-pixel-quorum compare out=runs/bf16 against=runs/fp32
+    pixel-quorum evaluate experiment=quickstart out=runs/fp32
+    pixel-quorum evaluate experiment=quickstart out=runs/bf16 engine.precision=bf16
+    pixel-quorum compare out=runs/bf16 against=runs/fp32
 
-Rows of other games are refused or counted, never mixed; across=[model] compares two models. Writes
-drift.parquet, drift.csv, drift.md and report/drift.html into `out`. Exit status 3 where a threshold
-of `fail_if` is exceeded.
+Only rows with the same model, players, masking and metric are paired. Other rows are counted and
+left out. Use across=[model] to compare two models. The command writes drift.parquet, drift.csv,
+drift.md and report/drift.html into `out`. The exit status is 3 if a threshold of `fail_if` is
+exceeded.
 """
 
 import sys
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
 
 from pipeline.components.limits import at_least, between, inside, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 
-FAILED = 3
-"""Exit status where the two differ more than they may."""
+THRESHOLD_EXIT_STATUS = 3
 
 
 @dataclass
 class FailIfConfig:
-    """Thresholds on every game, method and objective: see conf/compare.yaml."""
+    """Thresholds for every game, method and objective. `conf/compare.yaml` explains each field."""
 
     same_order: float | None = setting(None, between(0, 1))
     same_picks: float | None = setting(None, between(0, 1))
@@ -39,7 +40,7 @@ class FailIfConfig:
 
 @dataclass
 class CompareConfig:
-    """Settings: see conf/compare.yaml."""
+    """The settings of `pixel-quorum compare`. `conf/compare.yaml` explains each field."""
 
     out: str = MISSING
     against: str = MISSING
@@ -57,53 +58,53 @@ class CompareConfig:
 
 @entry_point("compare", CompareConfig)
 def main(settings: dict[str, Any]) -> None:
-    """A line for each game, method and objective; files; what was not compared."""
-    from pipeline.comparison.agreement import (
-        build_agreement_table,
-        list_exceeded_thresholds,
-        save_comparison,
-        summarize_agreement,
-    )
+    """Compare two runs, write the files and the report, and print the agreement table.
+
+    Args:
+        settings: The resolved fields of `CompareConfig`.
+
+    Raises:
+        UsageError: If the rows of the two runs cannot be paired.
+        SystemExit: With status 3, if a threshold of `fail_if` is exceeded.
+    """
+    from pipeline.comparison import agreement
     from pipeline.comparison.drift import compute_drift
     from pipeline.comparison.matching import match_rows
     from pipeline.comparison.page import build_comparison_section
     from pipeline.evaluation.report.image_figure import build_panels
     from pipeline.evaluation.rows import CURVES
-    from pipeline.report import page
+    from pipeline.report.page import write_report
     from pipeline.storage import RunDir
 
-    here, there = (RunDir(settings[name], CURVES) for name in ("out", "against"))
-    pairs = match_rows(
-        here,
-        there,
-        across=settings["across"],
-        where=(settings["where"], settings["against_where"]),
-    )
-    rows = compute_drift(pairs, settings["top"])
-    found = summarize_agreement(rows, confidence=settings["confidence"])
-    notes = pairs.format_notes((f"out={here.out}", f"against={there.out}"))
-    save_comparison(here, rows, found)
-    shown = build_comparison_section(
-        (here, there),
-        rows,
-        found,
+    config = read_options(CompareConfig, settings)
+    run = RunDir(config.out, CURVES)
+    against_run = RunDir(config.against, CURVES)
+    filters = (config.where, config.against_where)
+    pairs = match_rows(run, against_run, across=config.across, where=filters)
+    drift = compute_drift(pairs, config.top)
+    agreements = agreement.summarize_agreement(drift, confidence=config.confidence)
+    notes = pairs.format_notes((f"out={run.out}", f"against={against_run.out}"))
+
+    agreement.save_comparison(run, drift, agreements)
+    section = build_comparison_section(
+        (run, against_run),
+        drift,
+        agreements,
         names=("out", "against"),
         draw=build_panels,
-        gallery=settings["gallery"],
-        plugins=settings["plugins"],
+        gallery=config.gallery,
+        plugins=config.plugins,
         notes=notes,
     )
-    place = page.write_report(
-        here,
-        [shown],
-        confidence=settings["confidence"],
-        title="What has changed?",
-        name="drift",
+    report_location = write_report(
+        run, [section], confidence=config.confidence, title="Comparison of two runs", name="drift"
     )
-    print("\n".join([build_agreement_table(found).to_text(), *notes, f"report: {place}"]))
-    if beyond := list_exceeded_thresholds(found, settings["fail_if"]):
-        print("\n".join(beyond))
-        sys.exit(FAILED)
+    table = agreement.build_agreement_table(agreements)
+    print("\n".join([table.to_text(), *notes, f"report: {report_location}"]))
+    violations = agreement.list_exceeded_thresholds(agreements, asdict(config.fail_if))
+    if violations:
+        print("\n".join(violations))
+        sys.exit(THRESHOLD_EXIT_STATUS)
 
 
 if __name__ == "__main__":

@@ -1,17 +1,19 @@
-"""Hold a checkpoint against a baseline, on the baseline's images: pass, regression or inconclusive.
+"""Test whether a new checkpoint is worse than a baseline, on the baseline's images.
 
     pixel-quorum evaluate dataset=... model.label=v1 out=runs/v1
     pixel-quorum reevaluate promote=true baseline=main out=runs/v1
     pixel-quorum reevaluate baseline=main out=runs/nightly model.weights=new.pth model.label=v2
 
-The last command is for every night: it computes what is missing in `out` with the baseline's own
-settings and compares image by image. Exit status 0 pass (or not decided), 3 regression, 4 not
-decided and strict=true. docs/comparing.md explains it.
+The last command is meant to run every night. It computes the missing rows in `out` with the
+baseline's settings, and compares them with the baseline image by image. The verdict is pass (exit
+status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true).
+See docs/comparing.md for details.
 """
 
+import dataclasses
 import sys
-from dataclasses import MISSING as NONE
-from dataclasses import asdict, dataclass, field, fields, is_dataclass
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, is_dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,20 +22,24 @@ from omegaconf import MISSING
 from jobs.evaluate import EvaluateConfig, complete_study
 from pipeline.components import limits
 from pipeline.components.limits import above, at_least, between, inside, one_of, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
 
 if TYPE_CHECKING:
     from pipeline.reevaluation.baselines import Baseline
+    from pipeline.reevaluation.nightly import NightlyOptions
 
-EXIT = {"pass": 0, "regression": 3, "inconclusive": 0}
-UNDECIDED = 4
-"""Exit status where nothing is decided and strict=true."""
+EXIT_STATUS_BY_VERDICT = {"pass": 0, "regression": 3, "inconclusive": 0}
+STRICT_INCONCLUSIVE_EXIT_STATUS = 4
+EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed")
+"""The settings of the evaluation that come from this command instead of from the baseline."""
+IMAGE_LIST_FILE = "pinned.txt"
 
 
 @dataclass
 class ToleranceConfig:
-    """How much worse each may be, on average over images; null: not looked at."""
+    """The tolerated mean deterioration of each quantity. `conf/reevaluate.yaml` explains them."""
 
     auc: float | None = setting(0.02, above(0))
     orders: float | None = setting(0.2, above(0))
@@ -43,7 +49,12 @@ class ToleranceConfig:
 
 @dataclass
 class BoxesConfig:
-    """Where samples say in which boxes their object lies."""
+    """Where to find the bounding boxes of a sample's object.
+
+    Attributes:
+        field: The field of the sample's JSON that holds the boxes, or None to ignore boxes.
+        form: "xyxy" for (left, top, right, bottom), or "xywh" for (left, top, width, height).
+    """
 
     field: str | None = "boxes"
     form: str = setting("xyxy", one_of("xyxy", "xywh"))
@@ -51,7 +62,7 @@ class BoxesConfig:
 
 @dataclass
 class ReevaluateConfig:
-    """Settings: see conf/reevaluate.yaml."""
+    """The settings of `pixel-quorum reevaluate`. `conf/reevaluate.yaml` explains each field."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     baseline: str = MISSING
@@ -80,75 +91,146 @@ class ReevaluateConfig:
 
 @entry_point("reevaluate", ReevaluateConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Promote, or evaluate and decide."""
-    if settings["promote"]:
+    """Promote a run to a baseline, or evaluate a checkpoint and compare it with a baseline.
+
+    Args:
+        settings: The resolved fields of `ReevaluateConfig`.
+
+    Raises:
+        UsageError: If the baseline cannot be loaded or reproduced.
+        SystemExit: After a comparison, with the exit status of the verdict.
+    """
+    config = read_options(ReevaluateConfig, settings)
+    if config.promote:
         promote_baseline(settings)
         return
     from pipeline import tracking
     from pipeline.evaluation.report.image_figure import build_panels
     from pipeline.evaluation.rows import CURVES
     from pipeline.evaluation.stored_orders import resolve_stored_orders
-    from pipeline.reevaluation import baselines, nightly
+    from pipeline.reevaluation.baselines import load_baseline
+    from pipeline.reevaluation.nightly import compare_with_baseline
 
     tracking.check_tracker_available(settings)
-    base = baselines.load_baseline(
-        settings["baselines"], settings["baseline"], CURVES, settings["where"]
+    baseline = load_baseline(config.baselines, config.baseline, CURVES, config.where)
+    evaluation_settings = build_evaluation_settings(settings, baseline)
+    outcome = complete_study("curves", resolve_stored_orders(evaluation_settings))
+    result, is_new = compare_with_baseline(
+        _build_nightly_options(config), baseline, dict(outcome.fingerprints), CURVES, build_panels
     )
-    asked = build_evaluation_settings(settings, base)
-    prints = complete_study("curves", resolve_stored_orders(asked)).fingerprints
-    night, new = nightly.compare_with_baseline(settings, base, dict(prints), CURVES, build_panels)
-    if new:
-        tracking.log_verdict(settings, night.to_dict(), night.format_summary())
-    print("\n".join([night.build_table().to_text(), *night.notes, *night.format_summary()]))
-    print(f"report: {settings['out'].rstrip('/')}/report/reevaluation.html")
-    strict = settings["strict"] and night.verdict == "inconclusive"
-    sys.exit(UNDECIDED if strict else EXIT[night.verdict])
+    if is_new:
+        tracking.log_verdict(settings, result.to_dict(), result.format_summary())
+    print("\n".join([result.build_table().to_text(), *result.notes, *result.format_summary()]))
+    print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
+    if config.strict and result.verdict == "inconclusive":
+        sys.exit(STRICT_INCONCLUSIVE_EXIT_STATUS)
+    sys.exit(EXIT_STATUS_BY_VERDICT[result.verdict])
 
 
 def promote_baseline(settings: dict[str, Any]) -> None:
-    """Point the baseline's name at what `out` holds: its last checkpoint, or what `where` says."""
+    """Make the name `baseline` point to the rows in `out`, and print the new pointer.
+
+    Args:
+        settings: The resolved fields of `ReevaluateConfig`. `where` selects the rows. Without it,
+            the checkpoint that was re-evaluated last in `out` is promoted, or else the whole run.
+
+    Raises:
+        UsageError: If the rows have several configurations or cannot be reproduced.
+    """
     from pipeline.evaluation.rows import CURVES
     from pipeline.reevaluation import baselines, nightly
     from pipeline.storage import RunDir
 
-    run = RunDir(settings["out"], CURVES)
-    where = settings["where"] or nightly.select_latest_checkpoint(run)
-    one = baselines.build_baseline(run, where, settings["baseline"])
-    baselines.load_baseline_settings(one, CURVES, settings["plugins"])  # it can be done again
-    place = str(Path(run.out).resolve()) if run.is_local and "://" not in run.out else run.out
-    path = baselines.write_pointer(settings["baselines"], one, place)
-    print(f"{path}: {one.name} is {one.model} ({one.weights}) in {place}, {one.images} images")
+    config = read_options(ReevaluateConfig, settings)
+    run = RunDir(config.out, CURVES)
+    where = config.where or nightly.select_latest_checkpoint(run)
+    baseline = baselines.build_baseline(run, where, config.baseline)
+    # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
+    baselines.load_baseline_settings(baseline, CURVES, config.plugins)
+    is_plain_path = run.is_local and "://" not in run.out
+    run_location = str(Path(run.out).resolve()) if is_plain_path else run.out
+    path = baselines.write_pointer(config.baselines, baseline, run_location)
+    print(
+        f"{path}: The baseline {baseline.name} is now {baseline.model} ({baseline.weights}) in "
+        f"{run_location}, with {baseline.images} images."
+    )
 
 
-def build_evaluation_settings(settings: dict[str, Any], base: "Baseline") -> dict[str, Any]:
-    """The baseline's settings with another model or place, on its images: as jobs.evaluate takes
-    them."""
+def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") -> dict[str, Any]:
+    """Derive the settings that evaluate the new checkpoint in the same way as the baseline.
+
+    This also writes the list of the baseline's images to `<out>/pinned.txt`.
+
+    Args:
+        settings: The resolved fields of `ReevaluateConfig`.
+        baseline: The baseline whose settings and images are used.
+
+    Returns:
+        Complete settings for `pixel-quorum evaluate`.
+
+    Raises:
+        UsageError: If the baseline cannot be reproduced, or a resulting setting is invalid.
+    """
     from pipeline.evaluation.rows import CURVES
     from pipeline.reevaluation import baselines
     from pipeline.storage import Storage
 
-    config = baselines.load_baseline_settings(base, CURVES, settings["plugins"])
-    asked = {f.name: _default(f) for f in fields(EvaluateConfig)} | config
-    asked |= {name: settings[name] for name in ("out", "cluster", "lock", "tracking", "retry")}
-    asked["max_failed"] = settings["max_failed"]
-    given = {name: value for name, value in settings["model"].items() if value is not None}
-    if "weights" in given and "label" in asked["model"]:
-        given = {"label": None} | given  # the baseline's label would be a false name
-    asked["model"] = dict(asked["model"]) | given
-    run = Storage(settings["out"])
-    run.write(run.path("pinned.txt"), baselines.format_image_list(base, CURVES).encode())
-    chosen = {"keys": f"{settings['out'].rstrip('/')}/pinned.txt", "limit": None, "seed": None}
-    if settings["shards"]:
-        chosen["path" if "path" in asked["dataset"] else "shards"] = settings["shards"]
-    asked["dataset"] = dict(asked["dataset"]) | chosen
-    limits.check_limits(asked, schema=EvaluateConfig)
-    return asked
+    config = read_options(ReevaluateConfig, settings)
+    # The defaults fill in the settings that the baseline's release did not have yet.
+    evaluation = {entry.name: _get_default(entry) for entry in dataclasses.fields(EvaluateConfig)}
+    evaluation |= baselines.load_baseline_settings(baseline, CURVES, config.plugins)
+    evaluation |= {name: settings[name] for name in EXECUTION_SETTINGS}
+    evaluation["model"] = _override_model(evaluation["model"], config.model)
+
+    run = Storage(config.out)
+    run.write(run.path(IMAGE_LIST_FILE), baselines.format_image_list(baseline, CURVES).encode())
+    dataset = dict(evaluation["dataset"])
+    dataset |= {"keys": f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}", "limit": None, "seed": None}
+    if config.shards:
+        dataset["path" if "path" in dataset else "shards"] = config.shards
+    evaluation["dataset"] = dataset
+    limits.check_limits(evaluation, schema=EvaluateConfig)
+    return evaluation
 
 
-def _default(one: Any) -> Any:
-    """Of a setting that a baseline's release did not have."""
-    value = one.default if one.default is not NONE else one.default_factory()
+def _override_model(model: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Apply the overrides that are not None to the settings of the baseline's model."""
+    changes = {name: value for name, value in overrides.items() if value is not None}
+    if "weights" in changes and "label" in model:
+        changes.setdefault("label", None)  # The baseline's label would misname the new weights.
+    return dict(model) | changes
+
+
+def _get_default(schema_field: Any) -> Any:
+    """Return the default of a dataclass field, with a nested dataclass as a dictionary."""
+    has_plain_default = schema_field.default is not dataclasses.MISSING
+    value = schema_field.default if has_plain_default else schema_field.default_factory()
     return asdict(value) if is_dataclass(value) and not isinstance(value, type) else value
+
+
+def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
+    """Select the settings that the comparison with the baseline needs."""
+    from pipeline.reevaluation.nightly import NightlyOptions
+    from pipeline.reevaluation.verdicts import DecisionRule
+
+    rule = DecisionRule(
+        confidence=config.confidence,
+        resamples=config.resamples,
+        seed=config.seed,
+        power=config.power,
+    )
+    return NightlyOptions(
+        out=config.out,
+        history=config.history,
+        tolerance=asdict(config.tolerance),
+        rule=rule,
+        strict=config.strict,
+        top=config.top,
+        box_field=config.boxes.field,
+        box_form=config.boxes.form,
+        gallery=config.gallery,
+        plugins=config.plugins,
+    )
 
 
 if __name__ == "__main__":

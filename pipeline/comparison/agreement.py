@@ -1,4 +1,4 @@
-"""How far two runs agree over all images, per method and objective, and whether that is enough."""
+"""Summarise the drift of two runs over all images, and check it against thresholds."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,41 +16,46 @@ from pipeline.statistics.attributes import get_difference_range, get_value_range
 from pipeline.statistics.certainty import compute_difference_interval
 from pipeline.storage import Storage, parts
 
-LABEL_COLUMNS = (
-    *(c for c in GAME_COLUMNS if c != "n_players"),
-    *(f"against_{c}" for c in VARIABLE_COLUMNS),
-)
+GAME_LABEL_COLUMNS = tuple(column for column in GAME_COLUMNS if column != "n_players")
+LABEL_COLUMNS = (*GAME_LABEL_COLUMNS, *(f"against_{column}" for column in VARIABLE_COLUMNS))
 GROUP_COLUMNS = (*LABEL_COLUMNS, "method", "objective", "measure")
-SIMILARITY_COLUMNS = (
-    "same_order",
-    "same_picks",
-    "parting",
-    "overlap",
-    "iou",
-    "spearman",
-    "kendall",
-)
-SIMILARITY_HEADERS = (
-    "same order",
-    "same picks",
-    "before parting",
-    "overlap",
-    "IoU",
-    "Spearman",
-    "Kendall",
-)
+SIMILARITY_HEADERS = {
+    "same_order": "same order",
+    "same_picks": "same picks",
+    "parting": "common prefix",
+    "overlap": "overlap",
+    "iou": "IoU",
+    "spearman": "Spearman",
+    "kendall": "Kendall",
+}
+"""The drift columns that measure the similarity of orders, and their titles in the table."""
 LOWER_BOUNDED_STATISTICS = ("same_order", "same_picks", "overlap", "iou", "spearman", "kendall")
-"""Means that must not be lower; others must not be higher."""
+"""The statistics whose threshold is a minimum. All other thresholds are maxima."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Agreement:
-    """Of one game, method and objective, over the n images that both runs hold.
+    """How well two runs agree for one game, method and objective.
 
-    `labels`: the game, and what differs in the other run; `shares`: means of SHARES, NaN where they
-    are not defined; `difference` of the measure, paired, with its interval and the
-    largest; `loss`: the same read so that more is worse, NaN where nothing is; `flips`: share of
-    changed predictions; `wrong`, `right`: labelled images that have become so.
+    The field names are columns of `drift.csv`. A mean is NaN if no image has a value for it.
+
+    Attributes:
+        labels: The columns of the game, and the `against_` columns of the second run.
+        method: The name of the method.
+        objective: "insertion" or "deletion".
+        measure: The name of the metric's value, such as "auc_probability".
+        n: The number of images that both runs contain.
+        similarities: The mean of each column of `SIMILARITY_HEADERS`.
+        difference: The mean paired difference of the metric.
+        low: The lower bound of the confidence interval of `difference`.
+        high: The upper bound of that interval.
+        largest: The largest absolute difference of an image.
+        loss: The mean difference, signed so that larger is worse. It is NaN if the metric has no
+            better direction.
+        auc_difference: The mean paired difference of `auc_probability`.
+        flips: The fraction of images whose prediction changed.
+        wrong: The number of labelled images that only the `against` run classifies correctly.
+        right: The number of labelled images that only the `out` run classifies correctly.
     """
 
     labels: Mapping[str, Any]
@@ -71,126 +76,207 @@ class Agreement:
 
 
 def summarize_agreement(drift: pa.Table, *, confidence: float) -> list[Agreement]:
-    """Lines in order of labels, method, objective and measure."""
-    lines = [_agreement(key, rows, confidence) for key, rows in iter_groups(drift, GROUP_COLUMNS)]
-    return sorted(lines, key=lambda line: (str(line.labels), line.method, line.objective))
+    """Average the drift over images, separately for each game, method, objective and metric.
+
+    Args:
+        drift: The result of `compute_drift`.
+        confidence: The confidence level of the intervals, such as 0.95.
+
+    Returns:
+        The summaries, sorted by labels, method and objective.
+    """
+    agreements = [
+        _summarize_group(group, rows, confidence)
+        for group, rows in iter_groups(drift, GROUP_COLUMNS)
+    ]
+    return sorted(agreements, key=lambda item: (str(item.labels), item.method, item.objective))
 
 
 def iter_groups(
     drift: pa.Table, columns: Sequence[str]
 ) -> Iterator[tuple[dict[str, Any], pa.Table]]:
-    """Rows that have the same values in these columns, and these."""
-    of = drift.select(list(columns)).group_by(list(columns), use_threads=False)
-    for key in of.aggregate([]).to_pylist():
+    """Split a table into groups of rows with equal values.
+
+    Args:
+        drift: The table to split.
+        columns: The columns to group by. Null counts as a value.
+
+    Yields:
+        A group's values by column, and the group's rows.
+    """
+    groups = drift.select(list(columns)).group_by(list(columns), use_threads=False).aggregate([])
+    for group in groups.to_pylist():
         rows = drift
-        for column, value in key.items():
-            same = pc.is_null(rows[column]) if value is None else pc.equal(rows[column], value)
-            rows = rows.filter(same)
-        yield key, rows
-
-
-def _agreement(key: Mapping[str, Any], rows: pa.Table, confidence: float) -> Agreement:
-    gaps = to_float_array(rows["difference"])
-    gaps = gaps[np.isfinite(gaps)]
-    within = get_difference_range(get_value_range(key["measure"] or ""))
-    low, high = compute_difference_interval(gaps, confidence=confidence, within=within)
-    turned = [pc.and_(rows["against_correct"], pc.invert(rows["correct"])).drop_null()]
-    turned += [pc.and_(pc.invert(rows["against_correct"]), rows["correct"]).drop_null()]
-    wrong, right = (int(pc.sum(images).as_py() or 0) for images in turned)
-    return Agreement(
-        labels={name: key[name] for name in LABEL_COLUMNS},
-        method=key["method"],
-        objective=key["objective"],
-        measure=key["measure"] or "-",
-        n=len(rows),
-        similarities={name: _mean(to_float_array(rows[name])) for name in SIMILARITY_COLUMNS},
-        difference=_mean(gaps),
-        low=low,
-        high=high,
-        largest=float(np.abs(gaps).max()) if len(gaps) else math.nan,
-        loss=_mean(to_float_array(rows["loss"])),
-        auc_difference=_mean(to_float_array(rows["auc_difference"])),
-        flips=_mean(to_float_array(rows["flipped"])),
-        wrong=wrong,
-        right=right,
-    )
-
-
-def build_agreement_table(lines: Sequence[Agreement]) -> Table:
-    """Lines as people read them; labels that vary, or that differ between the two, have columns."""
-    heads, cells, shown = ["method", "objective"], [], _telling(lines)
-    heads += [name.replace("_", " ") for name in shown]
-    heads += [
-        "images",
-        "measure",
-        "difference",
-        "largest",
-        *SIMILARITY_HEADERS,
-        "flips",
-        "now wrong/right",
-    ]
-    for line in lines:
-        share = [format_number(line.similarities[name], ".3f") for name in SIMILARITY_COLUMNS]
-        bounds = ", ".join(format_number(end, "+.2e") for end in (line.low, line.high))
-        gap = f"{line.difference:+.2e} [{bounds}]"
-        cells.append(
-            [
-                *(line.method, line.objective, *(str(line.labels[name] or "-") for name in shown)),
-                *(str(line.n), line.measure, "-" if math.isnan(line.difference) else gap),
-                *(format_number(line.largest, ".2e"), *share, format_number(line.flips, ".3f")),
-                f"{line.wrong}/{line.right}",
-            ]
-        )
-    records = [dict(line.labels) | vars(line) | dict(line.similarities) for line in lines]
-    for record in records:
-        del record["labels"], record["shares"]
-    return Table(heads, cells, records=records)
-
-
-def _telling(lines: Sequence[Agreement]) -> list[str]:
-    """Labels that vary among the lines, and those in which the two runs differ, of both."""
-    own = [name for name in LABEL_COLUMNS if not name.startswith("against_")]
-    labels = [name for name in own if len({line.labels[name] for line in lines}) > 1]
-    for name in VARIABLE_COLUMNS:
-        other = f"against_{name}"
-        if any(line.labels[other] != line.labels.get(name, line.method) for line in lines):
-            labels += [name, other] if name in LABEL_COLUMNS else [other]
-    return list(dict.fromkeys(labels))
+        for column, value in group.items():
+            matches = pc.is_null(rows[column]) if value is None else pc.equal(rows[column], value)
+            rows = rows.filter(matches)
+        yield group, rows
 
 
 def to_float_array(column: pa.ChunkedArray) -> np.ndarray:
-    """NaN for null."""
+    """Convert an Arrow column to NumPy.
+
+    Args:
+        column: A numeric or boolean column.
+
+    Returns:
+        A float64 array with NaN in place of null.
+    """
     return pc.cast(column, pa.float64()).to_numpy(zero_copy_only=False).astype(np.float64)
 
 
-def _mean(values_n: np.ndarray) -> float:
-    known = values_n[np.isfinite(values_n)]
-    return float(known.mean()) if len(known) else math.nan
+def _summarize_group(group: Mapping[str, Any], rows: pa.Table, confidence: float) -> Agreement:
+    """Summarise the drift rows of one game, method, objective and metric."""
+    differences = to_float_array(rows["difference"])
+    differences = differences[np.isfinite(differences)]
+    possible_range = get_difference_range(get_value_range(group["measure"] or ""))
+    low, high = compute_difference_interval(
+        differences, confidence=confidence, within=possible_range
+    )
+    return Agreement(
+        labels={name: group[name] for name in LABEL_COLUMNS},
+        method=group["method"],
+        objective=group["objective"],
+        measure=group["measure"] or "-",
+        n=len(rows),
+        similarities={name: _compute_mean(rows[name]) for name in SIMILARITY_HEADERS},
+        difference=_compute_mean(rows["difference"]),
+        low=low,
+        high=high,
+        largest=float(np.abs(differences).max()) if len(differences) else math.nan,
+        loss=_compute_mean(rows["loss"]),
+        auc_difference=_compute_mean(rows["auc_difference"]),
+        flips=_compute_mean(rows["flipped"]),
+        wrong=_count_only_in_first(rows["against_correct"], rows["correct"]),
+        right=_count_only_in_first(rows["correct"], rows["against_correct"]),
+    )
+
+
+def _compute_mean(column: pa.ChunkedArray) -> float:
+    """Return the mean of a column's finite values, or NaN if it has none."""
+    values = to_float_array(column)
+    finite_values = values[np.isfinite(values)]
+    return float(finite_values.mean()) if len(finite_values) else math.nan
+
+
+def _count_only_in_first(first: pa.ChunkedArray, second: pa.ChunkedArray) -> int:
+    """Count the rows in which the first column is true and the second is false."""
+    return int(pc.sum(pc.and_(first, pc.invert(second)).drop_null()).as_py() or 0)
+
+
+def build_agreement_table(agreements: Sequence[Agreement]) -> Table:
+    """Format the summaries as a table with one row each.
+
+    Args:
+        agreements: The result of `summarize_agreement`.
+
+    Returns:
+        The table. A label has a column only if it differs between the rows or between the runs,
+        but the records for the CSV file have all labels.
+    """
+    labels = _select_informative_labels(agreements)
+    headers = [
+        *("method", "objective"),
+        *(label.replace("_", " ") for label in labels),
+        *("images", "measure", "difference", "largest"),
+        *SIMILARITY_HEADERS.values(),
+        *("flips", "now wrong/right"),
+    ]
+    rows = [_format_cells(agreement, labels) for agreement in agreements]
+    return Table(headers, rows, records=list(map(_to_record, agreements)))
+
+
+def _format_cells(agreement: Agreement, labels: Sequence[str]) -> list[str]:
+    """Format one row of the agreement table, with a cell for each of `labels`."""
+    difference = "-"
+    if not math.isnan(agreement.difference):
+        low = format_number(agreement.low, "+.2e")
+        high = format_number(agreement.high, "+.2e")
+        difference = f"{agreement.difference:+.2e} [{low}, {high}]"
+    return [
+        agreement.method,
+        agreement.objective,
+        *(str(agreement.labels[label] or "-") for label in labels),
+        str(agreement.n),
+        agreement.measure,
+        difference,
+        format_number(agreement.largest, ".2e"),
+        *(format_number(agreement.similarities[name], ".3f") for name in SIMILARITY_HEADERS),
+        format_number(agreement.flips, ".3f"),
+        f"{agreement.wrong}/{agreement.right}",
+    ]
+
+
+def _to_record(agreement: Agreement) -> dict[str, Any]:
+    """Flatten a summary into one row of `drift.csv`."""
+    record = {**agreement.labels, **vars(agreement), **agreement.similarities}
+    del record["labels"], record["similarities"]
+    return record
+
+
+def _select_informative_labels(agreements: Sequence[Agreement]) -> list[str]:
+    """Return the labels that differ between summaries, and both labels where the runs differ."""
+    labels = [
+        label
+        for label in GAME_LABEL_COLUMNS
+        if len({agreement.labels[label] for agreement in agreements}) > 1
+    ]
+    for column in VARIABLE_COLUMNS:
+        against_column = f"against_{column}"
+        # `method` is the only variable column that is not a label. It always has a table column.
+        runs_differ = any(
+            agreement.labels[against_column] != agreement.labels.get(column, agreement.method)
+            for agreement in agreements
+        )
+        if runs_differ:
+            labels += [column, against_column] if column in LABEL_COLUMNS else [against_column]
+    return list(dict.fromkeys(labels))
 
 
 def save_comparison(run: Storage, drift: pa.Table, agreements: Sequence[Agreement]) -> None:
-    """Every pair of rows in Parquet; a line for each game, method and objective in the others."""
-    lines = build_agreement_table(agreements)
+    """Write the files of a comparison, replacing those of an earlier comparison.
+
+    Args:
+        run: The directory to write to.
+        drift: The rows of all pairs, which become `drift.parquet`.
+        agreements: The summaries, which become `drift.csv` and `drift.md`.
+    """
+    table = build_agreement_table(agreements)
     run.write(run.path("drift.parquet"), parts.serialize_table(drift))
-    run.write(run.path("drift.csv"), lines.to_csv().encode())
-    run.write(run.path("drift.md"), lines.to_markdown().encode())
+    run.write(run.path("drift.csv"), table.to_csv().encode())
+    run.write(run.path("drift.md"), table.to_markdown().encode())
 
 
 def list_exceeded_thresholds(
-    agreements: Sequence[Agreement], limits: Mapping[str, float | None]
+    agreements: Sequence[Agreement], thresholds: Mapping[str, float | None]
 ) -> list[str]:
-    """A line for each threshold that a game, method and objective is beyond; None is no threshold.
+    """Check every summary against the thresholds of `fail_if`.
 
-    `limits`: names of LEAST, or `flips`, `loss` and `change`, which must not be higher.
+    Args:
+        agreements: The result of `summarize_agreement`.
+        thresholds: Minima for `LOWER_BOUNDED_STATISTICS`, and maxima for `flips`, `loss` and
+            `change` (the absolute mean difference). None disables a threshold.
+
+    Returns:
+        One line for each violation. A statistic that is NaN violates nothing.
     """
-    lines = []
-    for mean in agreements:
-        changed = {"flips": mean.flips, "loss": mean.loss, "change": abs(mean.difference)}
-        values = dict(mean.similarities) | changed
-        for name, limit in limits.items():
-            sign = "<" if name in LOWER_BOUNDED_STATISTICS else ">"
-            value = values[name]
-            if limit is not None and (value < limit if sign == "<" else value > limit):  # not NaN
-                beyond = f"{name} {value:.4g} {sign} {limit:g} (fail_if.{name})"
-                lines.append(f"{mean.method}, {mean.objective}: {beyond}")
-    return lines
+    violations = []
+    for agreement in agreements:
+        statistics = {
+            **agreement.similarities,
+            "flips": agreement.flips,
+            "loss": agreement.loss,
+            "change": abs(agreement.difference),
+        }
+        for name, threshold in thresholds.items():
+            if threshold is None:
+                continue
+            value = statistics[name]
+            is_minimum = name in LOWER_BOUNDED_STATISTICS
+            is_violated = value < threshold if is_minimum else value > threshold
+            if is_violated:
+                violations.append(
+                    f"{agreement.method}, {agreement.objective}: {name} {value:.4g} "
+                    f"{'<' if is_minimum else '>'} {threshold:g} (fail_if.{name})"
+                )
+    return violations

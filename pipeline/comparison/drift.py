@@ -1,18 +1,13 @@
-"""What changed between two matching rows.
+"""Compute what changed between the two rows of each matched pair.
 
-`difference` is always the run's value less the other's; `loss` is the same read so that more is
-worse. docs/comparing.md explains the columns. Orders are alike by measures that are 1 for equal
-ones: players without a place in an order share the last places, Spearman's rho is the correlation
-of places, Kendall's tau-b counts pairs of players that stand the same way round.
+`difference` is always the value of the `out` run minus the value of the `against` run. `loss` is
+the same number with its sign chosen so that larger is worse. See docs/comparing.md for details.
 """
 
-from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
-from scipy.stats import kendalltau
 
 from pipeline.comparison.matching import (
     COLUMNS_BY_ACROSS_OPTION,
@@ -20,17 +15,14 @@ from pipeline.comparison.matching import (
     MatchedRows,
     RunRows,
 )
+from pipeline.comparison.order_similarity import compare_orders, compute_iou
 from pipeline.metrics.direction import get_direction_sign, is_most_important_first
 from pipeline.statistics.attributes import read_metric_directions
-
-Order = Sequence[int] | np.ndarray
-"""Players, the most important first."""
-
 
 VARIABLE_COLUMNS = tuple(
     dict.fromkeys(column for columns in COLUMNS_BY_ACROSS_OPTION.values() for column in columns)
 )
-"""Columns that two runs may differ in; the other's are called against_<column>."""
+"""The columns in which two runs may differ. The second run's value is in `against_<column>`."""
 DRIFT_SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "shard", "key", "method", "objective")),
@@ -52,171 +44,167 @@ DRIFT_SCHEMA = pa.schema(
         *((name, pa.float64()) for name in ("inside", "against_inside", "moved")),
     ]
 )
-"""Columns of drift.parquet; `inside` and `moved` are filled where boxes are looked at."""
-AT_ONCE = 10_000
-"""Rows that are held as Python objects."""
-SHOWN = (
+"""The columns of `drift.parquet`. Only a re-evaluation with boxes fills the last three."""
+ROWS_PER_BATCH = 10_000
+"""The number of drift rows that are held as Python objects before they become a table."""
+COPIED_COLUMNS = (
+    *(*GAME_COLUMNS, "method", "objective", "shard", "key"),
+    *("fingerprint", "label", "prediction", "target"),
+)
+COPIED_AGAINST_COLUMNS = (*VARIABLE_COLUMNS, "fingerprint", "prediction", "target")
+AUC_DIFFERENCE_COLUMNS = {"auc_probability": "auc_difference", "auc_top1": "auc_top1_difference"}
+DISPLAY_COLUMNS = (
     *("shard", "key", "method", "objective", "fingerprint", "against_fingerprint", "measure"),
     *("difference", "iou", "same_picks", "flipped", "prediction", "against_prediction"),
 )
-"""Columns that say how far a row has drifted, and what is shown of it."""
+"""The columns that are needed to rank a row by its drift and to show it in the report."""
+
+DriftedImage = tuple[tuple[str, str], list[dict[str, Any]]]
+"""The (shard, key) of an image and its drift rows, the most drifted row first."""
 
 
 def compute_drift(pairs: MatchedRows, top: float) -> pa.Table:
-    """A row of DRIFT for every pair; `top`: the share of the players whose overlap is told."""
-    here, there = (_DriftColumns(side) for side in pairs.sides)
-    both = list(zip(pairs.indices_P.tolist(), pairs.against_indices_P.tolist(), strict=True))
+    """Compare the orders, predictions and metric values of every matched pair.
+
+    Args:
+        pairs: The result of `match_rows`.
+        top: The fraction of the players that the `overlap` column considers.
+
+    Returns:
+        A table with `DRIFT_SCHEMA` that has one row for each pair.
+    """
+    columns, against_columns = map(_RunColumns, pairs.sides)
+    index_pairs = list(zip(pairs.indices_P.tolist(), pairs.against_indices_P.tolist(), strict=True))
     tables = [DRIFT_SCHEMA.empty_table()]
-    for start in range(0, len(both), AT_ONCE):
-        rows = [_row(here, i, there, j, top) for i, j in both[start : start + AT_ONCE]]
+    for start in range(0, len(index_pairs), ROWS_PER_BATCH):
+        rows = [
+            _compare_pair(columns, index, against_columns, against_index, top)
+            for index, against_index in index_pairs[start : start + ROWS_PER_BATCH]
+        ]
         tables.append(pa.Table.from_pylist(rows, schema=DRIFT_SCHEMA))
     return pa.concat_tables(tables)
 
 
-def find_most_drifted_images(
-    table: pa.Table, limit: int
-) -> list[tuple[tuple[str, str], list[dict[str, Any]]]]:
-    """Images that drifted most, (shard, key), with SHOWN of their rows, most drifted first: by the
-    largest difference of a row, then by the least overlap of flip sets, then of orders. Images
-    without a change are left out."""
-    images: dict[tuple[str, str], list[dict[str, Any]]] = {}
-    for row in table.select(list(SHOWN)).to_pylist():
-        images.setdefault((row["shard"], row["key"]), []).append(row)
-    by_image = [(place, sorted(rows, key=_size, reverse=True)) for place, rows in images.items()]
-    moved = [(place, rows) for place, rows in by_image if any(_size(rows[0])) or rows[0]["flipped"]]
-    moved.sort(key=lambda image: image[0])
-    return sorted(moved, key=lambda image: _size(image[1][0]), reverse=True)[:limit]
+def find_most_drifted_images(drift: pa.Table, limit: int) -> list[DriftedImage]:
+    """Rank the images that changed by their most drifted row.
+
+    A larger metric difference ranks first. Ties are broken by the smaller IoU of the players up to
+    the flip, and then by the smaller fraction of equal picks.
+
+    Args:
+        drift: The result of `compute_drift`.
+        limit: The maximum number of images.
+
+    Returns:
+        The images with the `DISPLAY_COLUMNS` of their rows. Unchanged images are omitted.
+    """
+    rows_by_image: dict[tuple[str, str], list[dict[str, Any]]] = {}
+    for row in drift.select(list(DISPLAY_COLUMNS)).to_pylist():
+        rows_by_image.setdefault((row["shard"], row["key"]), []).append(row)
+    magnitudes = {}
+    for image, rows in sorted(rows_by_image.items()):
+        rows.sort(key=_get_drift_magnitude, reverse=True)
+        magnitude = _get_drift_magnitude(rows[0])
+        if any(magnitude) or rows[0]["flipped"]:
+            magnitudes[image] = magnitude
+    ranked_images = sorted(magnitudes, key=magnitudes.__getitem__, reverse=True)
+    return [(image, rows_by_image[image]) for image in ranked_images[:limit]]
 
 
-def _size(row: dict[str, Any]) -> tuple[float, float, float]:
-    common = row["iou"] if row["iou"] is not None else 1.0
-    return abs(row["difference"] or 0.0), 1 - common, 1 - row["same_picks"]
+def _get_drift_magnitude(row: dict[str, Any]) -> tuple[float, float, float]:
+    """Return a sort key that grows with a row's drift and is all zeros for an unchanged row."""
+    iou = row["iou"] if row["iou"] is not None else 1.0
+    return abs(row["difference"] or 0.0), 1 - iou, 1 - row["same_picks"]
 
 
-class _DriftColumns:
-    """A side's rows by column, orders as slices of one array."""
+class _RunColumns:
+    """Fast access to single values of a run's rows. All orders share one flat array."""
 
     def __init__(self, side: RunRows):
         rows = side.rows
-        single = [c for c in rows.column_names if c not in ("order", "fraction", "content")]
-        self._values = {name: rows[name].to_pylist() for name in single}
+        self._values = {
+            name: rows[name].to_pylist()
+            for name in rows.column_names
+            if name not in ("order", "fraction", "content")
+        }
         orders = rows["order"].combine_chunks()
-        lengths_R = np.asarray(orders.value_lengths().fill_null(0)).astype(np.int64)
-        self._picks = orders.flatten().to_numpy(zero_copy_only=False)
-        self._ends = np.concatenate([[0], np.cumsum(lengths_R)])
-        self._curved = np.asarray(rows["fraction"].is_valid())
-        self.declared = read_metric_directions(side.run.read_all_metadata())
+        order_lengths = np.asarray(orders.value_lengths().fill_null(0)).astype(np.int64)
+        self._flat_orders = orders.flatten().to_numpy(zero_copy_only=False)
+        self._order_offsets = np.concatenate([[0], np.cumsum(order_lengths)])
+        self._has_curve = np.asarray(rows["fraction"].is_valid())
+        self.metric_directions = read_metric_directions(side.run.read_all_metadata())
 
-    def __getitem__(self, name: str) -> list[Any]:
-        return self._values[name]
+    def __getitem__(self, column: str) -> list[Any]:
+        return self._values[column]
 
-    def order(self, i: int) -> np.ndarray:
-        return self._picks[self._ends[i] : self._ends[i + 1]]
+    def get_order(self, index: int) -> np.ndarray:
+        """Return the order of a row."""
+        return self._flat_orders[self._order_offsets[index] : self._order_offsets[index + 1]]
 
-    def measured(self, i: int) -> tuple[str | None, float | None]:
-        """What the judge measures, and the value; areas of older rows are what they are."""
-        value = _number(self["value"][i])
+    def get_metric(self, index: int) -> tuple[str | None, float | None]:
+        """Return the name and value of a row's metric. Older rows only have `auc_probability`."""
+        value = _nan_to_none(self["value"][index])
         if value is None:
-            value = _number(self["auc_probability"][i])
-        return self["measure"][i] or (None if value is None else "auc_probability"), value
+            value = _nan_to_none(self["auc_probability"][index])
+        default_name = None if value is None else "auc_probability"
+        return self["measure"][index] or default_name, value
 
-    def flip_set(self, i: int) -> np.ndarray | None:
-        """Players up to the flip, all that were picked where it never comes; None where the curve
-        takes no step a player in the order's own sense."""
-        if not self._curved[i] or (self["judge"][i] or "").startswith("pixel_steps"):
+    def get_players_until_flip(self, index: int) -> np.ndarray | None:
+        """Return a row's order up to its flip, or the whole order if the prediction never flips.
+
+        The result is None unless the curve takes one step per player, most important player first.
+        """
+        if not self._has_curve[index] or (self["judge"][index] or "").startswith("pixel_steps"):
             return None
-        declared = self.declared.get(self["fingerprint"][i])
-        if not is_most_important_first(self["measure"][i] or "", self["objective"][i], declared):
+        directions = self.metric_directions.get(self["fingerprint"][index])
+        measure = self["measure"][index] or ""
+        if not is_most_important_first(measure, self["objective"][index], directions):
             return None
-        return self.order(i)[: self["flip"][i]]
+        return self.get_order(index)[: self["flip"][index]]
 
 
-def _row(here: _DriftColumns, i: int, there: _DriftColumns, j: int, top: float) -> dict[str, Any]:
-    same = (*GAME_COLUMNS, "method", "objective", "shard", "key", "fingerprint", "label")
-    row = {name: here[name][i] for name in (*same, "prediction", "target")}
-    others = (*VARIABLE_COLUMNS, "fingerprint", "prediction", "target")
-    row |= {f"against_{name}": there[name][j] for name in others}
-    stays = _equal(row["prediction"], row["against_prediction"])
-    row["flipped"] = None if stays is None else not stays
-    row["correct"] = _equal(row["prediction"], row["label"])
-    row["against_correct"] = _equal(row["against_prediction"], there["label"][j])
-    row |= vars(compare_orders(here.order(i), there.order(j), row["n_players"], top))
-    mine, theirs = here.flip_set(i), there.flip_set(j)
-    row["iou"] = None if mine is None or theirs is None else compute_iou(mine, theirs)
-    measure, value = here.measured(i)
-    another, against = there.measured(j)
-    row |= {"measure": measure, "value": value, "against_value": against}
-    if measure == another and value is not None and against is not None:
-        row["difference"] = value - against
-        better = get_direction_sign(
-            str(measure), row["objective"], here.declared.get(row["fingerprint"])
-        )
-        row["loss"] = 0.0 - better * row["difference"]
-    for area, column in (
-        ("auc_probability", "auc_difference"),
-        ("auc_top1", "auc_top1_difference"),
-    ):
-        a, b = _number(here[area][i]), _number(there[area][j])
-        if a is not None and b is not None:
-            row[column] = a - b
+def _compare_pair(
+    run: _RunColumns, index: int, against: _RunColumns, against_index: int, top: float
+) -> dict[str, Any]:
+    """Build the drift row of one pair. Columns that cannot be computed stay null."""
+    row = {name: run[name][index] for name in COPIED_COLUMNS}
+    row |= {f"against_{name}": against[name][against_index] for name in COPIED_AGAINST_COLUMNS}
+
+    same_prediction = _compare_if_known(row["prediction"], row["against_prediction"])
+    row["flipped"] = None if same_prediction is None else not same_prediction
+    row["correct"] = _compare_if_known(row["prediction"], row["label"])
+    against_label = against["label"][against_index]
+    row["against_correct"] = _compare_if_known(row["against_prediction"], against_label)
+
+    against_order = against.get_order(against_index)
+    row |= vars(compare_orders(run.get_order(index), against_order, row["n_players"], top))
+    players = run.get_players_until_flip(index)
+    against_players = against.get_players_until_flip(against_index)
+    if players is not None and against_players is not None:
+        row["iou"] = compute_iou(players, against_players)
+
+    measure, value = run.get_metric(index)
+    against_measure, against_value = against.get_metric(against_index)
+    row |= {"measure": measure, "value": value, "against_value": against_value}
+    if measure == against_measure and value is not None and against_value is not None:
+        row["difference"] = value - against_value
+        directions = run.metric_directions.get(row["fingerprint"])
+        sign = get_direction_sign(str(measure), row["objective"], directions)
+        row["loss"] = 0.0 - sign * row["difference"]  # Subtracting from 0.0 avoids -0.0.
+
+    for auc_column, difference_column in AUC_DIFFERENCE_COLUMNS.items():
+        auc = _nan_to_none(run[auc_column][index])
+        against_auc = _nan_to_none(against[auc_column][against_index])
+        if auc is not None and against_auc is not None:
+            row[difference_column] = auc - against_auc
     return row
 
 
-def _number(value: float | None) -> float | None:
+def _nan_to_none(value: float | None) -> float | None:
+    """Return None for NaN, and any other value unchanged."""
     return None if value is None or np.isnan(value) else value
 
 
-def _equal(value: Any, other: Any) -> bool | None:
-    return None if value is None or other is None else value == other
-
-
-@dataclass(frozen=True, kw_only=True)
-class OrderSimilarity:
-    """`same_picks`: share of equal picks, place by place; `parting`: share of them before the
-    orders part; `overlap` of the first picks; rank correlations, None where not defined."""
-
-    same_order: bool
-    same_picks: float
-    parting: float
-    overlap: float
-    spearman: float | None
-    kendall: float | None
-
-
-def compare_orders(order: Order, other: Order, n_players: int, top: float) -> OrderSimilarity:
-    """Of two orders; `top`: the share of the players that `overlap` looks at, one at least."""
-    a, b = np.asarray(order, dtype=np.int64), np.asarray(other, dtype=np.int64)
-    if np.array_equal(a, b):
-        return OrderSimilarity(
-            same_order=True, same_picks=1, parting=1, overlap=1, spearman=1, kendall=1
-        )
-    longest = max(len(a), len(b))
-    filled = [np.pad(x, (0, longest - len(x)), constant_values=-1) for x in (a, b)]
-    equal_K = filled[0] == filled[1]
-    k = max(1, round(top * n_players))
-    places = compute_ranks(a, n_players), compute_ranks(b, n_players)
-    defined = all(place_N.std() > 0 for place_N in places)
-    tau = kendalltau(*places).statistic if defined else None
-    return OrderSimilarity(
-        same_order=False,
-        same_picks=float(equal_K.mean()),
-        parting=float(equal_K.argmin() / longest),
-        overlap=len(np.intersect1d(a[:k], b[:k])) / max(1, min(k, longest)),
-        spearman=float(np.corrcoef(*places)[0, 1]) if defined else None,
-        kendall=None if tau is None else float(tau),
-    )
-
-
-def compute_ranks(order: np.ndarray, n_players: int) -> np.ndarray:
-    """Place of each player, float64 (N,), from 0; those without one share the mean of the rest."""
-    place_N = np.full(n_players, (len(order) + n_players - 1) / 2)
-    place_N[order] = np.arange(len(order))
-    return place_N
-
-
-def compute_iou(players: Order, other: Order) -> float:
-    """Intersection over union of two sets of players; 1 of two empty ones."""
-    if np.array_equal(players, other):
-        return 1.0
-    common = len(np.intersect1d(players, other))
-    return common / (len(players) + len(other) - common)
+def _compare_if_known(value: Any, other_value: Any) -> bool | None:
+    """Return whether two values are equal, or None if either value is missing."""
+    return None if value is None or other_value is None else value == other_value

@@ -1,7 +1,7 @@
-"""Find the rows of two runs that belong together: same image, game, method and objective.
+"""Pair the rows of two runs that have the same image, game, method and objective.
 
-Nothing is collapsed: where one side has several rows for a place, it is refused with what tells
-them apart. What only one side has is counted.
+Rows are never merged. If a run has several candidates for a pair, the error names the column that
+distinguishes them. Rows without a partner are counted.
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),
     *("order_model", "order_weights", "n_players"),
 )
-"""Columns in which rows must agree to be of one game; precision, actors and versions may differ."""
+"""The columns that define a game. Precision, actors and library versions may differ."""
 COLUMNS_BY_ACROSS_OPTION = {
     "model": ("model", "weights"),
     "masking": ("masking",),
@@ -29,44 +29,48 @@ COLUMNS_BY_ACROSS_OPTION = {
     "order_model": ("order_model", "order_weights"),
     "method": ("method",),
 }
-"""What two runs may be told to differ in, and the columns that say it."""
-IMAGE = ("shard", "key")
-ROW = ("method", "objective")
-COLUMNS = (
-    *(
-        *IMAGE,
-        *GAME_COLUMNS,
-        *ROW,
-        "fingerprint",
-        "content",
-        "label",
-        "prediction",
-        "target",
-        "order",
-    ),
+"""The values of the setting `across`, and the columns in which each value lets the runs differ."""
+IMAGE_COLUMNS = ("shard", "key")
+METHOD_COLUMNS = ("method", "objective")
+REQUIRED_COLUMNS = (
+    *(*IMAGE_COLUMNS, *GAME_COLUMNS, *METHOD_COLUMNS),
+    *("fingerprint", "content", "label", "prediction", "target", "order"),
     *("fraction", "auc_probability", "auc_top1", "flip", "measure", "value", "status"),
 )
-Place = tuple[Any, ...]
-"""What a row is about, as far as both sides must agree."""
+MAX_LISTED_VALUES = 3
+
+MatchKey = tuple[Any, ...]
+"""A row's values in the columns that must be equal in both runs. The image comes first."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class RunRows:
-    """A run's rows that are ok, and where each place's row is among them; how many failed."""
+    """The rows that one run contributes to a comparison.
+
+    Attributes:
+        run: The run directory.
+        rows: The selected rows that were computed successfully.
+        index_by_key: The index in `rows` for each match key.
+        n_failed: The number of selected rows that failed.
+    """
 
     run: RunDir
     rows: pa.Table
-    places: Mapping[Place, int]
-    failed: int
+    index_by_key: Mapping[MatchKey, int]
+    n_failed: int
 
 
 @dataclass(frozen=True, kw_only=True)
 class MatchedRows:
-    """Rows that belong together, as their places in the tables of both sides, sorted by game,
-    method, objective and image.
+    """The P pairs of rows of two runs, sorted by game, method, objective and image.
 
-    `alone`: rows by what they are of which the other side holds none, for each side; `changed`:
-    pairs left out since the bytes of their image or label differ.
+    Attributes:
+        sides: The rows of the `out` run and of the `against` run.
+        indices_P: The index of each pair's row in the first side.
+        against_indices_P: The index of each pair's row in the second side.
+        unmatched: For each side, the number of rows without a partner, by their description.
+        n_changed_pairs: The number of pairs that were dropped because the bytes of their image or
+            their label differ between the runs.
     """
 
     sides: tuple[RunRows, RunRows]
@@ -76,147 +80,223 @@ class MatchedRows:
     n_changed_pairs: int
 
     def format_notes(self, names: tuple[str, str]) -> list[str]:
-        """A line on whatever was not compared; `names`: what the sides are called."""
-        lines = []
-        for side, name, alone in zip(self.sides, names, self.unmatched, strict=True):
-            if alone:
-                of = ", ".join(f"{what} ({rows})" for what, rows in sorted(alone.items()))
-                lines.append(
-                    f"{name}: {alone.total()} more rows, which the other run does not hold: {of}"
+        """Describe the rows that were left out of the comparison.
+
+        Args:
+            names: The display names of the two runs.
+
+        Returns:
+            One line for each reason. The list is empty if all rows were compared.
+        """
+        notes = []
+        for side, name, unmatched in zip(self.sides, names, self.unmatched, strict=True):
+            if unmatched:
+                counts = ", ".join(f"{kind} ({count})" for kind, count in sorted(unmatched.items()))
+                notes.append(
+                    f"{name}: {unmatched.total()} rows have no match in the other run: {counts}."
                 )
-            if side.failed:
-                lines.append(f"{name}: {side.failed} rows failed and are not compared")
+            if side.n_failed:
+                notes.append(f"{name}: {side.n_failed} rows failed and are not compared.")
         if self.n_changed_pairs:
-            lines.append(
-                f"{self.n_changed_pairs} pairs of rows are of images whose bytes or label have changed; "
-                "they are not compared"
+            notes.append(
+                f"{self.n_changed_pairs} pairs of rows are not compared, because their image or "
+                "label has changed."
             )
-        return lines
+        return notes
 
 
 def match_rows(
-    here: RunDir,
-    there: RunDir,
+    run: RunDir,
+    against_run: RunDir,
     *,
     across: Sequence[str] = (),
     where: tuple[Mapping[str, Any], Mapping[str, Any]] = ({}, {}),
 ) -> MatchedRows:
-    """Match rows of the same game on the same image; `across`: keys of ACROSS that may differ.
+    """Pair the successful rows of two runs.
 
-    `where`: for each side, columns and the value, or list of values, of rows that count. Raises
-    UsageError where a side holds a place twice or nothing matches.
+    Args:
+        run: The run under test.
+        against_run: The reference run. It may be the same directory.
+        across: The keys of `COLUMNS_BY_ACROSS_OPTION` in which paired rows may differ.
+        where: A filter for each run, as `filter_rows` takes it.
+
+    Returns:
+        The pairs, and counts of the rows that were left out.
+
+    Raises:
+        UsageError: If `across` or a filter is invalid, if a run has two candidates for one pair,
+            or if there are no pairs.
     """
-    if unknown := [name for name in across if name not in COLUMNS_BY_ACROSS_OPTION]:
+    key_columns = _select_key_columns(across)
+    side = _read_side(run, where[0], key_columns, "where")
+    against_side = _read_side(against_run, where[1], key_columns, "against_where")
+    shared_keys = side.index_by_key.keys() & against_side.index_by_key.keys()
+    if not shared_keys:
         raise UsageError(
-            f"across={unknown}: {suggest_names(unknown[0], list(COLUMNS_BY_ACROSS_OPTION))}"
+            f"The runs {run.out} and {against_run.out} have no row in common: "
+            f"{_explain_mismatch(side, against_side, key_columns)}"
         )
-    free = {column for name in across for column in COLUMNS_BY_ACROSS_OPTION[name]}
-    common = [column for column in (*IMAGE, *GAME_COLUMNS, *ROW) if column not in free]
-    left = _side(here, where[0], common, "where")
-    right = _side(there, where[1], common, "against_where")
-    both = left.places.keys() & right.places.keys()
-    if not both:
+    sorted_keys = sorted(shared_keys, key=_get_sort_key)
+    indices_P = np.array([side.index_by_key[key] for key in sorted_keys])
+    against_indices_P = np.array([against_side.index_by_key[key] for key in sorted_keys])
+
+    content = side.rows["content"].take(pa.array(indices_P))
+    against_content = against_side.rows["content"].take(pa.array(against_indices_P))
+    # A row without a content hash counts as unchanged.
+    changed_P = np.asarray(pc.fill_null(pc.not_equal(content, against_content), False)).astype(bool)
+    if changed_P.all():
         raise UsageError(
-            f"{here.out} and {there.out} have no row in common{_why(left, right, common)}"
-        )
-    order = sorted(both, key=lambda place: (*map(str, place[len(IMAGE) :]), *place[: len(IMAGE)]))
-    here_P = np.array([left.places[place] for place in order])
-    there_P = np.array([right.places[place] for place in order])
-    content, other = left.rows["content"], right.rows["content"]
-    differ = pc.not_equal(content.take(pa.array(here_P)), other.take(pa.array(there_P)))
-    same_P = ~np.asarray(pc.fill_null(differ, False)).astype(bool)  # as far as both say
-    if not same_P.any():
-        raise UsageError(
-            f"{here.out} and {there.out} have the same keys, but the bytes of all images differ"
+            f"The runs {run.out} and {against_run.out} have the same keys, but the bytes of all "
+            "images differ. Evaluate both runs on the same copy of the dataset."
         )
     return MatchedRows(
-        sides=(left, right),
-        indices_P=here_P[same_P],
-        against_indices_P=there_P[same_P],
-        unmatched=(_alone(left, right, both, common), _alone(right, left, both, common)),
-        n_changed_pairs=int((~same_P).sum()),
+        sides=(side, against_side),
+        indices_P=indices_P[~changed_P],
+        against_indices_P=against_indices_P[~changed_P],
+        unmatched=(
+            _count_unmatched(side, against_side, key_columns),
+            _count_unmatched(against_side, side, key_columns),
+        ),
+        n_changed_pairs=int(changed_P.sum()),
     )
 
 
 def filter_rows(rows: pa.Table, where: Mapping[str, Any], option: str) -> pa.Table:
-    """Rows whose columns have these values. Raises UsageError where there are none."""
+    """Keep the rows that have the requested values.
+
+    Args:
+        rows: Result rows.
+        where: The accepted value, or a list of accepted values, for each filtered column.
+        option: The name of the filter, which starts every error message.
+
+    Returns:
+        The rows that satisfy all conditions.
+
+    Raises:
+        UsageError: If a column does not exist, a value has the wrong type, or no row is left.
+    """
     for column, value in where.items():
         if column not in rows.column_names:
-            known = ", ".join(
-                c for c in (*GAME_COLUMNS, *ROW, "fingerprint") if c in rows.column_names
-            )
-            raise UsageError(f"{option}: no column {column}; use one of {known}")
+            useful_columns = (*GAME_COLUMNS, *METHOD_COLUMNS, "fingerprint")
+            available = ", ".join(name for name in useful_columns if name in rows.column_names)
+            raise UsageError(f"{option}: There is no column {column}. Use one of {available}.")
         values = value if isinstance(value, list | tuple) else [value]
+        column_type = rows.schema.field(column).type
         try:
-            wanted = pa.array(values, rows.schema.field(column).type)
+            value_set = pa.array(values, column_type)
         except (pa.ArrowException, TypeError, ValueError):
-            raise UsageError(f"{option}: {column}={value} is no value of that column") from None
-        left = rows.filter(pc.is_in(rows[column], value_set=wanted))
-        if not len(left):
-            there = sorted({str(v) for v in pc.unique(rows[column]).to_pylist()})
             raise UsageError(
-                f"{option}: no row has {column}={value}; there is {format_first_values(there)}"
+                f"{option}: {column}={value} has the wrong type. Give a value of type "
+                f"{column_type}."
+            ) from None
+        remaining_rows = rows.filter(pc.is_in(rows[column], value_set=value_set))
+        if not len(remaining_rows):
+            existing = sorted(set(map(str, pc.unique(rows[column]).to_pylist())))
+            raise UsageError(
+                f"{option}: No row has {column}={value}. Use an existing value "
+                f"({format_first_values(existing)})."
             )
-        rows = left
+        rows = remaining_rows
     return rows
 
 
 def format_first_values(values: Sequence[str]) -> str:
-    """The first three."""
-    return ", ".join(values[:3]) + (", ..." if len(values) > 3 else "")
+    """List a few values for an error message.
+
+    Args:
+        values: All values.
+
+    Returns:
+        The first three values, separated by commas and followed by "..." if there are more.
+    """
+    listed = ", ".join(values[:MAX_LISTED_VALUES])
+    return f"{listed}, ..." if len(values) > MAX_LISTED_VALUES else listed
 
 
-def _side(run: RunDir, where: Mapping[str, Any], common: Sequence[str], option: str) -> RunRows:
-    rows = filter_rows(run.read(list(COLUMNS)), where, f"{option} of {run.out}")
-    good = rows.filter(pc.equal(rows["status"], "ok"))
-    prints = good["fingerprint"].to_pylist()
-    places: dict[Place, int] = {}
-    for i, place in enumerate(zip(*(good[c].to_pylist() for c in common), strict=True)):
-        twin = places.setdefault(place, i)
-        if prints[twin] != prints[i]:
-            raise UsageError(_two(run, good, twin, i, option))
-    return RunRows(run=run, rows=good, places=places, failed=len(rows) - len(good))
+def _select_key_columns(across: Sequence[str]) -> list[str]:
+    """Return the columns that must be equal in paired rows, after validating `across`."""
+    unknown = [option for option in across if option not in COLUMNS_BY_ACROSS_OPTION]
+    if unknown:
+        suggestion = suggest_names(unknown[0], list(COLUMNS_BY_ACROSS_OPTION))
+        raise UsageError(f"across={unknown}: Runs cannot be compared across this. {suggestion}")
+    free_columns = {column for option in across for column in COLUMNS_BY_ACROSS_OPTION[option]}
+    all_columns = (*IMAGE_COLUMNS, *GAME_COLUMNS, *METHOD_COLUMNS)
+    return [column for column in all_columns if column not in free_columns]
 
 
-def _two(run: RunDir, rows: pa.Table, row: int, other: int, option: str) -> str:
-    """What tells two rows of one place apart, and how to choose."""
-    a, b = (
-        rows.select([*GAME_COLUMNS, *ROW, "fingerprint"]).take(pa.array([row, other])).to_pylist()
-    )
-    column = next(c for c in (*ROW, *GAME_COLUMNS, "fingerprint") if a[c] != b[c])
-    values = sorted(str(row[column]) for row in (a, b))
-    shown = " and ".join(value[:8] if column == "fingerprint" else value for value in values)
+def _get_sort_key(key: MatchKey) -> tuple[Any, ...]:
+    """Return a key that sorts by game, method and objective first, and by image last."""
+    image = key[: len(IMAGE_COLUMNS)]
+    group = key[len(IMAGE_COLUMNS) :]
+    return (*map(str, group), *image)
+
+
+def _read_side(
+    run: RunDir, where: Mapping[str, Any], key_columns: Sequence[str], option: str
+) -> RunRows:
+    """Read, filter and index the rows of a run. Two fingerprints for one key are an error."""
+    rows = filter_rows(run.read(list(REQUIRED_COLUMNS)), where, f"{option} of {run.out}")
+    ok_rows = rows.filter(pc.equal(rows["status"], "ok"))
+    fingerprints = ok_rows["fingerprint"].to_pylist()
+    keys = zip(*(ok_rows[column].to_pylist() for column in key_columns), strict=True)
+    index_by_key: dict[MatchKey, int] = {}
+    for index, key in enumerate(keys):
+        first_index = index_by_key.setdefault(key, index)
+        if fingerprints[first_index] != fingerprints[index]:
+            raise UsageError(_format_ambiguity(run, ok_rows, [first_index, index], option))
+    n_failed = len(rows) - len(ok_rows)
+    return RunRows(run=run, rows=ok_rows, index_by_key=index_by_key, n_failed=n_failed)
+
+
+def _format_ambiguity(run: RunDir, rows: pa.Table, indices: list[int], option: str) -> str:
+    """Describe how two rows with the same match key differ, and how to select one of them."""
+    columns = [*METHOD_COLUMNS, *GAME_COLUMNS, "fingerprint"]
+    first, second = rows.select(columns).take(pa.array(indices)).to_pylist()
+    column = next(column for column in columns if first[column] != second[column])
+    values = sorted([str(first[column]), str(second[column])])
+    short_values = [value[:8] for value in values] if column == "fingerprint" else values
     return (
-        f"{run.out}: {a['method']} is there with two settings for the same images: {column} is "
-        f"{shown}; choose one with +{option}.{column}={values[0]}"
+        f"The run {run.out} has {first['method']} with two settings for the same images: {column} "
+        f"is {' and '.join(short_values)}. Choose one with +{option}.{column}={values[0]}."
     )
 
 
-def _alone(mine: RunRows, other: RunRows, both: set[Place], common: Sequence[str]) -> Counter[str]:
-    """Rows that only `mine` has, by method and whatever the other side never holds."""
-    games = [i for i, column in enumerate(common) if column not in (*IMAGE, *ROW)]
-    known = {i: {place[i] for place in other.places} for i in games}
-    methods = mine.rows["method"].to_pylist()
-    alone: Counter[str] = Counter()
-    for place in mine.places.keys() - both:
-        apart = [f"{common[i]} {place[i]}" for i in games if place[i] not in known[i]]
-        method = methods[mine.places[place]]
-        alone[f"{method} of {', '.join(apart)}" if apart else method] += 1
-    return alone
+def _count_unmatched(
+    side: RunRows, other_side: RunRows, key_columns: Sequence[str]
+) -> Counter[str]:
+    """Count the rows without a partner, by method and by game settings that the other run lacks."""
+    other_values = {
+        position: {key[position] for key in other_side.index_by_key}
+        for position, column in enumerate(key_columns)
+        if column in GAME_COLUMNS
+    }
+    methods = side.rows["method"].to_pylist()
+    counts: Counter[str] = Counter()
+    for key in side.index_by_key.keys() - other_side.index_by_key.keys():
+        method = methods[side.index_by_key[key]]
+        differences = [
+            f"{key_columns[position]} {key[position]}"
+            for position, values in other_values.items()
+            if key[position] not in values
+        ]
+        counts[f"{method} with {', '.join(differences)}" if differences else method] += 1
+    return counts
 
 
-def _why(left: RunRows, right: RunRows, common: Sequence[str]) -> str:
-    """The columns in which two runs never agree, and how to compare them all the same."""
-    apart, names = [], []
-    for i, column in enumerate(common):
-        here, there = ({place[i] for place in side.places} for side in (left, right))
-        if here and there and not here & there:
-            said = [format_first_values(sorted(map(str, values))) for values in (here, there)]
-            apart.append(f"{column} is {' and '.join(said)}")
-            names += [
-                name for name, columns in COLUMNS_BY_ACROSS_OPTION.items() if column in columns
-            ]
-    if not apart:
-        return ": no image has the same game in both"
-    fix = f" (across=[{','.join(dict.fromkeys(names))}] compares these)" if names else ""
-    return f": {'; '.join(apart)}{fix}"
+def _explain_mismatch(side: RunRows, against_side: RunRows, key_columns: Sequence[str]) -> str:
+    """Name the columns in which two runs share no value, and say how to compare the runs."""
+    differences = []
+    options = []
+    for position, column in enumerate(key_columns):
+        values = {key[position] for key in side.index_by_key}
+        against_values = {key[position] for key in against_side.index_by_key}
+        if not values or not against_values or values & against_values:
+            continue
+        listed = format_first_values(sorted(map(str, values)))
+        against_listed = format_first_values(sorted(map(str, against_values)))
+        differences.append(f"{column} is {listed} and {against_listed}")
+        options += [name for name, columns in COLUMNS_BY_ACROSS_OPTION.items() if column in columns]
+    cause = "; ".join(differences) or "no image has the same game in both runs"
+    if options:
+        return f"{cause}. Add across=[{','.join(dict.fromkeys(options))}] to compare them anyway."
+    return f"{cause}. Evaluate both runs on the same images with the same settings."

@@ -1,5 +1,10 @@
-"""Is a new checkpoint worse than its baseline on the same images? Pass, regression, inconclusive.
+"""Decide whether a new checkpoint is worse than a baseline on the same images.
 
-`baselines` says which runs are compared, `verdicts` which numbers, and decides; `box_overlap`
-measures heat inside boxes, `result` keeps a record of each different night, `judging` does it all.
+The verdict is "pass", "regression" or "inconclusive".
+
+- `baselines` stores and loads the named runs that checkpoints are compared with.
+- `quantities` collects the paired differences to test, and `box_overlap` adds one of them.
+- `verdicts` tests the differences against their tolerances.
+- `result` formats the outcome, and `history` records it across re-evaluations.
+- `nightly` runs these steps and writes the report.
 """

@@ -1,9 +1,10 @@
-"""What a checkpoint is held against: a run that somebody has promoted under a name, and how it was
-made.
+"""Store and load baselines: the runs that new checkpoints are compared with.
 
-    <baselines>/<name>.json    {"run": <directory>, "fingerprints": [...], "model": ..., ...}
+Promoting a run writes a pointer file, which gives the baseline a name:
 
-A pointer is replaced in one piece; the rows that it means are never touched.
+    <baselines>/<name>.json    {"run": <directory>, "fingerprints": {...}, "model": ..., ...}
+
+A pointer is replaced atomically. The rows that it refers to are never modified.
 """
 
 import json
@@ -13,6 +14,8 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+import pyarrow as pa
+
 from pipeline.comparison.matching import filter_rows, format_first_values
 from pipeline.components import check_targets
 from pipeline.data.selection import format_key_list
@@ -20,15 +23,28 @@ from pipeline.errors import UsageError
 from pipeline.storage import RowKind, RunDir, Storage
 from pipeline.studies.work import SCHEMA_VERSION
 
-NAME = re.compile(r"[\w.-]+", re.ASCII)
-LABELS = ("weights", "players", "masking", "curve_masking", "judge", "order_model")
-DECIDING = ("players", "masking", "curve_masking", "judge", "target", "orders")
-"""Settings in which everything that a baseline holds must agree, besides model and data set."""
+NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
+CONFIGURATION_COLUMNS = ("weights", "players", "masking", "curve_masking", "judge", "order_model")
+"""The columns that must have a single value in all rows of a baseline."""
+SHARED_SETTINGS = ("players", "masking", "curve_masking", "judge", "target", "orders")
+"""The settings that all methods of a baseline must share, besides the model and the dataset."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Baseline:
-    """Rows of one run directory that were made in one way, by method; `images`: how many."""
+    """The rows of a run directory that belong to one checkpoint and one configuration.
+
+    The field names are the keys of the pointer file.
+
+    Attributes:
+        name: The promoted name, or the run directory if the baseline was not promoted.
+        run: The path or URL of the run directory.
+        fingerprints: The fingerprint of the rows of each method.
+        model: The model's name in the rows.
+        weights: The hash of the model's weights.
+        images: The number of images.
+        promoted: The time of the promotion in ISO format, or an empty string.
+    """
 
     name: str
     run: str
@@ -39,128 +55,228 @@ class Baseline:
     promoted: str = ""
 
 
-def load_baseline(place: str, name: str, kind: RowKind, where: Mapping[str, Any]) -> Baseline:
-    """A baseline by its name below `place`, or by its run directory.
+def load_baseline(directory: str, name: str, kind: RowKind, where: Mapping[str, Any]) -> Baseline:
+    """Load a baseline by its promoted name or by its run directory.
 
-    Raises UsageError where there is neither, or where the directory holds several ways.
+    Args:
+        directory: The path or URL of the directory of pointer files.
+        name: A promoted name, or the path or URL of a run directory.
+        kind: The kind of rows to read.
+        where: A filter that selects the baseline's rows. It is ignored for a promoted name.
+
+    Returns:
+        The baseline, as its run directory contains it now.
+
+    Raises:
+        UsageError: If `name` is neither a valid pointer nor a run directory, or if the selected
+            rows have several configurations.
     """
-    pointers = Storage(place)
+    pointers = Storage(directory)
     path = pointers.path(f"{name}.json")
-    if NAME.fullmatch(name) and pointers.fs.exists(path):
-        content: Any = pointers.fs.cat_file(path)
-        try:
-            known = Baseline(**json.loads(content))
-        except (ValueError, TypeError) as error:
-            raise UsageError(f"{path} is no baseline ({error}); promote it anew") from None
-        run, prints = RunDir(known.run, kind), set(known.fingerprints.values())
-        meant: dict[str, Any] = {"fingerprint": list(prints)}
-        if not prints <= set(run.read(["fingerprint"])["fingerprint"].unique().to_pylist()):
-            # a later release has put others in the place of some
-            meant = {"method": list(known.fingerprints), "weights": known.weights}
-        return build_baseline(run, meant, name, known.promoted)
+    if NAME_PATTERN.fullmatch(name) and pointers.fs.exists(path):
+        return _follow_pointer(pointers, path, name, kind)
     run = RunDir(name, kind)
     if not run.list_parts():
-        there = ", ".join(
-            n.removesuffix(".json") for n in pointers.list_names() if n.endswith(".json")
-        )
+        files = [file for file in pointers.list_names() if file.endswith(".json")]
+        promoted_names = ", ".join(file.removesuffix(".json") for file in files) or "it has none"
         raise UsageError(
-            f"baseline={name}: neither a name in {place} ({there or 'none there'}) nor a run "
-            "directory; name one: pixel-quorum reevaluate promote=true baseline=<name> "
-            "out=<run directory>"
+            f"baseline={name}: This is neither a name in {directory} ({promoted_names}) nor a run "
+            "directory. Create a baseline with `pixel-quorum reevaluate promote=true "
+            "baseline=<name> out=<run directory>`."
         )
     return build_baseline(run, where, name)
+
+
+def _follow_pointer(pointers: Storage, path: str, name: str, kind: RowKind) -> Baseline:
+    """Read a pointer file and describe the rows that it refers to."""
+    content: Any = pointers.fs.cat_file(path)
+    try:
+        pointer = Baseline(**json.loads(content))
+    except (ValueError, TypeError) as error:
+        raise UsageError(
+            f"The file {path} is not a valid baseline ({error}). Promote the run again."
+        ) from None
+    run = RunDir(pointer.run, kind)
+    fingerprints = set(pointer.fingerprints.values())
+    stored_fingerprints = set(run.read(["fingerprint"])["fingerprint"].unique().to_pylist())
+    where: dict[str, Any] = {"fingerprint": list(fingerprints)}
+    if not fingerprints <= stored_fingerprints:
+        # A later release has replaced some of the rows, which changed their fingerprints.
+        where = {"method": list(pointer.fingerprints), "weights": pointer.weights}
+    return build_baseline(run, where, name, pointer.promoted)
 
 
 def build_baseline(
     run: RunDir, where: Mapping[str, Any], name: str, promoted: str = ""
 ) -> Baseline:
-    """The rows of a run directory that `where` chooses. Raises UsageError where they were made in
-    several ways."""
-    columns = ["model", *LABELS, "shard", "key", "method", "fingerprint"]
+    """Describe the selected rows of a run directory as a baseline.
+
+    Args:
+        run: The run directory.
+        where: A filter that selects the rows, as `filter_rows` takes it.
+        name: The name of the baseline.
+        promoted: The time of the promotion, if the baseline was promoted.
+
+    Returns:
+        The baseline. Nothing is written.
+
+    Raises:
+        UsageError: If no row is selected, or if the rows have several configurations.
+    """
+    columns = ["model", *CONFIGURATION_COLUMNS, "shard", "key", "method", "fingerprint"]
     rows = filter_rows(run.read(columns), where, "where")
-    ways = rows.select(list(LABELS)).group_by(list(LABELS)).aggregate([]).to_pylist()
+    configurations = _list_distinct(rows, CONFIGURATION_COLUMNS)
     models = sorted(set(map(str, rows["model"].to_pylist())))
-    if len(ways) > 1:
-        column = next(c for c in LABELS if len({way[c] for way in ways}) > 1)
-        values = sorted({str(way[column]) for way in ways})
-        if column == "weights" and len(models) > 1:
-            column, values = "model", models
+    if len(configurations) > 1:
+        column, values = _find_varying_column(configurations, models)
         raise UsageError(
-            f"{run.out} holds rows of several ways: {column} is {format_first_values(values)}; choose one with "
-            f"+where.{column}=<value>"
-        )
-    pairs = rows.group_by(["method", "fingerprint"], use_threads=False).aggregate([]).to_pylist()
-    prints = {pair["method"]: pair["fingerprint"] for pair in pairs}
-    if len(prints) < len(pairs):
-        twice = next(p for p in pairs if prints[p["method"]] != p["fingerprint"])
-        raise UsageError(
-            f"{run.out} holds {twice['method']} with two settings ({twice['fingerprint']}, "
-            f"{prints[twice['method']]}); choose one with +where.fingerprint=[<those to keep>]"
+            f"The run {run.out} has rows of several configurations: {column} is "
+            f"{format_first_values(values)}. Choose one with +where.{column}=<value>."
         )
     return Baseline(
         name=name,
         run=run.out,
-        fingerprints=prints,
+        fingerprints=_get_method_fingerprints(rows, run.out),
         model=models[-1],
-        weights=str(ways[0]["weights"]),
+        weights=str(configurations[0]["weights"]),
         images=len(rows.group_by(["shard", "key"]).aggregate([])),
         promoted=promoted,
     )
 
 
-def write_pointer(place: str, base: Baseline, run: str) -> str:
-    """Point a name at a run, whose place is `run`; returns the pointer's path. Raises UsageError
-    for a name that is none."""
-    if not NAME.fullmatch(base.name):
-        raise UsageError(f"baseline={base.name}: give a name of letters, digits, '.', '_' and '-'")
+def _list_distinct(rows: pa.Table, columns: Sequence[str]) -> list[dict[str, Any]]:
+    """Return the distinct combinations of values in some columns."""
+    groups = rows.select(list(columns)).group_by(list(columns), use_threads=False)
+    return groups.aggregate([]).to_pylist()
+
+
+def _find_varying_column(
+    configurations: Sequence[Mapping[str, Any]], models: list[str]
+) -> tuple[str, list[str]]:
+    """Return a column that distinguishes the configurations, and its values."""
+    column = next(
+        column
+        for column in CONFIGURATION_COLUMNS
+        if len({configuration[column] for configuration in configurations}) > 1
+    )
+    if column == "weights" and len(models) > 1:  # A model's name is easier to type than a hash.
+        return "model", models
+    return column, sorted({str(configuration[column]) for configuration in configurations})
+
+
+def _get_method_fingerprints(rows: pa.Table, out: str) -> dict[str, str]:
+    """Return the fingerprint of each method. A method with two fingerprints is an error."""
+    fingerprints: dict[str, str] = {}
+    for pair in _list_distinct(rows, ["method", "fingerprint"]):
+        method = pair["method"]
+        if method in fingerprints:
+            raise UsageError(
+                f"The run {out} has {method} with two settings ({fingerprints[method]}, "
+                f"{pair['fingerprint']}). Choose one with "
+                "+where.fingerprint=[<all fingerprints to keep>]."
+            )
+        fingerprints[method] = pair["fingerprint"]
+    return fingerprints
+
+
+def write_pointer(directory: str, baseline: Baseline, run_location: str) -> str:
+    """Promote a baseline by writing its pointer file, which replaces a pointer of the same name.
+
+    Args:
+        directory: The path or URL of the directory of pointer files.
+        baseline: The baseline to promote.
+        run_location: The absolute path or URL of the baseline's run directory.
+
+    Returns:
+        The path of the pointer file.
+
+    Raises:
+        UsageError: If the baseline's name cannot be used as a file name.
+    """
+    if not NAME_PATTERN.fullmatch(baseline.name):
+        raise UsageError(
+            f"baseline={baseline.name}: The name may only contain letters, digits, '.', '_' "
+            "and '-'."
+        )
     now = datetime.now(UTC).isoformat(timespec="seconds")
-    pointers = Storage(place)
-    path = pointers.path(f"{base.name}.json")
-    content = asdict(base) | {"run": run, "promoted": now}
+    pointers = Storage(directory)
+    path = pointers.path(f"{baseline.name}.json")
+    content = asdict(baseline) | {"run": run_location, "promoted": now}
     pointers.write(path, f"{json.dumps(content, indent=1)}\n".encode())
     return path
 
 
-def load_baseline_settings(base: Baseline, kind: RowKind, plugins: Sequence[str]) -> dict[str, Any]:
-    """The settings that made a baseline, with all its methods. Classes are ours or of `plugins`.
+def load_baseline_settings(
+    baseline: Baseline, kind: RowKind, plugins: Sequence[str]
+) -> dict[str, Any]:
+    """Reconstruct the evaluation settings of a baseline from the metadata of its result files.
 
-    Raises UsageError where its files do not say, or a release made it whose rows were others.
+    Args:
+        baseline: The baseline.
+        kind: The kind of rows to read.
+        plugins: Other packages whose classes the stored settings may name.
+
+    Returns:
+        The settings of the baseline's latest evaluation, with all methods of the baseline.
+
+    Raises:
+        UsageError: If the files store no settings, have another schema version, disagree in
+            `SHARED_SETTINGS`, or name a class that is not allowed.
     """
-    prints = set(base.fingerprints.values())
-    made = [
-        entry
-        for entry in RunDir(base.run, kind).read_all_metadata()
-        if prints & set(entry.get("fingerprints", {}).values()) and entry.get("config")
+    fingerprints = set(baseline.fingerprints.values())
+    provenances = [
+        provenance
+        for provenance in RunDir(baseline.run, kind).read_all_metadata()
+        if fingerprints & set(provenance.get("fingerprints", {}).values())
+        and provenance.get("config")
     ]
-    if not made:
-        raise UsageError(f"{base.run}: its files do not say how they were made; evaluate it anew")
-    if any(entry["schema_version"] != SCHEMA_VERSION for entry in made):
-        raise UsageError(
-            f"{base.run}: made by a release whose rows mean something else (version "
-            f"{made[0]['schema_version']}, now {SCHEMA_VERSION}); evaluate it anew and promote that"
-        )
-    last = made[-1]["config"]
-    for entry in made:
-        for part in DECIDING:
-            if entry["config"].get(part) != last.get(part):
-                raise UsageError(
-                    f"{base.run}: {part} of {base.name} is not the same for all of its methods; "
-                    "choose some with +where.method=[...]"
-                )
+    _check_reproducible(baseline, provenances)
     methods = {
-        name: entry["config"]["methods"][name]
-        for entry in made
-        for name, fingerprint in entry["fingerprints"].items()
-        if fingerprint in prints
+        name: provenance["config"]["methods"][name]
+        for provenance in provenances
+        for name, fingerprint in provenance["fingerprints"].items()
+        if fingerprint in fingerprints
     }
-    config = dict(last) | {"methods": methods, "plugins": list(plugins)}
+    config = dict(provenances[-1]["config"]) | {"methods": methods, "plugins": list(plugins)}
     check_targets(config, plugins)
     return config
 
 
-def format_image_list(base: Baseline, kind: RowKind) -> str:
-    """The baseline's images as `<shard> <key>` lines, which dataset.keys reads."""
-    rows = RunDir(base.run, kind).read(["shard", "key", "fingerprint"])
-    mine = filter_rows(rows, {"fingerprint": list(base.fingerprints.values())}, base.run)
-    pairs = mine.group_by(["shard", "key"]).aggregate([]).to_pylist()
-    return format_key_list(sorted(((pair["shard"], pair["key"]) for pair in pairs), key=" ".join))
+def _check_reproducible(baseline: Baseline, provenances: Sequence[Mapping[str, Any]]) -> None:
+    """Raise `UsageError` unless a single evaluation can reproduce all rows of the baseline."""
+    if not provenances:
+        raise UsageError(
+            f"The result files of {baseline.run} do not store their settings. Evaluate the "
+            "baseline again in a new directory."
+        )
+    if any(provenance["schema_version"] != SCHEMA_VERSION for provenance in provenances):
+        raise UsageError(
+            f"The run {baseline.run} was written by a release with incompatible rows (schema "
+            f"version {provenances[0]['schema_version']}, now {SCHEMA_VERSION}). Evaluate the "
+            "baseline again and promote the new run."
+        )
+    latest_config = provenances[-1]["config"]
+    for provenance in provenances:
+        for name in SHARED_SETTINGS:
+            if provenance["config"].get(name) != latest_config.get(name):
+                raise UsageError(
+                    f"The setting {name} differs between the methods of the baseline "
+                    f"{baseline.name} in {baseline.run}. Choose methods that share it with "
+                    "+where.method=[...]."
+                )
+
+
+def format_image_list(baseline: Baseline, kind: RowKind) -> str:
+    """List the images of a baseline, so that a new evaluation can use exactly the same images.
+
+    Args:
+        baseline: The baseline.
+        kind: The kind of rows to read.
+
+    Returns:
+        Sorted `<shard> <key>` lines, in the file format that `dataset.keys` reads.
+    """
+    rows = RunDir(baseline.run, kind).read(["shard", "key", "fingerprint"])
+    rows = filter_rows(rows, {"fingerprint": list(baseline.fingerprints.values())}, baseline.run)
+    images = [(image["shard"], image["key"]) for image in _list_distinct(rows, ["shard", "key"])]
+    return format_key_list(sorted(images, key=" ".join))

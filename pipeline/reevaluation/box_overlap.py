@@ -1,7 +1,8 @@
-"""Which share of an attribution lies in an object's boxes, and how much of it has left them.
+"""Measure the fraction of a heatmap inside an object's boxes, and how much of it has moved out.
 
-Heat is the method's own, else the players' scores, else their ranks; negative heat counts as none.
-Samples say where boxes are, as the judges `pointing` and `energy` read them.
+The heatmap is the method's stored heatmap, or else the players' scores, or else their ranks.
+Negative values count as zero. The boxes are read from each sample in the same way as for the
+metrics `pointing` and `energy`.
 """
 
 import json
@@ -20,13 +21,14 @@ from pipeline.data.members import read_sample_members
 from pipeline.methods import Attribution
 from pipeline.metrics import compute_player_importance
 from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
-from pipeline.report.gallery import RunImageReader
+from pipeline.report.image_reader import RunImageReader, index_by_fingerprint
 from pipeline.storage import RunDir
 
-ORDER = ("n_players", "order", "scores", "heat", "regions")
-COLUMNS = ("shard", "key", "fingerprint", "objective", *ORDER)
+ROW_KEY_COLUMNS = ("shard", "key", "fingerprint", "objective")
+ATTRIBUTION_COLUMNS = ("n_players", "order", "scores", "heat", "regions")
 Row = dict[str, Any]
-Image = tuple[str, str]
+ImageId = tuple[str, str]
+"""The shard and key of an image."""
 
 
 def add_box_overlap(
@@ -37,96 +39,132 @@ def add_box_overlap(
     form: str,
     plugins: Sequence[str],
 ) -> tuple[pa.Table, list[str]]:
-    """A drift whose `inside`, `against_inside` and `moved` are filled, of images that have boxes in
-    `field` of their json; and lines on those that could not be looked at.
+    """Fill the columns `inside`, `against_inside` and `moved` for the images that have boxes.
 
-    Of the very same rows nothing has moved: their photographs are not read, `inside` stays null.
+    `moved` is `against_inside - inside`. If both rows of a pair have the same fingerprint, `moved`
+    is 0, the image is not read, and the other two columns stay null.
+
+    Args:
+        drift: The result of `compute_drift`.
+        runs: The run under test and the baseline's run.
+        field: The field of a sample's JSON that holds its boxes.
+        form: The format of a box, "xyxy" or "xywh".
+        plugins: Other packages whose classes the runs' provenance may name.
+
+    Returns:
+        The updated table, and one note for each reason why images could not be measured.
     """
-    columns = ["shard", "key", "objective", "fingerprint", "against_fingerprint"]
-    rows = drift.select(columns).to_pylist()
-    of_image = defaultdict[Image, list[Row]](list)
+    rows = drift.select([*ROW_KEY_COLUMNS, "against_fingerprint"]).to_pylist()
+    rows_by_image = defaultdict[ImageId, list[Row]](list)
     for row in rows:
-        of_image[row["shard"], row["key"]].append(row)
-    here, there = sides = [
-        _RunSide(run, {row[column] for row in rows}, plugins)
-        for run, column in zip(runs, ("fingerprint", "against_fingerprint"), strict=True)
-    ]
-    troubles = (side.photographs.open_error for side in sides)
-    problems = Counter({trouble: len(of_image) for trouble in troubles if trouble})
-    for image in sorted(of_image):
-        if not here.has_boxes(image, field):
+        rows_by_image[row["shard"], row["key"]].append(row)
+    meter = _OverlapMeter(runs[0], {row["fingerprint"] for row in rows}, plugins)
+    against_meter = _OverlapMeter(runs[1], {row["against_fingerprint"] for row in rows}, plugins)
+    open_errors = (meter.reader.open_error, against_meter.reader.open_error)
+    error_counts = Counter({error: len(rows_by_image) for error in open_errors if error})
+
+    for image, image_rows in sorted(rows_by_image.items()):
+        if not meter.has_boxes(image, field):
             continue
-        changed = []
-        for row in of_image[image]:
+        changed_rows = []
+        for row in image_rows:
             row["moved"] = 0.0
             if row["fingerprint"] != row["against_fingerprint"]:
-                changed.append(row)
+                changed_rows.append(row)
+        if not changed_rows:
+            continue
         try:
-            for side in sides if changed else ():
-                side.look(image, field, form)
-            for row in changed:
-                inside = here.share(image, row["fingerprint"], row["objective"])
-                against = there.share(image, row["against_fingerprint"], row["objective"])
-                row["inside"], row["against_inside"] = inside, against
-                row["moved"] = None if inside is None or against is None else against - inside
+            meter.load_image(image, field, form)
+            against_meter.load_image(image, field, form)
+            for row in changed_rows:
+                row.update(_measure_pair(row, meter, against_meter))
         except (ValueError, OSError) as error:
-            problems[str(error)] += 1
-            for row in changed:
+            error_counts[str(error)] += 1
+            for row in changed_rows:
                 row["moved"] = None
+
     for name in ("inside", "against_inside", "moved"):
-        found = pa.array([row.get(name) for row in rows], pa.float64())
-        drift = drift.set_column(drift.schema.get_field_index(name), name, found)
-    return drift, [f"boxes: {reason} ({count} images)" for reason, count in problems.items()]
+        column = pa.array([row.get(name) for row in rows], pa.float64())
+        drift = drift.set_column(drift.schema.get_field_index(name), name, column)
+    notes = [
+        f"boxes: {count} images could not be measured: {error}"
+        for error, count in error_counts.items()
+    ]
+    return drift, notes
 
 
-class _RunSide:
-    """One run's attributions and photographs."""
+class _OverlapMeter:
+    """Measures the overlap of heatmaps and boxes for the rows of one run, one image at a time."""
 
-    def __init__(self, run: RunDir, prints: set[str], plugins: Sequence[str]):
-        made = {
-            p: entry for entry in run.read_all_metadata() for p in entry["fingerprints"].values()
-        }
-        self._run, self._prints = run, prints
-        self.photographs = RunImageReader(min(prints), made, plugins)
+    def __init__(self, run: RunDir, fingerprints: set[str], plugins: Sequence[str]):
+        self._run = run
+        self._fingerprints = fingerprints
+        provenance = index_by_fingerprint(run.read_all_metadata())
+        self.reader = RunImageReader(min(fingerprints), provenance, plugins)
 
-    def has_boxes(self, image: Image, field: str) -> bool:
-        """Whether the sample's json says something in `field`."""
-        ref = self.photographs.find_sample(*image)
+    def has_boxes(self, image: ImageId, field: str) -> bool:
+        """Return whether the sample has a readable JSON file with a non-empty `field`."""
+        ref = self.reader.find_sample(*image)
         if ref is None or "json" not in ref.members:
             return False
         try:
-            held = json.loads(read_sample_members(ref, ["json"])["json"])
+            annotations = json.loads(read_sample_members(ref, ["json"])["json"])
         except (ValueError, OSError):
             return False
-        return isinstance(held, dict) and bool(held.get(field))
+        return isinstance(annotations, dict) and bool(annotations.get(field))
 
-    def look(self, image: Image, field: str, form: str) -> None:
-        """Read a photograph and its boxes. Raises ValueError or OSError for what cannot be."""
-        self.photographs.read(*image, members=("json",))
-        view = self.photographs.view
+    def load_image(self, image: ImageId, field: str, form: str) -> None:
+        """Read an image and its boxes. Raises `ValueError` or `OSError` if they are unreadable."""
+        self.reader.read(*image, members=("json",))
+        view = self.reader.view
         assert view.sample is not None
         boxes = read_sample_boxes(view.sample, field)
+        self._image = image
         self._inside_HW = rasterise_boxes(boxes, form, view.sample, view.preprocessing)
-        self._regions: dict[str, Tensor] = {}
+        self._regions_by_fingerprint: dict[str, Tensor] = {}
 
-    def share(self, image: Image, fingerprint: str, objective: str) -> float | None:
-        """Of the positive heat of one row, inside the boxes; None where there is none."""
-        row = self._rows[(*image, fingerprint, objective)]
-        if fingerprint not in self._regions:
-            self._regions[fingerprint] = torch.from_numpy(self.photographs.compute_regions(row))
-        heat_HW = build_heatmap(row, self._regions[fingerprint]).double().clamp_min(0)
-        total = heat_HW.sum()
-        return float(heat_HW[self._inside_HW].sum() / total) if total else None
+    def measure_fraction_inside(self, fingerprint: str, objective: str) -> float | None:
+        """Return the fraction of a row's positive heat in the boxes, or None if it has no heat."""
+        row = self._rows[(*self._image, fingerprint, objective)]
+        if fingerprint not in self._regions_by_fingerprint:
+            regions_HW = torch.from_numpy(self.reader.compute_regions(row))
+            self._regions_by_fingerprint[fingerprint] = regions_HW
+        heat_HW = build_heatmap(row, self._regions_by_fingerprint[fingerprint])
+        positive_heat_HW = heat_HW.double().clamp_min(0)
+        total = positive_heat_HW.sum()
+        return float(positive_heat_HW[self._inside_HW].sum() / total) if total else None
 
     @cached_property
     def _rows(self) -> Mapping[tuple[str, ...], Row]:
-        rows = self._run.read(list(COLUMNS))
-        mine = pc.is_in(rows["fingerprint"], value_set=pa.array(sorted(self._prints)))
-        return {tuple(row[c] for c in COLUMNS[:4]): row for row in rows.filter(mine).to_pylist()}
+        """The compared rows of the run by their `ROW_KEY_COLUMNS`, read on first use."""
+        rows = self._run.read([*ROW_KEY_COLUMNS, *ATTRIBUTION_COLUMNS])
+        is_compared = pc.is_in(rows["fingerprint"], value_set=pa.array(sorted(self._fingerprints)))
+        return {
+            tuple(row[column] for column in ROW_KEY_COLUMNS): row
+            for row in rows.filter(is_compared).to_pylist()
+        }
+
+
+def _measure_pair(row: Row, meter: _OverlapMeter, against_meter: _OverlapMeter) -> Row:
+    """Return the three overlap columns of a drift row, whose image both meters have loaded."""
+    objective = row["objective"]
+    inside = meter.measure_fraction_inside(row["fingerprint"], objective)
+    against_inside = against_meter.measure_fraction_inside(row["against_fingerprint"], objective)
+    moved = None if inside is None or against_inside is None else against_inside - inside
+    return {"inside": inside, "against_inside": against_inside, "moved": moved}
 
 
 def build_heatmap(row: Row, regions_HW: Tensor) -> Tensor:
-    """Importance of each pixel (H, W), as a row keeps it."""
+    """Reconstruct the importance of each pixel from a stored row.
+
+    Args:
+        row: A result row with the `ATTRIBUTION_COLUMNS`.
+        regions_HW: The player of each pixel.
+
+    Returns:
+        The upsampled heatmap of the row, with shape (H, W). If the row has no heatmap, each pixel
+        has the score of its player, or a value that follows from the player's rank.
+    """
     if row["heat"] is not None:
         return players.upsample_heatmap(players.decode_heatmap(row["heat"]), regions_HW.shape)
     scores_N = None if row["scores"] is None else torch.tensor(row["scores"])

@@ -1,92 +1,174 @@
-"""A checkpoint's rows held against the baseline's, and everything written down that follows."""
+"""Compare a checkpoint's rows with a baseline, and write the verdict, history and report."""
 
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from pipeline.comparison.agreement import save_comparison, summarize_agreement
+import pyarrow as pa
+
+from pipeline.comparison.agreement import Agreement, save_comparison, summarize_agreement
 from pipeline.comparison.drift import compute_drift, find_most_drifted_images
 from pipeline.comparison.matching import match_rows
-from pipeline.comparison.page import build_comparison_section as changes
+from pipeline.comparison.page import build_comparison_section
 from pipeline.errors import UsageError
-from pipeline.reevaluation import baselines, result
-from pipeline.reevaluation.baselines import Baseline
+from pipeline.reevaluation.baselines import Baseline, build_baseline
 from pipeline.reevaluation.box_overlap import add_box_overlap
-from pipeline.reevaluation.result import NightlyResult, Record, plot_trend
-from pipeline.reevaluation.verdicts import DecisionRule, collect_quantities, decide_quantities
+from pipeline.reevaluation.history import (
+    HistoryRecord,
+    add_to_history,
+    build_history_record,
+    plot_trend,
+)
+from pipeline.reevaluation.quantities import collect_quantities
+from pipeline.reevaluation.result import NightlyResult
+from pipeline.reevaluation.verdicts import DecisionRule, decide_quantities
 from pipeline.report import Section, page
 from pipeline.report.gallery import DrawItems
-from pipeline.report.tables import render_template
+from pipeline.report.templates import render_template
 from pipeline.storage import RowKind, RunDir
 
-NAMED = 10
-"""Images that changed most, by name."""
-NAMES = ("now", "baseline")
+MAX_LISTED_IMAGES = 10
+"""The number of most changed images that the verdict names."""
+RUN_NAMES = ("now", "baseline")
+"""The display names of the checkpoint's run and the baseline's run."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NightlyOptions:
+    """The settings of the comparison between a checkpoint and its baseline.
+
+    Attributes:
+        out: The run directory of the checkpoint, which also receives the results.
+        history: The directory of history records.
+        tolerance: The tolerances for "auc", "orders", "flips" and "moved". None skips a kind.
+        rule: The confidence level and the power of the tests.
+        strict: Whether an inconclusive verdict counts as a failure.
+        top: The fraction of the players that the overlap of two orders considers.
+        box_field: The field of a sample's JSON that holds its boxes, or None to ignore boxes.
+        box_form: The format of a box, "xyxy" or "xywh".
+        gallery: The maximum number of images in the report.
+        plugins: Other packages whose classes the runs' provenance may name.
+    """
+
+    out: str
+    history: str
+    tolerance: Mapping[str, float | None]
+    rule: DecisionRule
+    strict: bool
+    top: float
+    box_field: str | None
+    box_form: str
+    gallery: int
+    plugins: Sequence[str]
 
 
 def compare_with_baseline(
-    settings: Mapping[str, Any],
-    base: Baseline,
-    prints: Mapping[str, str],
+    options: NightlyOptions,
+    baseline: Baseline,
+    fingerprints: Mapping[str, str],
     kind: RowKind,
     draw: DrawItems,
 ) -> tuple[NightlyResult, bool]:
-    """Compare `settings["out"]`, its rows of the fingerprints `prints` by method, with a baseline;
-    decide; write files, history and page. Returns also whether the night is a new one."""
-    runs = (RunDir(settings["out"], kind), RunDir(base.run, kind))
-    mine, theirs = ({"fingerprint": list(side.values())} for side in (prints, base.fingerprints))
-    pairs = match_rows(*runs, across=["model", "order_model"], where=(mine, theirs))
-    rows, boxes, notes = compute_drift(pairs, settings["top"]), settings["boxes"], list[str]()
-    if boxes["field"] is not None and settings["tolerance"]["moved"] is not None:
-        rows, notes = add_box_overlap(rows, runs, **boxes, plugins=settings["plugins"])
-    rule = DecisionRule(**{k: settings[k] for k in ("confidence", "resamples", "seed", "power")})
-    images = sorted(set(zip(*(rows[c].to_pylist() for c in ("shard", "key")), strict=True)))
-    night = NightlyResult(
-        baseline=base,
-        checkpoint=baselines.build_baseline(runs[0], mine, "checkpoint"),
-        verdicts=decide_quantities(collect_quantities(rows, settings["tolerance"]), rule),
-        images=len(images),
-        strict=settings["strict"],
-        changed=["/".join(place) for place, _ in find_most_drifted_images(rows, NAMED)],
-        notes=[*pairs.format_notes(NAMES), *notes],
+    """Test a checkpoint's rows against a baseline, and write all result files and the report.
+
+    Args:
+        options: The settings of the comparison.
+        baseline: The reference rows.
+        fingerprints: The fingerprint of each method's rows of the checkpoint in `options.out`.
+        kind: The kind of rows to compare.
+        draw: The function that draws orders, as `build_comparison_section` takes it.
+
+    Returns:
+        The result, and whether the history did not contain this re-evaluation before.
+
+    Raises:
+        UsageError: If the two runs have no rows in common, or the history contains a foreign file.
+    """
+    run = RunDir(options.out, kind)
+    runs = (run, RunDir(baseline.run, kind))
+    checkpoint_filter = {"fingerprint": list(fingerprints.values())}
+    baseline_filter = {"fingerprint": list(baseline.fingerprints.values())}
+    pairs = match_rows(
+        *runs, across=["model", "order_model"], where=(checkpoint_filter, baseline_filter)
     )
-    address = {
-        "sides": [mine, theirs],
+    drift = compute_drift(pairs, options.top)
+    box_notes: list[str] = []
+    if options.box_field is not None and options.tolerance["moved"] is not None:
+        drift, box_notes = add_box_overlap(
+            drift, runs, field=options.box_field, form=options.box_form, plugins=options.plugins
+        )
+    images = sorted(set(zip(drift["shard"].to_pylist(), drift["key"].to_pylist(), strict=True)))
+    most_changed = find_most_drifted_images(drift, MAX_LISTED_IMAGES)
+    result = NightlyResult(
+        baseline=baseline,
+        checkpoint=build_baseline(run, checkpoint_filter, "checkpoint"),
+        verdicts=decide_quantities(collect_quantities(drift, options.tolerance), options.rule),
+        images=len(images),
+        strict=options.strict,
+        changed=["/".join(image) for image, _ in most_changed],
+        notes=[*pairs.format_notes(RUN_NAMES), *box_notes],
+    )
+
+    inputs = {
+        "sides": [checkpoint_filter, baseline_filter],
         "images": images,
-        "tolerance": settings["tolerance"],
-        "rule": vars(rule),
+        "tolerance": options.tolerance,
+        "rule": vars(options.rule),
     }
     now = datetime.now(UTC).isoformat(timespec="seconds")
-    nights, new = result.add_to_history(
-        settings["history"], result.build_history_record(address, night.to_dict(), now)
-    )
-    lines = summarize_agreement(rows, confidence=settings["confidence"])
-    save_comparison(runs[0], rows, lines)
-    night.save(runs[0])
-    shown = changes(
+    record = build_history_record(inputs, result.to_dict(), now)
+    history, is_new = add_to_history(options.history, record)
+
+    agreements = summarize_agreement(drift, confidence=options.rule.confidence)
+    save_comparison(run, drift, agreements)
+    result.save(run)
+    _write_report(options, runs, result, history, drift, agreements, draw)
+    return result, is_new
+
+
+def _write_report(
+    options: NightlyOptions,
+    runs: tuple[RunDir, RunDir],
+    result: NightlyResult,
+    history: Sequence[HistoryRecord],
+    drift: pa.Table,
+    agreements: Sequence[Agreement],
+    draw: DrawItems,
+) -> None:
+    """Write `report/reevaluation.html` with the verdict, the trend and the most changed images."""
+    comparison_section = build_comparison_section(
         runs,
-        rows,
-        lines,
-        names=NAMES,
+        drift,
+        agreements,
+        names=RUN_NAMES,
         draw=draw,
-        gallery=settings["gallery"],
-        plugins=settings["plugins"],
+        gallery=options.gallery,
+        plugins=options.plugins,
     )
     page.write_report(
         runs[0],
-        [build_verdict_section(night, nights), shown],
-        confidence=settings["confidence"],
-        title=f"Is it as good as {base.name}?",
+        [build_verdict_section(result, history), comparison_section],
+        confidence=options.rule.confidence,
+        title=f"Re-evaluation against {result.baseline.name}",
         name="reevaluation",
     )
-    return night, new
 
 
 def select_latest_checkpoint(run: RunDir) -> dict[str, Any]:
-    """Which rows of a directory of re-evaluations are those of the checkpoint that came last; none
-    in particular of other directories. Raises UsageError for a damaged verdict."""
+    """Return a row filter for the checkpoint that was re-evaluated last in a directory.
+
+    Args:
+        run: A run directory.
+
+    Returns:
+        A filter on the fingerprints in `verdict.json`, or an empty filter if that file is missing.
+
+    Raises:
+        UsageError: If `verdict.json` is damaged.
+    """
     path = run.path("verdict.json")
     if not run.fs.exists(path):
         return {}
@@ -94,18 +176,29 @@ def select_latest_checkpoint(run: RunDir) -> dict[str, Any]:
     try:
         return {"fingerprint": list(json.loads(content)["checkpoint"]["fingerprints"].values())}
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise UsageError(f"{path} is no verdict ({error}); give +where.model=<name>") from None
+        raise UsageError(
+            f"The file {path} is not a valid verdict ({error}). Choose the checkpoint with "
+            "+where.model=<name>."
+        ) from None
 
 
-def build_verdict_section(night: NightlyResult, nights: Sequence[Record]) -> Section:
-    """What was decided, and the trend of `nights`."""
+def build_verdict_section(result: NightlyResult, history: Sequence[HistoryRecord]) -> Section:
+    """Render the verdict and the trend over time as a report section.
+
+    Args:
+        result: The result of the current re-evaluation.
+        history: All history records, the oldest first.
+
+    Returns:
+        The section, for `write_report`.
+    """
     html = render_template(
         Path(__file__).with_name("section.html"),
-        word=night.verdict,
-        lines=night.format_summary(),
-        notes=night.notes,
-        table_of=night.build_table(),
-        nights=len(nights),
-        trend=plot_trend(nights),
+        verdict=result.verdict,
+        summary=result.format_summary(),
+        notes=result.notes,
+        quantities=result.build_table(),
+        n_records=len(history),
+        trend=plot_trend(history),
     )
-    return Section(html=html, models=[night.checkpoint.model], datasets=[])
+    return Section(html=html, models=[result.checkpoint.model], datasets=[])

@@ -1,20 +1,25 @@
-"""Three verdicts on a paired quantity, by its interval and a tolerance t; more is worse.
+"""Test paired differences against a tolerance t. A larger difference is worse.
 
-    pass          the interval of the mean lies below t (between -t and t, of two-sided quantities)
-    regression    it lies wholly beyond
-    inconclusive  it holds a border of the tolerance: more images are needed,
-                  n = ((z_c + z_p) s / gap)^2                             of a mean,
-                  n = ((z_c sqrt(t(1 - t)) + z_p sqrt(p(1 - p))) / gap)^2  of a share p
+The confidence interval of the mean difference determines the verdict:
 
-with the standard deviation s of the paired differences, the gap between the mean and that border,
-and normal quantiles z of the confidence and of the power: the chance that so many images decide,
-if the mean is what it seems. Means have the interval of every difference (`statistics.certainty`);
-shares Wilson's upper bound, which holds where no image has changed at all, and the exact lower one
-(Clopper and Pearson, Biometrika 1934), since two of ten that changed are no proof of many.
+    pass          The interval lies below t (between -t and t for a two-sided quantity).
+    regression    The interval lies entirely beyond the tolerance.
+    inconclusive  The interval contains a limit of the tolerance, so more images are needed:
+                  n = ((z_c + z_p) s / gap)^2                              for a mean,
+                  n = ((z_c sqrt(t(1 - t)) + z_p sqrt(p(1 - p))) / gap)^2  for a proportion p.
 
-Many quantities are looked at in a night, and one regression among them is an alarm: each has to
-stand after Holm's correction for all of them (`statistics.certainty`). A pass needs none, since all
-quantities have to pass.
+Here s is the standard deviation of the differences, and gap is the distance between the mean and
+the limit. z_c and z_p are the normal quantiles of the confidence and of the power. The power is the
+probability that n images give a verdict if the observed mean is the true mean.
+
+Means use the same interval as all other differences (`statistics.certainty`). Proportions use
+Wilson's upper bound, which is valid even if no image has changed. Their lower bound is the exact
+bound (Clopper and Pearson, Biometrika 1934), because two changed images out of ten do not prove
+that many images change.
+
+A re-evaluation tests many quantities, and a single regression raises an alarm. Each regression must
+therefore survive Holm's correction for all quantities. A pass needs no correction, because every
+quantity has to pass.
 """
 
 import math
@@ -23,13 +28,9 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 from scipy.special import ndtri
 from scipy.stats import binom, binomtest
 
-from pipeline.comparison.agreement import iter_groups, to_float_array
-from pipeline.statistics.attributes import get_difference_range, get_value_range
 from pipeline.statistics.certainty import (
     UNBOUNDED,
     Range,
@@ -42,28 +43,33 @@ from pipeline.statistics.certainty import (
 )
 
 MIN_IMAGES = 8
-"""Images below which nothing is decided: fewer do not tell their spread."""
+"""Fewer images give no verdict, because they do not show the spread of the differences."""
 MAX_IMAGES_NEEDED = 10_000_000
-"""Images beyond which it is no use to ask for more: the mean lies on the tolerance."""
+"""If more images would be needed, the mean is considered to be equal to the tolerance."""
 PASS, REGRESSION, INCONCLUSIVE = "pass", "regression", "inconclusive"
 Verdict = Literal["pass", "regression", "inconclusive"]
-_BEYOND: tuple[Verdict, str] = (REGRESSION, "the interval lies wholly beyond the tolerance")
-WORDS: Mapping[Side, tuple[Verdict, str]] = {
+VERDICTS_BY_SIDE: Mapping[Side, tuple[Verdict, str]] = {
     "within": (PASS, "the interval lies inside the tolerance"),
-    "above": _BEYOND,
-    "below": _BEYOND,
-    "open": (INCONCLUSIVE, "the interval reaches beyond the tolerance, and not wholly"),
+    "above": (REGRESSION, "the interval lies entirely beyond the tolerance"),
+    "below": (REGRESSION, "the interval lies entirely beyond the tolerance"),
+    "open": (INCONCLUSIVE, "the interval lies partly beyond the tolerance"),
 }
-"""What is said where the interval lies on which side of the tolerance, and why."""
+"""The verdict and its reason for each position of the interval relative to the tolerance."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Quantity:
-    """Paired differences of n images, positive where it has become worse, and what is tolerated.
+    """Per-image differences between a checkpoint and its baseline, and their tolerance.
 
-    `kind`: auc, orders, flips or moved; `subject`: whose; `two_sided`: change in either direction
-    counts; `share`: differences are 0 or 1; `same`: both sides hold the very same rows, by address;
-    `within`: between what differences can lie.
+    Attributes:
+        kind: "auc", "orders", "flips", "moved", or the name of a metric that is not an AUC.
+        subject: The method and objective, or an empty string for a quantity of the whole run.
+        tolerance: The largest acceptable mean difference.
+        values_n: The difference for each of n images. It is positive where the image got worse.
+        two_sided: Whether a change in either direction counts as worse.
+        is_binary: Whether every difference is 0 or 1, so that the mean is a proportion.
+        has_same_rows: Whether the rows of both runs have the same fingerprints.
+        within: The smallest and the largest possible difference.
     """
 
     kind: str
@@ -78,8 +84,23 @@ class Quantity:
 
 @dataclass(frozen=True, kw_only=True)
 class QuantityVerdict:
-    """What is said of a quantity; `needed`: images in all that should decide, None where that is
-    decided already or more than MOST."""
+    """The result of testing one quantity. The field names are keys in `verdict.json`.
+
+    Attributes:
+        kind: The kind of the quantity.
+        subject: The method and objective of the quantity.
+        tolerance: The largest acceptable mean difference.
+        two_sided: Whether a change in either direction counts as worse.
+        word: The verdict.
+        n: The number of images.
+        mean: The mean difference.
+        low: The lower bound of the mean's confidence interval.
+        high: The upper bound of that interval.
+        sd: The standard deviation of the differences.
+        needed: The total number of images that should give a verdict. It is None if the verdict
+            is conclusive already, or if more than `MAX_IMAGES_NEEDED` would be needed.
+        why: The reason for the verdict, as a phrase for people.
+    """
 
     kind: str
     subject: str
@@ -96,14 +117,20 @@ class QuantityVerdict:
 
     @property
     def title(self) -> str:
-        """Kind and subject."""
+        """The quantity's display name, such as "auc: gradcam, insertion"."""
         return f"{self.kind}: {self.subject}" if self.subject else self.kind
 
 
 @dataclass(frozen=True, kw_only=True)
 class DecisionRule:
-    """The confidence of intervals, and with which chance the images that are asked for should
-    decide. `resamples` and `seed` are part of a night's address, and decide nothing."""
+    """The statistical settings of a re-evaluation. All fields enter its history fingerprint.
+
+    Attributes:
+        confidence: The confidence level of the intervals.
+        resamples: Has no effect on the verdict, because the intervals are not resampled.
+        seed: Has no effect on the verdict either.
+        power: The probability with which the suggested number of images should give a verdict.
+    """
 
     confidence: float
     resamples: int
@@ -112,147 +139,158 @@ class DecisionRule:
 
 
 def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> list[QuantityVerdict]:
-    """The verdicts on all quantities of a night."""
-    verdicts = [decide_quantity(quantity, rule) for quantity in quantities]
-    p_m = np.array([compute_p_value(quantity) for quantity in quantities])
-    for i, (p, stepped) in enumerate(zip(p_m, apply_holm_steps(p_m), strict=True)):
-        if verdicts[i].word == REGRESSION and stepped > 1 - rule.confidence:
-            level = 1 - (1 - rule.confidence) * p / stepped
-            verdicts[i] = decide_quantity(quantities[i], replace(rule, confidence=level))
+    """Test all quantities of a re-evaluation, with Holm's correction for regressions.
+
+    Args:
+        quantities: The quantities that are tested together.
+        rule: The confidence level and the power.
+
+    Returns:
+        One verdict for each quantity. A regression that does not survive the correction is tested
+        again at the corrected confidence level, so it has a wider interval.
+    """
+    p_values = np.array([compute_p_value(quantity) for quantity in quantities])
+    corrected_p_values = apply_holm_steps(p_values)
+    alpha = 1 - rule.confidence
+    verdicts = []
+    for quantity, p_value, corrected in zip(quantities, p_values, corrected_p_values, strict=True):
+        verdict = decide_quantity(quantity, rule)
+        if verdict.word == REGRESSION and corrected > alpha:
+            stricter_rule = replace(rule, confidence=1 - alpha * p_value / corrected)
+            verdict = decide_quantity(quantity, stricter_rule)
+        verdicts.append(verdict)
     return verdicts
 
 
 def compute_p_value(quantity: Quantity) -> float:
-    """The p value of the claim that the true mean is on the border of the tolerance, of a mean that
-    lies beyond; of others 1."""
-    values_n, t = quantity.values_n, quantity.tolerance
+    """Test the null hypothesis that the true mean lies exactly on the limit of the tolerance.
+
+    Args:
+        quantity: The differences and their tolerance.
+
+    Returns:
+        The two-sided p-value if the observed mean is beyond the tolerance. It is 1 if the mean is
+        within the tolerance or if there are fewer than `MIN_IMAGES` images.
+    """
+    values_n = quantity.values_n
+    tolerance = quantity.tolerance
     mean = float(values_n.mean()) if len(values_n) >= MIN_IMAGES else 0.0
-    if not (mean > t or (quantity.two_sided and mean < -t)):
+    exceeds_tolerance = mean > tolerance or (quantity.two_sided and mean < -tolerance)
+    if not exceeds_tolerance:
         return 1.0
     if quantity.is_binary:
-        return min(1.0, 2 * float(binom.sf(values_n.sum() - 1, len(values_n), t)))
-    return estimate_mean(values_n).compute_p_value(math.copysign(t, mean))
+        return min(1.0, 2 * float(binom.sf(values_n.sum() - 1, len(values_n), tolerance)))
+    return estimate_mean(values_n).compute_p_value(math.copysign(tolerance, mean))
 
 
 def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
-    """The verdict on one quantity that is looked at alone."""
-    values_n, n = quantity.values_n, len(quantity.values_n)
+    """Test one quantity, without any correction for multiple tests.
+
+    Args:
+        quantity: The differences and their tolerance.
+        rule: The confidence level and the power.
+
+    Returns:
+        The verdict with its statistics. Identical rows pass however few they are.
+    """
+    values_n = quantity.values_n
+    n = len(values_n)
     mean = float(values_n.mean()) if n else math.nan
     sd = float(values_n.std(ddof=1)) if n > 1 else math.nan
     low, high = compute_mean_interval(quantity, rule)
-    needed: int | None = None
+    n_needed: int | None = None
     if quantity.has_same_rows and n and not values_n.any():
-        word, why = PASS, "the same rows: checkpoint, settings and images are those of the baseline"
+        verdict = PASS
+        reason = "the checkpoint, the settings and the images are the same as in the baseline"
     elif n < MIN_IMAGES:
-        word, why, needed = (
-            INCONCLUSIVE,
-            f"{n} images are too few, {MIN_IMAGES} is the least",
-            MIN_IMAGES,
-        )
+        verdict = INCONCLUSIVE
+        reason = f"{n} images are too few, at least {MIN_IMAGES} are needed"
+        n_needed = MIN_IMAGES
     else:
-        t = quantity.tolerance
-        word, why = WORDS[
-            locate_interval(low, high, t, floor=-t if quantity.two_sided else -math.inf)
-        ]
-        if word == INCONCLUSIVE:
-            needed = estimate_images_needed(quantity, mean, sd, rule)
-            more = "too many: the mean lies on the tolerance" if needed is None else f"{needed:,}"
-            why = f"{why}; images that should decide: {more}"
+        floor = -quantity.tolerance if quantity.two_sided else -math.inf
+        side = locate_interval(low, high, quantity.tolerance, floor=floor)
+        verdict, reason = VERDICTS_BY_SIDE[side]
+        if verdict == INCONCLUSIVE:
+            n_needed = estimate_images_needed(quantity, mean, sd, rule)
+            if n_needed is None:
+                reason += "; too many images would be needed, because the mean equals the tolerance"
+            else:
+                reason += f"; about {n_needed:,} images are needed for a verdict"
     return QuantityVerdict(
         kind=quantity.kind,
         subject=quantity.subject,
         tolerance=quantity.tolerance,
         two_sided=quantity.two_sided,
-        word=word,
+        word=verdict,
         n=n,
         mean=mean,
         low=low,
         high=high,
         sd=sd,
-        needed=needed,
-        why=why,
+        needed=n_needed,
+        why=reason,
     )
 
 
 def combine_verdicts(verdicts: Sequence[QuantityVerdict]) -> Verdict:
-    """The worst of all; inconclusive of none."""
-    words = {verdict.word for verdict in verdicts} or {INCONCLUSIVE}
-    return next(word for word in (REGRESSION, INCONCLUSIVE, PASS) if word in words)
+    """Return the verdict of a whole re-evaluation.
+
+    Args:
+        verdicts: The verdicts of its quantities.
+
+    Returns:
+        The worst verdict, where "regression" is worse than "inconclusive". Without any quantity,
+        the result is "inconclusive".
+    """
+    outcomes = {verdict.word for verdict in verdicts} or {INCONCLUSIVE}
+    return next(outcome for outcome in (REGRESSION, INCONCLUSIVE, PASS) if outcome in outcomes)
 
 
 def compute_mean_interval(quantity: Quantity, rule: DecisionRule) -> Range:
-    """The interval of a quantity's mean."""
+    """Compute the confidence interval of a quantity's mean difference.
+
+    Args:
+        quantity: The differences.
+        rule: The confidence level.
+
+    Returns:
+        The lower and the upper bound. A proportion has the Clopper-Pearson lower bound and
+        Wilson's upper bound, unless both runs have the same rows.
+    """
     values_n = quantity.values_n
     if quantity.is_binary and len(values_n) and not quantity.has_same_rows:
-        count, n = int(values_n.sum()), len(values_n)
-        exact = binomtest(count, n).proportion_ci(rule.confidence, "exact")
-        return float(exact.low), estimate_proportion(count, n, rule.confidence)[2]
+        n_changed = int(values_n.sum())
+        exact = binomtest(n_changed, len(values_n)).proportion_ci(rule.confidence, "exact")
+        _, _, wilson_high = estimate_proportion(n_changed, len(values_n), rule.confidence)
+        return float(exact.low), wilson_high
     return compute_difference_interval(values_n, confidence=rule.confidence, within=quantity.within)
 
 
 def estimate_images_needed(
     quantity: Quantity, mean: float, sd: float, rule: DecisionRule
 ) -> int | None:
-    """How many images should decide, if the mean and the spread are what they seem; more than there
-    are. None beyond MOST."""
-    t = quantity.tolerance
-    gap = abs(t - (abs(mean) if quantity.two_sided else mean))
-    surely, likely = float(ndtri((1 + rule.confidence) / 2)), float(ndtri(rule.power))
+    """Estimate how many images would give a verdict if the observed mean and spread are true.
+
+    Args:
+        quantity: An inconclusive quantity.
+        mean: The mean of its differences.
+        sd: The standard deviation of its differences.
+        rule: The confidence level and the power.
+
+    Returns:
+        The total number of images, which is larger than the current number. It is None if it
+        would exceed `MAX_IMAGES_NEEDED`.
+    """
+    tolerance = quantity.tolerance
+    gap = abs(tolerance - (abs(mean) if quantity.two_sided else mean))
+    z_confidence = float(ndtri((1 + rule.confidence) / 2))
+    z_power = float(ndtri(rule.power))
     if quantity.is_binary:
-        spread = surely * math.sqrt(t * (1 - t)) + likely * math.sqrt(mean * (1 - mean))
+        sd_at_tolerance = math.sqrt(tolerance * (1 - tolerance))
+        sd_at_mean = math.sqrt(mean * (1 - mean))
+        spread = z_confidence * sd_at_tolerance + z_power * sd_at_mean
     else:
-        spread = (surely + likely) * sd
+        spread = (z_confidence + z_power) * sd
     if spread >= gap * math.sqrt(MAX_IMAGES_NEEDED):
         return None
     return max(len(quantity.values_n) + 1, math.ceil((spread / gap) ** 2))
-
-
-def collect_quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -> list[Quantity]:
-    """Every quantity whose tolerance, by kind, is not None.
-
-    auc: of each method and objective, how much worse the measure has become; a measure that has no
-    better and worse counts in either direction. orders: 1 - Spearman's rho. moved: share of heat
-    that has left the boxes, of images that have some. flips: whether an image's prediction changed.
-    """
-    judged = []
-    for key, rows in iter_groups(drift, ("method", "objective", "measure")):
-        measure = key["measure"] or "auc_probability"
-        directed = rows["loss"].null_count < len(rows)
-        changed_n = to_float_array(rows["loss"] if directed else rows["difference"])
-        values = {
-            "auc": (changed_n, get_difference_range(get_value_range(measure))),
-            "orders": (1 - to_float_array(rows["spearman"]), (0.0, 2.0)),
-            "moved": (to_float_array(rows["moved"]), (-1.0, 1.0)),
-        }
-        for kind, (values_n, within) in values.items():
-            known_n, limit = values_n[np.isfinite(values_n)], tolerance[kind]
-            if limit is not None and (kind != "moved" or len(known_n)):
-                one = Quantity(
-                    kind=kind if kind != "auc" or measure.startswith("auc_") else measure,
-                    subject=f"{key['method']}, {key['objective']}",
-                    tolerance=limit,
-                    values_n=known_n,
-                    two_sided=kind == "auc" and not directed,
-                    has_same_rows=_same(rows),
-                    within=within,
-                )
-                judged.append(one)
-    if (limit := tolerance["flips"]) is not None:
-        images = drift.group_by(["dataset", "shard", "key"], use_threads=False)
-        flipped_n = to_float_array(images.aggregate([("flipped", "max")])["flipped_max"])
-        known_n, same = flipped_n[np.isfinite(flipped_n)], _same(drift)
-        judged.append(
-            Quantity(
-                kind="flips",
-                subject="",
-                tolerance=limit,
-                values_n=known_n,
-                is_binary=True,
-                has_same_rows=same,
-            )
-        )
-    return judged
-
-
-def _same(rows: pa.Table) -> bool:
-    return bool(pc.all(pc.equal(rows["fingerprint"], rows["against_fingerprint"])).as_py())

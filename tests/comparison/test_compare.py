@@ -1,4 +1,4 @@
-"""Two runs row by row: what belongs together, how far it has drifted, what is written of it."""
+"""Test how the rows of two runs are paired, how their drift is measured, and what is written."""
 
 from itertools import permutations
 
@@ -16,13 +16,11 @@ from pipeline.comparison.agreement import (
 )
 from pipeline.comparison.drift import (
     DRIFT_SCHEMA,
-    compare_orders,
     compute_drift,
-    compute_iou,
-    compute_ranks,
     find_most_drifted_images,
 )
 from pipeline.comparison.matching import match_rows
+from pipeline.comparison.order_similarity import compare_orders, compute_iou, compute_ranks
 from pipeline.errors import UsageError
 from pipeline.metrics.direction import get_direction_sign
 from tests.support.files import encode, write_tar
@@ -93,8 +91,8 @@ def test_differences_change_sign_with_the_sides(tmp_path):
     pairs = match_rows(one, two)
     assert pairs.unmatched == ({"moxi": 2}, {"moxi": 1})
     assert pairs.format_notes(("one", "two")) == [
-        "one: 2 more rows, which the other run does not hold: moxi (2)",
-        "two: 1 more rows, which the other run does not hold: moxi (1)",
+        "one: 2 rows have no match in the other run: moxi (2).",
+        "two: 1 rows have no match in the other run: moxi (1).",
     ]
 
 
@@ -103,7 +101,7 @@ def test_methods_and_games_of_one_run_alone_are_counted_and_named(tmp_path):
     more += [([curve("a", "b", masking="blur")], made("b"))]
     one = seal(tmp_path / "one", ([curve(k, "f") for k in "ab"], made("f")), *more)
     pairs = match_rows(one, run(tmp_path / "two", "g", keys="ab"))
-    assert pairs.unmatched == ({"rise": 2, "moxi of masking blur": 1}, {})
+    assert pairs.unmatched == ({"rise": 2, "moxi with masking blur": 1}, {})
 
 
 def test_failed_rows_and_images_of_other_bytes_are_left_out_and_told(tmp_path):
@@ -116,9 +114,9 @@ def test_failed_rows_and_images_of_other_bytes_are_left_out_and_told(tmp_path):
     pairs = match_rows(one, run(tmp_path / "two", content="1"))
     assert len(pairs.indices_P) == 1
     assert pairs.format_notes(("one", "two")) == [
-        "one: 1 rows failed and are not compared",
-        "two: 1 more rows, which the other run does not hold: moxi (1)",
-        "1 pairs of rows are of images whose bytes or label have changed; they are not compared",
+        "one: 1 rows failed and are not compared.",
+        "two: 1 rows have no match in the other run: moxi (1).",
+        "1 pairs of rows are not compared, because their image or label has changed.",
     ]
 
 
@@ -129,9 +127,11 @@ def test_two_settings_of_one_method_are_refused_not_collapsed(tmp_path):
         match_rows(both, one)
     assert "ffffffff" in str(refused.value) and "gggggggg" in str(refused.value)
     assert len(match_rows(both, one, where=({"fingerprint": "gggggggg1"}, {})).indices_P) == 1
-    with pytest.raises(UsageError, match="no row has fingerprint=h; there is ffffffff1, gggg"):
+    with pytest.raises(
+        UsageError, match=r"No row has fingerprint=h\. Use an existing value \(ffffffff1, gggg"
+    ):
         match_rows(both, one, where=({"fingerprint": "h"}, {}))
-    with pytest.raises(UsageError, match="no column colour; use one of dataset"):
+    with pytest.raises(UsageError, match=r"no column colour\. Use one of dataset"):
         match_rows(both, one, where=({"colour": "red"}, {}))
 
 
@@ -142,7 +142,7 @@ def test_releases_in_one_directory_are_told_apart_and_compared_on_request(tmp_pa
     ]
     both = seal(tmp_path / "both", *parts)
     where = ({"model": "v2"}, {"model": "v1"})
-    with pytest.raises(UsageError, match=r"model is v2 and v1 \(across=\[model\] compares these"):
+    with pytest.raises(UsageError, match=r"model is v2 and v1\. Add across=\[model\] to compare"):
         match_rows(both, both, where=where)
     rows, (line,) = compared(both, both, where=where, across=["model"])
     assert line.labels["model"] == "v2" and line.labels["against_model"] == "v1"
@@ -150,7 +150,7 @@ def test_releases_in_one_directory_are_told_apart_and_compared_on_request(tmp_pa
     assert "against model" in build_agreement_table([line]).heads
     with pytest.raises(UsageError, match="two settings for the same images: model is v1 and v2"):
         match_rows(both, both, across=["model"])
-    with pytest.raises(UsageError, match=r"across=\['modle'\]: use one of model"):
+    with pytest.raises(UsageError, match=r"across=\['modle'\]: Runs cannot .* Use one of model"):
         match_rows(both, both, across=["modle"])
 
 
@@ -158,7 +158,7 @@ def test_another_model_s_orders_are_a_game_of_their_own(tmp_path):
     parts = [([curve("a", f, order_model=of)], made(f)) for f, of in (("f", None), ("g", "vgg19"))]
     pairs = match_rows(seal(tmp_path / "both", *parts), run(tmp_path / "one", "h", keys="a"))
     assert compute_drift(pairs, 0.5)["order_model"].to_pylist() == [None]
-    assert pairs.unmatched[0] == {"moxi of order_model vgg19": 1}
+    assert pairs.unmatched[0] == {"moxi with order_model vgg19": 1}
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,9 @@ def test_another_model_s_orders_are_a_game_of_their_own(tmp_path):
 )
 def test_different_games_are_not_compared(column, value, tmp_path):
     one, two = run(tmp_path / "one"), run(tmp_path / "two", **{column: value})
-    with pytest.raises(UsageError, match=f"no row in common: {column} is .* and {value}$"):
+    with pytest.raises(
+        UsageError, match=rf"no row in common: {column} is .* and {value}\. Evaluate"
+    ):
         match_rows(one, two)
 
 

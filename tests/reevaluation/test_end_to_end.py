@@ -1,4 +1,4 @@
-"""Nights end to end: a baseline of a small network, the same weights, others, and what is said."""
+"""Re-evaluate a small network end to end, with the same weights and with changed weights."""
 
 import json
 import sys
@@ -116,7 +116,7 @@ def test_other_weights_are_a_regression_until_somebody_accepts_them(pinned, caps
     capsys.readouterr()
     assert border > 0 and held(pinned, *near, out="nightly") == 0
     said = capsys.readouterr().out
-    assert "nothing to compute" in said and "warning: not decided; " in said
+    assert "nothing to compute" in said and "warning: The result is inconclusive. About " in said
     verdict = json.loads((out / "verdict.json").read_text())
     assert verdict["verdict"] == "inconclusive" and verdict["needed"] > N
     assert held(pinned, *near, "strict=true", out="nightly") == 4

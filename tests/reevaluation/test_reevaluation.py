@@ -1,4 +1,4 @@
-"""Baselines, quantities, mass in boxes, what is told of a night, history, W&B: on made-up rows."""
+"""Test baselines, quantities, box overlaps, result files, the history and W&B on synthetic rows."""
 
 import json
 from dataclasses import replace
@@ -15,10 +15,11 @@ from pipeline.comparison.drift import compute_drift
 from pipeline.comparison.matching import match_rows
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
-from pipeline.reevaluation import baselines, result
+from pipeline.reevaluation import baselines, history
 from pipeline.reevaluation.box_overlap import add_box_overlap
+from pipeline.reevaluation.quantities import collect_quantities
 from pipeline.reevaluation.result import NightlyResult
-from pipeline.reevaluation.verdicts import DecisionRule, collect_quantities, decide_quantity
+from pipeline.reevaluation.verdicts import DecisionRule, decide_quantity
 from pipeline.studies.work import SCHEMA_VERSION
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
@@ -41,17 +42,19 @@ def test_a_name_points_at_a_run_and_at_rows_of_one_way(tmp_path):
     run(out, "g", model="v2", weights="cd")
     known = baselines.load_baseline(place, "main", CURVES, {})
     assert replace(known, promoted="") == one and known.promoted
-    with pytest.raises(UsageError, match=r"model is v1, v2; choose one with \+where.model="):
+    with pytest.raises(UsageError, match=r"model is v1, v2\. Choose one with \+where.model="):
         baselines.load_baseline(place, str(out), CURVES, {})
     assert baselines.load_baseline(place, str(out), CURVES, {"model": "v2"}).fingerprints == {
         "moxi": "g"
     }
-    with pytest.raises(UsageError, match=r"baseline=mian: neither a name in .* \(main\) nor a run"):
+    with pytest.raises(
+        UsageError, match=r"baseline=mian: This is neither a name in .* \(main\) nor a run"
+    ):
         baselines.load_baseline(place, "mian", CURVES, {})
-    with pytest.raises(UsageError, match="give a name of letters"):
+    with pytest.raises(UsageError, match="name may only contain letters"):
         baselines.write_pointer(place, replace(one, name="a/b"), str(out))
     (tmp_path / "names" / "bad.json").write_text("{}")
-    with pytest.raises(UsageError, match=r"bad.json is no baseline"):
+    with pytest.raises(UsageError, match=r"bad.json is not a valid baseline"):
         baselines.load_baseline(place, "bad", CURVES, {})
 
 
@@ -64,10 +67,10 @@ def test_settings_are_those_of_all_methods_and_refused_where_they_differ(tmp_pat
     assert set(baselines.load_baseline_settings(one, CURVES, [])["methods"]) == {"moxi", "rise"}
     other = made("r", "rise", methods=rise, target="label") | now
     two = seal(tmp_path / "other", parts[0], ([curve("a", "r", "rise")], other))
-    with pytest.raises(UsageError, match="target of main is not the same for all of its methods"):
+    with pytest.raises(UsageError, match="target differs between the methods of the baseline main"):
         baselines.load_baseline_settings(baselines.build_baseline(two, {}, "main"), CURVES, [])
     old = seal(tmp_path / "old", ([curve("a", "f")], made("f") | {"schema_version": 1}))
-    with pytest.raises(UsageError, match="made by a release whose rows mean something else"):
+    with pytest.raises(UsageError, match="written by a release with incompatible rows"):
         baselines.load_baseline_settings(baselines.build_baseline(old, {}, "main"), CURVES, [])
     evil = made("f", judge={"_target_": "os.system"}) | now
     bad = seal(tmp_path / "evil", ([curve("a", "f")], evil))
@@ -177,8 +180,8 @@ def test_people_and_machines_are_told_the_same(tmp_path):
         baselines.build_baseline(one, {}, name) for one, name in ((base, "main"), (other, "new"))
     ]
     said = night(*pair, decided(other, base), changed=["s.tar/03"])
-    assert said.word == "regression" and "changed most: s.tar/03" in said.lines()
-    record = json.loads(json.dumps(said.record(), allow_nan=False))
+    assert said.verdict == "regression" and "changed most: s.tar/03" in said.format_summary()
+    record = json.loads(json.dumps(said.to_dict(), allow_nan=False))
     assert [q["word"] for q in record["quantities"]] == [v.word for v in said.verdicts]
     suite = ElementTree.fromstring(said.to_junit())
     words = [v.word for v in said.verdicts]
@@ -196,23 +199,23 @@ def test_the_same_night_again_adds_nothing(tmp_path):
     quantity |= {"mean": 0.01, "low": 0.0, "high": 0.02}
     said = {"quantities": [quantity]}
     days = [f"2026-11-0{i}T00:00:00+00:00" for i in (1, 2, 3)]
-    nights, new = result.add_to_history(
-        place, result.build_history_record({"sides": 1}, said, days[0])
+    nights, new = history.add_to_history(
+        place, history.build_history_record({"sides": 1}, said, days[0])
     )
-    assert new and result.plot_trend(nights) == ""
-    again, new = result.add_to_history(
-        place, result.build_history_record({"sides": 1}, said, days[1])
+    assert new and history.plot_trend(nights) == ""
+    again, new = history.add_to_history(
+        place, history.build_history_record({"sides": 1}, said, days[1])
     )
     assert not new and [(n["first"], n["last"]) for n in again] == [(days[0], days[1])]
-    other, new = result.add_to_history(
-        place, result.build_history_record({"sides": 2}, said, days[2])
+    other, new = history.add_to_history(
+        place, history.build_history_record({"sides": 2}, said, days[2])
     )
     assert new and [n["first"] for n in other] == [days[0], days[2]]
-    picture = result.plot_trend(other)
-    assert picture.startswith("<svg") and picture == result.plot_trend(other)
+    picture = history.plot_trend(other)
+    assert picture.startswith("<svg") and picture == history.plot_trend(other)
     (tmp_path / "history" / "x.json").write_text("[1]")
-    with pytest.raises(UsageError, match=r"x.json is no record of a night"):
-        result.read_history(place)
+    with pytest.raises(UsageError, match=r"x.json is not a record of a re-evaluation"):
+        history.read_history(place)
 
 
 def test_wandb_has_the_numbers_and_an_alert_and_never_fails_a_night(tmp_path, monkeypatch):
@@ -228,7 +231,7 @@ def test_wandb_has_the_numbers_and_an_alert_and_never_fails_a_night(tmp_path, mo
     monkeypatch.setattr(wandb, "init", lambda **how: told)
     mode = {"mode": "offline", "project": "p", "entity": None, "group": None, "tags": []}
     settings = {"out": str(tmp_path / "g"), "tracking": mode}
-    tracking.log_verdict(settings, said.record(), said.lines())
+    tracking.log_verdict(settings, said.to_dict(), said.format_summary())
     assert told.summary["verdict"] == "regression"
     assert told.summary["auc/moxi, insertion"] == pytest.approx(0.1)
     (alert,) = told.alerts
@@ -238,4 +241,4 @@ def test_wandb_has_the_numbers_and_an_alert_and_never_fails_a_night(tmp_path, mo
         raise OSError("no network")
 
     monkeypatch.setattr(wandb, "init", broken)
-    tracking.log_verdict(settings, said.record(), said.lines())
+    tracking.log_verdict(settings, said.to_dict(), said.format_summary())

@@ -1,4 +1,4 @@
-"""What is decided of paired differences, and how many images would decide."""
+"""Test the verdicts on paired differences, and the estimate of the number of images needed."""
 
 import numpy as np
 import pytest
@@ -48,24 +48,30 @@ def test_the_interval_s_place_is_the_verdict(mean, two_sided, word):
 
 def test_the_same_rows_pass_however_few_and_other_rows_need_some():
     zeros = [0.0] * (MIN_IMAGES - 1)
-    assert decide_quantity(quantity(zeros, same=True), RULE).word == "pass"
+    assert decide_quantity(quantity(zeros, has_same_rows=True), RULE).word == "pass"
     few = decide_quantity(quantity(zeros), RULE)
     assert (few.word, few.needed) == ("inconclusive", MIN_IMAGES)
     assert decide_quantity(quantity([*zeros, 0.0]), RULE).word == "pass"
     assert decide_quantity(quantity([]), RULE).word == "inconclusive"
     # the same rows by address that are not the same by value are a question of statistics again
-    assert decide_quantity(quantity(spread(0.2, 0.02, 40), same=True), RULE).word == "regression"
+    assert (
+        decide_quantity(quantity(spread(0.2, 0.02, 40), has_same_rows=True), RULE).word
+        == "regression"
+    )
 
 
 def test_no_changed_prediction_of_few_is_no_proof_that_none_changes():
-    found = decide_quantity(quantity([0] * 8, 0.05, share=True), RULE)
+    found = decide_quantity(quantity([0] * 8, 0.05, is_binary=True), RULE)
     assert found.word == "inconclusive" and (found.low, found.mean) == (0, 0)
     assert found.high == pytest.approx(3.8415 / (8 + 3.8415), abs=1e-4)  # Wilson, none of 8
     assert found.needed == 73  # z^2 (1 - t) / t
-    assert decide_quantity(quantity([0] * 72, 0.05, share=True), RULE).word == "inconclusive"
-    assert decide_quantity(quantity([0] * 73, 0.05, share=True), RULE).word == "pass"
-    assert decide_quantity(quantity([1] * 8, 0.05, share=True), RULE).word == "regression"
-    assert compute_mean_interval(quantity([0] * 8, share=True, same=True), RULE) == (0, 0)
+    assert decide_quantity(quantity([0] * 72, 0.05, is_binary=True), RULE).word == "inconclusive"
+    assert decide_quantity(quantity([0] * 73, 0.05, is_binary=True), RULE).word == "pass"
+    assert decide_quantity(quantity([1] * 8, 0.05, is_binary=True), RULE).word == "regression"
+    assert compute_mean_interval(quantity([0] * 8, is_binary=True, has_same_rows=True), RULE) == (
+        0,
+        0,
+    )
 
 
 @pytest.mark.parametrize("tolerance", [0.01, 0.05, 0.1])
@@ -74,7 +80,7 @@ def test_as_many_changed_as_are_tolerated_are_seldom_a_regression(tolerance, n):
     """By the exact chance of each number of changed images."""
     wrong = 0.0
     for changed in range(n + 1):
-        night = [quantity([1] * changed + [0] * (n - changed), tolerance, share=True)]
+        night = [quantity([1] * changed + [0] * (n - changed), tolerance, is_binary=True)]
         (found,) = decide_quantities(night, RULE)
         wrong += (found.word == "regression") * binom.pmf(changed, n, tolerance)
         assert (found.word == "regression") == (found.low > tolerance)
@@ -82,7 +88,7 @@ def test_as_many_changed_as_are_tolerated_are_seldom_a_regression(tolerance, n):
 
 
 def test_one_changed_image_is_a_regression_where_none_is_tolerated():
-    found = decide_quantities([quantity([0] * 20 + [1], 0.0, share=True)], RULE)
+    found = decide_quantities([quantity([0] * 20 + [1], 0.0, is_binary=True)], RULE)
     assert found[0].word == "regression"
 
 
@@ -111,7 +117,7 @@ def test_as_many_images_as_are_asked_for_decide_most_of_the_time(share):
         return rng.random(n) < mean if share else rng.normal(mean, sd, n)
 
     pilots = [
-        decide_quantity(quantity(draw(pilot), tolerance, share=share), RULE) for _ in range(200)
+        decide_quantity(quantity(draw(pilot), tolerance, is_binary=share), RULE) for _ in range(200)
     ]
     asked = [one.needed for one in pilots if one.word == "inconclusive"]
     assert len(asked) > 30 and not any(one.word == "regression" for one in pilots)
@@ -122,6 +128,7 @@ def test_as_many_images_as_are_asked_for_decide_most_of_the_time(share):
         theory = ((1.96 * 0.3 + 0.8416 * 0.14) / gap) ** 2  # 78
     assert 0.7 * theory < median < 2.5 * theory
     again = [
-        decide_quantity(quantity(draw(median), tolerance, share=share), RULE) for _ in range(200)
+        decide_quantity(quantity(draw(median), tolerance, is_binary=share), RULE)
+        for _ in range(200)
     ]
     assert np.mean([one.word == "pass" for one in again]) > 0.7
