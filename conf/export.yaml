@@ -3,11 +3,11 @@ defaults:
   - export_schema
   - _self_
 
-out: ???  # a run directory: a path, or any fsspec URL (s3://bucket/run)
-what: heat  # heat: a value a pixel | order: its place in the order, 0 first, -1 for none | overlay: the photograph with heat over it
-format: null  # npy, a file an image | png, heat in greys, below 0 black | zarr, an array a method; null: npy, of overlays png
-only: []  # methods, all where empty: only=[gradcam,moxi_insertion]
-to: null  # folder or fsspec URL; null: <out>/maps/<what>_<format>
-size: input  # input: the image as the model saw it | image: the photograph's own size, NaN or transparent where the model saw nothing
-workers: 4  # threads
-plugins: []  # packages whose classes the rows' files may name: plugins=[mypkg]
+out: ???  # The run directory, as a path or an fsspec URL such as s3://bucket/run.
+what: heat  # heat (a value for each pixel), order (each pixel's position in the order, from 0, or -1) or overlay (the image with its heatmap).
+format: null  # npy (a file for each image), png (heat in grey, negative values black) or zarr (an array for each method). null means npy, or png for overlays.
+only: []  # The methods to export, such as only=[gradcam,moxi_insertion]. An empty list means all methods.
+to: null  # The destination directory or fsspec URL. null means <out>/maps/<what>_<format>.
+size: input  # input (the size of the model's input) or image (the original size, with NaN or transparency where the model saw nothing).
+workers: 4  # The number of threads.
+plugins: []  # Other packages whose classes the stored settings may name, such as plugins=[mypkg].

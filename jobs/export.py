@@ -1,11 +1,12 @@
-"""Write the heat maps of all images of a run, at full size, for other programs.
+"""Write the heatmaps of all images of a run at full size, for use in other programs.
 
     pixel-quorum export out=runs/mine what=heat format=npy only=[gradcam,moxi_insertion]
     pixel-quorum export out=runs/mine what=overlay
 
-Methods that rank pixels have smooth maps, from -1 to 1, of the 56 x 56 cells that a run keeps.
-Methods that order players (MoXI, SMDL) have their rank as heat: 1 on the first player, down to 0.
-The same command again writes what is missing. <to>/index is a Parquet table of all maps.
+For a method that produces heatmaps, the map has values from -1 to 1 and is interpolated from the
+56 x 56 cells that the run stores. For a method that ranks players (MoXI, SMDL), the map falls from
+1 on the first player to 0 on the last player. Running the command again writes only the missing
+maps. <to>/index is a Parquet table that lists all maps.
 """
 
 from dataclasses import dataclass, field
@@ -16,20 +17,21 @@ from omegaconf import MISSING
 
 from jobs.pack import show_progress
 from pipeline.components.limits import EXPORT_FORMATS, EXPORT_SIZES, at_least, one_of, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 from pipeline.errors import RunError
 
-FORMS = dict.fromkeys(form for forms in EXPORT_FORMATS.values() for form in forms)
+ALL_FORMATS = dict.fromkeys(name for formats in EXPORT_FORMATS.values() for name in formats)
 
 
 @dataclass
 class ExportConfig:
-    """Settings: see conf/export.yaml."""
+    """The settings of `pixel-quorum export`. `conf/export.yaml` explains each field."""
 
     out: str = MISSING
     what: str = setting("heat", one_of(*EXPORT_FORMATS))
-    format: str | None = setting(None, one_of(*FORMS))
+    format: str | None = setting(None, one_of(*ALL_FORMATS))
     only: list[str] = field(default_factory=list)
     to: str | None = setting(None, WRITABLE_DIRECTORY)
     size: str = setting("input", one_of(*EXPORT_SIZES))
@@ -39,16 +41,38 @@ class ExportConfig:
 
 @entry_point("export", ExportConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Says how many maps there are, how large and where."""
+    """Export the maps, and print their number, size and destination.
+
+    Args:
+        settings: The resolved fields of `ExportConfig`.
+
+    Raises:
+        UsageError: If the settings do not fit the run or the destination.
+        RunError: If a map cannot be drawn or written.
+    """
     from pipeline.export import export
 
-    found = export(**settings, progress=partial(show_progress, "exported", unit="maps"))
-    if found.failed:
-        print(f"{found.failed:,} maps left out: their rows have failed")
-    size = f"{found.size / 1e6:,.1f} MB"
-    print(f"{found.maps:,} maps, {found.written:,} of them new, {size}: {found.to}")
-    if found.problems:
-        raise RunError(f"{len(found.problems):,} maps could not be drawn: {found.problems[0]}")
+    config = read_options(ExportConfig, settings)
+    result = export(
+        config.out,
+        config.what,
+        config.format,
+        only=config.only,
+        to=config.to,
+        size=config.size,
+        workers=config.workers,
+        plugins=config.plugins,
+        progress=partial(show_progress, "exported", unit="maps"),
+    )
+    if result.failed:
+        print(f"{result.failed:,} maps were left out, because their rows have failed.")
+    size = f"{result.size / 1e6:,.1f} MB"
+    print(f"{result.maps:,} maps, {result.written:,} of them new, {size}: {result.to}")
+    if result.problems:
+        raise RunError(
+            f"{len(result.problems):,} maps could not be drawn, and running the command again "
+            f"retries only these maps. The first error was: {result.problems[0]}"
+        )
 
 
 if __name__ == "__main__":

@@ -1,170 +1,189 @@
-"""Maps of rows: heat, places in the order, or photographs with heat over them; as the model saw the
-photograph, or laid back on it, its resize and crop undone."""
+"""Turn stored rows into heatmaps, maps of the order, or overlays, at the input or original size."""
 
 import json
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import copy
-from functools import lru_cache
 from typing import Any
 
 import matplotlib
 import numpy as np
-from PIL import Image
 from scipy.ndimage import gaussian_filter
-from timm.data.transforms import CenterCropOrPad, ResizeKeepRatio
-from torchvision.transforms import CenterCrop, Compose, Grayscale, Resize, ToTensor
 
-from pipeline import players
 from pipeline.components import build_component
-from pipeline.data.images import read_image_size, read_sample_image
+from pipeline.data.images import read_sample_image
 from pipeline.errors import UsageError
-from pipeline.models import ImagePreprocessor
-from pipeline.players import build_blank_view
+from pipeline.export.projection import get_original_size, project_to_original
+from pipeline.players import build_blank_view, decode_heatmap, upsample_heatmap
 from pipeline.players.png import decode_regions
-from pipeline.report.gallery import GalleryRow, RunImageReader
+from pipeline.report.image_reader import GalleryRow, RunImageReader, index_by_fingerprint
 
 REQUIRED_COLUMNS = [
     *("dataset", "shard", "key", "method", "objective", "model", "fingerprint", "content"),
     *("status", "prediction", "target", "n_players", "order", "details", "regions", "heat"),
 ]
-HEAT = matplotlib.colormaps["turbo"]
-PHOTOGRAPH = 0.5
-"""Its share in an overlay."""
+OVERLAY_COLORMAP = matplotlib.colormaps["turbo"]
+OVERLAY_IMAGE_WEIGHT = 0.5
+OVERLAY_BLUR_PER_PLAYER_SIZE = 0.4
+"""The standard deviation of an overlay's blur, relative to the side length of an average player."""
+
+ImageCache = dict[str, Any]
+"""The readers and regions of one image, which all rows of that image share."""
 
 
 class MapRenderer:
-    """Draws `what` of rows, `sized` as the model's `input` or as the `image`; `provenance`: their
-    run's metadata. Several threads may call it."""
+    """Draws one kind of map from result rows. Several threads may use the same renderer.
+
+    Args:
+        metadata: The metadata of the run's result files.
+        what: "heat", "order" or "overlay".
+        size: "input" for the size of the model's input, or "image" for the original size.
+        plugins: Other packages whose classes the run's provenance may name.
+    """
 
     def __init__(
-        self, provenance: Sequence[GalleryRow], what: str, sized: str, plugins: Sequence[str]
+        self, metadata: Sequence[Mapping[str, Any]], what: str, size: str, plugins: Sequence[str]
     ):
-        self._made = {f: entry for entry in provenance for f in entry["fingerprints"].values()}
-        self._what, self._own_size, self._plugins = what, sized == "image", plugins
-        self._kept = dict[str, Any]()
+        self._provenance = index_by_fingerprint(metadata)
+        self._what = what
+        self._uses_original_size = size == "image"
+        self._plugins = plugins
+        self._shared_cache: dict[str, Any] = {}
         self._lock = threading.Lock()
 
     def image(
         self, rows: Sequence[GalleryRow]
     ) -> Iterator[tuple[GalleryRow, np.ndarray | ValueError]]:
-        """Maps of one image's rows, or why there is none. Raises UsageError where that is so for
-        all images."""
-        seen = dict[str, Any]()
+        """Draw the maps of one image, reading the image at most once per preprocessing.
+
+        Args:
+            rows: Successful rows of the same image, with the `REQUIRED_COLUMNS`.
+
+        Yields:
+            Each row together with its map, or with the error that prevented drawing it.
+
+        Raises:
+            UsageError: If the problem affects all images, such as a dataset that cannot be opened.
+        """
+        cache: ImageCache = {}
         for row in rows:
             try:
-                found = self._draw(row, seen)
+                result = self._draw_map(row, cache)
             except UsageError:
                 raise
             except (ValueError, OSError) as error:
-                found = ValueError(f"{row['shard']}, {row['key']}: {error}")
-            yield row, found
+                result = ValueError(f"{row['shard']}, {row['key']}: {error}")
+            yield row, result
 
-    def _draw(self, row: GalleryRow, seen: dict[str, Any]) -> np.ndarray:
-        """Heat, (H, W), NaN where the model saw nothing; places in the order, int32, -1 for none;
-        or smooth heat over the photograph, (H, W, 3) in 0..1, (H, W, 4) at its own size."""
-        what, smooth, empty = self._what, False, np.nan
-        photographs = self._photograph(row, seen) if what == "overlay" or self._own_size else None
-        if what == "order":
-            place_N, empty = np.full(row["n_players"], -1, np.int32), -1
-            place_N[row["order"]] = np.arange(len(row["order"]))
-            map_HW = place_N[self._regions(row, seen)]
-        elif row["heat"] is not None:
-            input_hw = self._made[row["fingerprint"]]["preprocessing"]["input_size"][1:]
-            map_HW, smooth = (
-                players.upsample_heatmap(players.decode_heatmap(row["heat"]), input_hw).numpy(),
-                True,
-            )
-        else:
-            map_HW = convert_order_to_heat(row)[self._regions(row, seen)]
-        if what == "overlay":
-            side = (map_HW.size / row["n_players"]) ** 0.5
-            map_HW = gaussian_filter(map_HW.astype(np.float32), 0.4 * side, mode="nearest")
-        if photographs is None:
-            return map_HW
-        if not self._own_size:
-            return _over(photographs.pixels_HWC, map_HW)
-        smooth, own_hw = smooth or what == "overlay", get_original_size(photographs)
-        found_HW, seen_HW = project_to_original(
-            map_HW, photographs.preprocessing, own_hw, smooth=smooth
+    def _draw_map(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Draw the requested map. Pixels outside the crop are NaN, or -1 in an order."""
+        if self._what == "overlay":
+            return self._draw_overlay(row, cache)
+        reader = self._read_image(row, cache) if self._uses_original_size else None
+        is_order = self._what == "order"
+        map_hw = self._draw_order(row, cache) if is_order else self._draw_heat(row, cache)
+        if reader is None:
+            return map_hw
+        is_smooth = not is_order and row["heat"] is not None
+        map_HW, is_visible_HW = project_to_original(
+            map_hw, reader.preprocessing, get_original_size(reader), smooth=is_smooth
         )
-        if what == "overlay":
-            return np.dstack([_over(_own_pixels(photographs), np.nan_to_num(found_HW)), seen_HW])
-        found_HW[~seen_HW] = empty
-        return found_HW
+        map_HW[~is_visible_HW] = -1 if is_order else np.nan
+        return map_HW
 
-    def _regions(self, row: GalleryRow, seen: dict[str, Any]) -> np.ndarray:
-        """The player of each pixel (H, W); the photograph is read only where it has been cut by
-        what it shows."""
+    def _draw_order(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Return each input pixel's position in the order as int32, or -1 if it has none."""
+        position_N = np.full(row["n_players"], -1, np.int32)
+        position_N[row["order"]] = np.arange(len(row["order"]))
+        return position_N[self._get_regions(row, cache)]
+
+    def _draw_heat(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Return the row's heatmap at the input size, or else a heatmap of its players' ranks."""
+        if row["heat"] is None:
+            return convert_order_to_heat(row)[self._get_regions(row, cache)]
+        input_hw = self._provenance[row["fingerprint"]]["preprocessing"]["input_size"][1:]
+        return upsample_heatmap(decode_heatmap(row["heat"]), input_hw).numpy()
+
+    def _draw_overlay(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Blend the blurred heatmap with the image. At the original size, alpha marks the crop."""
+        reader = self._read_image(row, cache)
+        heat_hw = self._draw_heat(row, cache).astype(np.float32)
+        player_size = (heat_hw.size / row["n_players"]) ** 0.5
+        sigma = OVERLAY_BLUR_PER_PLAYER_SIZE * player_size
+        heat_hw = gaussian_filter(heat_hw, sigma, mode="nearest")
+        if not self._uses_original_size:
+            return _blend_heatmap(reader.pixels_HWC, heat_hw)
+        heat_HW, is_visible_HW = project_to_original(
+            heat_hw, reader.preprocessing, get_original_size(reader), smooth=True
+        )
+        overlay_HWC = _blend_heatmap(_read_original_pixels(reader), np.nan_to_num(heat_HW))
+        return np.dstack([overlay_HWC, is_visible_HW])
+
+    def _get_regions(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Return the player of each pixel, reading the image only if the players depend on it."""
         if row["regions"] is not None:
             return decode_regions(row["regions"]).numpy()
-        made = self._made[row["fingerprint"]]
-        players, seen_as = made["config"]["players"], made["preprocessing"]["input_size"]
-        found = self._once([players, seen_as], lambda: self._alike(made))
-        if found is not None:
-            return found
-        photographs = self._photograph(row, seen)
-        name = f"{id(photographs)} {json.dumps(players, sort_keys=True)}"
-        if name not in seen:  # cut once for all methods
-            seen[name] = photographs.compute_regions(row)
-        return seen[name]
+        provenance = self._provenance[row["fingerprint"]]
+        players_settings = provenance["config"]["players"]
+        fixed_regions_hw = self._get_shared(
+            [players_settings, provenance["preprocessing"]["input_size"]],
+            lambda: self._compute_fixed_regions(provenance),
+        )
+        if fixed_regions_hw is not None:
+            return fixed_regions_hw
+        reader = self._read_image(row, cache)
+        cache_key = f"{id(reader)} {json.dumps(players_settings, sort_keys=True)}"
+        if cache_key not in cache:
+            cache[cache_key] = reader.compute_regions(row)
+        return cache[cache_key]
 
-    def _alike(self, made: Mapping[str, Any]) -> np.ndarray | None:
-        """Regions of players that cut all images alike, None for others."""
-        players = build_component(made["config"]["players"], "players", self._plugins)
-        alike = getattr(players, "alike", False)
-        return players(build_blank_view(made["preprocessing"])).numpy() if alike else None
+    def _compute_fixed_regions(self, provenance: Mapping[str, Any]) -> np.ndarray | None:
+        """Return the regions if they are the same for every image, as in a grid, or else None."""
+        players = build_component(provenance["config"]["players"], "players", self._plugins)
+        if not getattr(players, "alike", False):
+            return None
+        return players(build_blank_view(provenance["preprocessing"])).numpy()
 
-    def _photograph(self, row: GalleryRow, seen: dict[str, Any]) -> RunImageReader:
-        """The row's photograph, read once for all that see it alike."""
-        made = self._made[row["fingerprint"]]
-        place = json.dumps([made["config"]["dataset"], made["preprocessing"]], sort_keys=True)
-        if place not in seen:
-            every = self._once(
-                place, lambda: RunImageReader(row["fingerprint"], self._made, self._plugins)
+    def _read_image(self, row: GalleryRow, cache: ImageCache) -> RunImageReader:
+        """Return a reader whose current image is the row's image."""
+        provenance = self._provenance[row["fingerprint"]]
+        reader_settings = [provenance["config"]["dataset"], provenance["preprocessing"]]
+        cache_key = json.dumps(reader_settings, sort_keys=True)
+        if cache_key not in cache:
+            shared_reader = self._get_shared(
+                cache_key,
+                lambda: RunImageReader(row["fingerprint"], self._provenance, self._plugins),
             )
-            if every.open_error:
-                raise UsageError(f"the photographs are needed, but {every.open_error}")
-            mine = copy(every)  # which holds the image last read
-            mine.read(row["shard"], row["key"])
-            seen[place] = mine
-        return seen[place]
+            if shared_reader.open_error:
+                raise UsageError(
+                    "This export needs the run's images, but the dataset cannot be opened: "
+                    f"{shared_reader.open_error}"
+                )
+            reader = copy(shared_reader)  # A reader has a current image, so each thread needs one.
+            reader.read(row["shard"], row["key"])
+            cache[cache_key] = reader
+        return cache[cache_key]
 
-    def _once(self, name: Any, make: Callable[[], Any]) -> Any:
-        """What is made once for all threads."""
-        text = json.dumps(name, sort_keys=True)
+    def _get_shared(self, key: Any, create: Callable[[], Any]) -> Any:
+        """Return the value for a JSON-compatible key, creating it only once for all threads."""
+        cache_key = json.dumps(key, sort_keys=True)
         with self._lock:
-            if text not in self._kept:
-                self._kept[text] = make()
-            return self._kept[text]
-
-
-def _over(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
-    """A photograph under the colours of heat, its least to its most."""
-    level_HW = (heat_HW - heat_HW.min()) / max(float(np.ptp(heat_HW)), 1e-12)
-    return PHOTOGRAPH * pixels_HWC + (1 - PHOTOGRAPH) * HEAT(level_HW)[..., :3]
-
-
-def get_original_size(photographs: RunImageReader) -> tuple[int, int]:
-    """Height and width of the photograph last read, before it was prepared."""
-    sample, channels = photographs.view.sample, photographs.preprocessing["input_size"][0]
-    assert sample is not None
-    return read_image_size(sample.encoded, exif=sample.exif, channels=channels)
-
-
-def _own_pixels(photographs: RunImageReader) -> np.ndarray:
-    """The photograph last read, (H, W, 3) in 0..1; of many channels the first three."""
-    assert photographs.view.sample is not None
-    found = read_sample_image(photographs.view.sample, photographs.preprocessing["input_size"][0])
-    if not isinstance(found, np.ndarray):
-        return np.asarray(found) / 255
-    return found[..., :3] if found.shape[2] > 2 else found[..., [0, 0, 0]]
+            if cache_key not in self._shared_cache:
+                self._shared_cache[cache_key] = create()
+            return self._shared_cache[cache_key]
 
 
 def convert_order_to_heat(row: GalleryRow) -> np.ndarray:
-    """Rank of each player as heat, float32 (N,): 1 for the first pick, less by 1 / (N - 1) for each
-    further one, 0 for the last and for players that were never picked. Of a class-targeted order,
-    those count that carry the class."""
+    """Give each player an importance that falls linearly with its position in a row's order.
+
+    Args:
+        row: A result row. For a class-targeted order, only the players after phase A count,
+            because these players carry the class.
+
+    Returns:
+        A float32 array of shape (N,). The first player has 1, and each later player has
+        1 / (N - 1) less. Players that were never picked have 0.
+    """
     details = json.loads(row["details"]) if row["details"] else {}
     picks = row["order"][details.get("phase_a", 0) :]
     heat_N = np.zeros(row["n_players"], np.float32)
@@ -172,66 +191,17 @@ def convert_order_to_heat(row: GalleryRow) -> np.ndarray:
     return heat_N
 
 
-def project_to_original(
-    map_hw: np.ndarray, preprocessing: Mapping[str, Any], size: tuple[int, int], *, smooth: bool
-) -> tuple[np.ndarray, np.ndarray]:
-    """A map (h, w) of the input at each pixel of a photograph of `size`, (H, W), and which of these
-    pixels the model saw, (H, W). `smooth`: bilinear, else the nearest value."""
-    seen_at = compute_input_coordinates(json.dumps(preprocessing, sort_keys=True), *size)
-    found = map_hw
-    for axis, place_P in enumerate(seen_at):
-        found = _along(found, place_P, axis, smooth=smooth)
-    row_H, column_W = (
-        (place_P >= 0) & (place_P < n) for place_P, n in zip(seen_at, map_hw.shape, strict=True)
-    )
-    return found, row_H[:, None] & column_W
+def _blend_heatmap(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
+    """Mix an image with the colours of a heatmap, which is stretched over the whole colour map."""
+    normalised_HW = (heat_HW - heat_HW.min()) / max(float(np.ptp(heat_HW)), 1e-12)
+    colours_HWC = OVERLAY_COLORMAP(normalised_HW)[..., :3]
+    return OVERLAY_IMAGE_WEIGHT * pixels_HWC + (1 - OVERLAY_IMAGE_WEIGHT) * colours_HWC
 
 
-@lru_cache(64)
-def compute_input_coordinates(
-    preprocessing: str, height: int, width: int
-) -> tuple[np.ndarray, np.ndarray]:
-    """Where the centre of each row (H,) and column (W,) of a photograph lies in the input, in
-    pixels from its edge; `preprocessing` as JSON."""
-    made = json.loads(preprocessing)
-    picture: Any = Image.new("1", (width, height))  # of which Pillow resizes next to nothing
-    for step in _steps([ImagePreprocessor(made)]):
-        if isinstance(step, Resize | ResizeKeepRatio):
-            picture = step(picture)
-        elif isinstance(step, CenterCrop | CenterCropOrPad | ToTensor):
-            break
-        elif not isinstance(step, Grayscale):
-            name = type(step).__name__
-            raise UsageError(f"size=image: nobody knows how to undo {name}; use size=input")
-    resized, seen = picture.size[::-1], made["input_size"][1:]
-    rows, columns = (
-        (np.arange(own) + 0.5) * new / own - _corner(new, kept)
-        for own, new, kept in zip((height, width), resized, seen, strict=True)
-    )
-    return rows, columns
-
-
-def _steps(transforms: Iterable[Any]) -> Iterator[Any]:
-    for one in transforms:
-        if isinstance(one, Compose):
-            yield from _steps(one.transforms)
-        else:
-            yield one
-
-
-def _corner(resized: int, kept: int) -> int:
-    """Where a crop of the centre begins, below 0 where it is padded, by torchvision's rounding."""
-    return round((resized - kept) / 2) if resized >= kept else -((kept - resized) // 2)
-
-
-def _along(values: np.ndarray, place_P: np.ndarray, axis: int, *, smooth: bool) -> np.ndarray:
-    """Values at places of one axis; beyond the ends, those of the ends."""
-    last = values.shape[axis] - 1
-    if not smooth:
-        return values.take(np.floor(place_P).astype(int).clip(0, last), axis)
-    centre_P = (place_P - 0.5).clip(0, last)
-    low_P = np.floor(centre_P).astype(int)
-    shape = [-1 if i == axis else 1 for i in range(values.ndim)]
-    share_P = (centre_P - low_P).astype(values.dtype).reshape(shape)
-    low, high = values.take(low_P, axis), values.take((low_P + 1).clip(max=last), axis)
-    return low + share_P * (high - low)
+def _read_original_pixels(reader: RunImageReader) -> np.ndarray:
+    """Return the current image at its original size, as three channels between 0 and 1."""
+    assert reader.view.sample is not None
+    image = read_sample_image(reader.view.sample, reader.preprocessing["input_size"][0])
+    if not isinstance(image, np.ndarray):
+        return np.asarray(image) / 255
+    return image[..., :3] if image.shape[2] > 2 else image[..., [0, 0, 0]]

@@ -1,12 +1,14 @@
-"""Findings for the tools in which people curate data: every image that rests on one, as a table and
-as a data set of FiftyOne.
+"""Export the images that rely on a finding, as a table and as datasets for FiftyOne.
 
-<to>/findings.parquet and .csv have a row an image, with the frame of the finding's cue (`x`, `y`,
-`width` and `height`, shares of the photograph from its upper left corner) and what that does on
-other photographs. <to>/samples.json is a `fiftyone.types.LegacyFiftyOneDataset`, the one of its
-forms with heat maps that no release of FiftyOne has to migrate; labels.json and data.json are a
-`FiftyOneImageDetectionDataset` of the frames alone (give it `data_path="data.json"`). Images are
-their own files, or copies where they lie in tars.
+- `<to>/findings.parquet` and `findings.csv` have one row for each image. A row has the bounding
+  box of the finding's cue and the cue's effect when it is pasted onto other images. The box (`x`,
+  `y`, `width`, `height`) is in fractions of the original image, from its top left corner.
+- `<to>/samples.json` is a `fiftyone.types.LegacyFiftyOneDataset`. It is the only FiftyOne format
+  with heatmaps that no release of FiftyOne has to migrate.
+- `<to>/labels.json` and `data.json` are a `FiftyOneImageDetectionDataset` with only the boxes. Load
+  it with `data_path="data.json"`.
+
+The datasets refer to the original image files. An image that is not a local file is copied.
 """
 
 import io
@@ -22,123 +24,168 @@ from pipeline import statistics
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.members import WholeFile
 from pipeline.data.shard_listing import to_local_path
-from pipeline.export.drawing import get_original_size, project_to_original
-from pipeline.export.index import key_to_path, shard_to_name
+from pipeline.export.file_names import key_to_path, shard_to_name
+from pipeline.export.projection import get_original_size, project_to_original
 from pipeline.findings.evidence import upsample_cells, upsample_cells_to_mask
 from pipeline.findings.study import load_findings
-from pipeline.report.gallery import RunImageReader
+from pipeline.report.image_reader import RunImageReader
 from pipeline.storage import RunDir, Storage
 
-SIDES = ("x", "y", "width", "height")
-HEAT = 256
-"""Pixels of a heat map's longer side, at most; FiftyOne stretches it over its image."""
+IMAGE_COLUMNS = ("dataset", "shard", "key", "label", "prediction", "without")
+EFFECT_COLUMNS = ("put", "put_low", "put_high")
+BOX_COLUMNS = ("x", "y", "width", "height")
+WHOLE_IMAGE_BOX = [0.0, 0.0, 1.0, 1.0]
+MAX_HEATMAP_SIDE_PIXELS = 256
+"""Heatmaps can be small, because FiftyOne stretches them over their images."""
+
+Box = list[float]
+"""The values of the `BOX_COLUMNS`."""
 
 
 def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
-    """Write those of a run into settings["to"]; says what there is."""
-    _, findings, evidence, _, photographs = load_findings(run, settings)
-    rows, samples = list[dict[str, Any]](), dict[str, dict[str, Any]]()
-    to, lost = Storage(settings["to"]), list[str]()
-    places = zip(evidence["shard"].to_pylist(), evidence["key"].to_pylist(), strict=True)
-    numbers = {place: number for number, place in enumerate(places)}
-    for one in findings:
-        assert photographs is not None
-        finding = {"finding": one.group["name"], "what": one.description}
-        finding |= {name: one.summary[name] for name in ("put", "put_low", "put_high")}
-        for image in one.images:
+    """Write the table and the FiftyOne datasets of a run's findings.
+
+    Args:
+        run: The run directory, opened for the rows of `pixel-quorum findings`.
+        settings: The settings of that command. `to` is the destination, and `load_findings`
+            reads the others.
+
+    Returns:
+        A line for the terminal with the counts, the destination, and any unreadable images.
+    """
+    destination = Storage(settings["to"])
+    _, findings, evidence, _, reader = load_findings(run, settings)
+    images = zip(evidence["shard"].to_pylist(), evidence["key"].to_pylist(), strict=True)
+    evidence_indices = {image: index for index, image in enumerate(images)}
+    rows: list[dict[str, Any]] = []
+    samples: dict[str, dict[str, Any]] = {}
+    errors: list[str] = []
+    for finding in findings:
+        assert reader is not None
+        attributes = {"finding": finding.group["name"], "what": finding.description}
+        attributes |= {column: finding.summary[column] for column in EFFECT_COLUMNS}
+        for image in finding.images:
             shard, key = image["shard"], image["key"]
             try:
-                photographs.read(shard, key)
+                reader.read(shard, key)
             except (ValueError, OSError) as error:
-                lost.append(f"{shard}, {key}: {error}")
+                errors.append(f"{shard}, {key}: {error}")
                 continue
-            (own,) = evidence.slice(numbers[shard, key], 1).to_pylist()
-            frame = next(iter(_frames(image["cells"], photographs)), [0.0, 0.0, 1.0, 1.0])
-            columns = ("dataset", "shard", "key", "label", "prediction", "without")
-            sides = dict(zip(SIDES, frame, strict=True))
-            rows.append({name: image[name] for name in columns} | finding | sides)
-            samples[f"{shard}/{key}"] = _sample(own, finding, frame, photographs, to)
-    statistics.save_summary(to, "findings", rows)
-    labels, files = dict[str, Any](), dict[str, str]()
+            box = next(iter(_compute_boxes(image["cells"], reader)), WHOLE_IMAGE_BOX)
+            row = {column: image[column] for column in IMAGE_COLUMNS}
+            rows.append(row | attributes | dict(zip(BOX_COLUMNS, box, strict=True)))
+            (evidence_row,) = evidence.slice(evidence_indices[shard, key], 1).to_pylist()
+            sample = _write_sample(evidence_row, attributes, box, reader, destination)
+            samples[f"{shard}/{key}"] = sample
+    statistics.save_summary(destination, "findings", rows)
+    _write_json(destination, "samples.json", {"samples": list(samples.values())})
+    _write_detection_dataset(destination, samples)
+    summary = f"{len(rows)} images of {len(findings)} findings: {destination.out}"
+    if errors:
+        summary += f"; {len(errors)} images could not be read, for example {errors[0]}"
+    return summary
+
+
+def _write_detection_dataset(destination: Storage, samples: Mapping[str, Mapping]) -> None:
+    """Write `labels.json` and `data.json`, with the box of each sample's finding."""
+    labels: dict[str, Any] = {}
+    files: dict[str, str] = {}
     for name, sample in samples.items():
-        file, (cue,) = sample["filepath"], sample["finding"]["detections"]
-        files[f"{name}.{file.rpartition('.')[2]}"] = file  # FiftyOne takes the extension off
-        plain = {part: cue[part] for part in ("label", "bounding_box")}
-        more = {part: value for part, value in cue.items() if part not in (*plain, "_cls")}
-        labels[name] = [plain | {"attributes": more}]
-    written = {"samples": {"samples": [*samples.values()]}, "labels": {"labels": labels}}
-    for name, content in (*written.items(), ("data", files)):
-        to.write(to.path(f"{name}.json"), json.dumps(content).encode())
-    left_out = f"; {len(lost)} left out, {lost[0]}" if lost else ""
-    return f"{len(rows)} images of {len(findings)} findings: {to.out}{left_out}"
+        extension = sample["filepath"].rpartition(".")[2]
+        files[f"{name}.{extension}"] = sample["filepath"]  # FiftyOne removes the extension again.
+        (detection,) = sample["finding"]["detections"]
+        label = {key: detection[key] for key in ("label", "bounding_box")}
+        attributes = {key: value for key, value in detection.items() if key not in (*label, "_cls")}
+        labels[name] = [label | {"attributes": attributes}]
+    _write_json(destination, "labels.json", {"labels": labels})
+    _write_json(destination, "data.json", files)
 
 
-def _sample(
-    evidence: Mapping[str, Any],
-    finding: Mapping[str, Any],
-    frame: list[float],
-    photographs: RunImageReader,
-    to: Storage,
+def _write_json(destination: Storage, name: str, content: Any) -> None:
+    """Write a JSON file into the destination."""
+    destination.write(destination.path(name), json.dumps(content).encode())
+
+
+def _write_sample(
+    evidence_row: Mapping[str, Any],
+    attributes: Mapping[str, Any],
+    box: Box,
+    reader: RunImageReader,
+    destination: Storage,
 ) -> dict[str, Any]:
-    """The image last read as FiftyOne stores one, given its row of `evidence`."""
-    shard, key, tags = evidence["shard"], evidence["key"], [f"finding {finding['finding']}"]
-    called = photographs.format_class(evidence["prediction"])
-
-    def detections(frames: list[list[float]], **more: Any) -> dict[str, Any]:
-        said = {"_cls": "Detection", "label": called, **more}
-        return {"_cls": "Detections", "detections": [said | {"bounding_box": f} for f in frames]}
-
-    heat_HW = _on_photograph(
-        upsample_cells(evidence["heat"], photographs.pixels_HWC.shape[:2]), photographs
-    )
-    heat, png = Image.fromarray((255 * heat_HW).astype(np.uint8)), io.BytesIO()
-    heat.thumbnail((HEAT, HEAT))
-    heat.save(png, "PNG")
-    file = f"fields/heat/{shard_to_name(shard)}/{key_to_path(key)}.png"
-    to.write(to.path(file), png.getvalue())
-    return {
-        "filepath": _file(photographs, shard, key, to),
+    """Write the files of the reader's current image, and return its FiftyOne sample."""
+    shard, key = evidence_row["shard"], evidence_row["key"]
+    tags = [f"finding {attributes['finding']}"]
+    prediction = reader.format_class(evidence_row["prediction"])
+    heatmap_path = f"fields/heat/{shard_to_name(shard)}/{key_to_path(key)}.png"
+    destination.write(destination.path(heatmap_path), _encode_heatmap(evidence_row["heat"], reader))
+    evidence_boxes = _compute_boxes(evidence_row["cells"], reader, split_components=True)
+    sample = {
+        "filepath": _locate_or_copy_image(reader, shard, key, destination),
         "tags": tags,
-        "finding": detections([frame], tags=tags, **finding),
-        "evidence": detections(_frames(evidence["cells"], photographs, apart=True)),
-        "heat": {"_cls": "Heatmap", "map_path": file, "range": [0, 255]},
-        **{
-            name: {"_cls": "Classification", "label": photographs.format_class(evidence[column])}
-            for name, column in (("prediction", "prediction"), ("ground_truth", "label"))
-            if evidence[column] is not None
-        },
+        "finding": _build_detections([box], prediction, {"tags": tags, **attributes}),
+        "evidence": _build_detections(evidence_boxes, prediction, {}),
+        "heat": {"_cls": "Heatmap", "map_path": heatmap_path, "range": [0, 255]},
     }
+    for field, column in (("prediction", "prediction"), ("ground_truth", "label")):
+        if evidence_row[column] is not None:
+            class_name = reader.format_class(evidence_row[column])
+            sample[field] = {"_cls": "Classification", "label": class_name}
+    return sample
 
 
-def _on_photograph(map_hw: np.ndarray, photographs: RunImageReader) -> np.ndarray:
-    """A map of the model's input at each pixel of the image last read, 0 where that is cropped."""
-    size = get_original_size(photographs)
-    own_HW, seen_HW = project_to_original(map_hw, photographs.preprocessing, size, smooth=False)
-    return own_HW * seen_HW
+def _build_detections(boxes: list[Box], label: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return boxes as FiftyOne `Detections`, all with the same label and additional fields."""
+    detections = [
+        {"_cls": "Detection", "label": label, **fields, "bounding_box": box} for box in boxes
+    ]
+    return {"_cls": "Detections", "detections": detections}
 
 
-def _frames(cells_P: Any, photographs: RunImageReader, *, apart: bool = False) -> list[list[float]]:
-    """SIDES of a region of the image last read, or of each of its parts that lie `apart`."""
-    region_hw = upsample_cells_to_mask(cells_P, photographs.pixels_HWC.shape[:2])
-    parts_hw = region_hw.astype(np.int16)
-    if apart:
-        ndimage.label(region_hw, output=parts_hw)
-    parts_HW = _on_photograph(parts_hw, photographs)
-    high, wide = parts_HW.shape
+def _encode_heatmap(heat_P: Any, reader: RunImageReader) -> bytes:
+    """Return the heat of the cells as a small PNG with the aspect ratio of the original image."""
+    heat_hw = upsample_cells(heat_P, reader.pixels_HWC.shape[:2])
+    image = Image.fromarray((255 * _project_to_image(heat_hw, reader)).astype(np.uint8))
+    image.thumbnail((MAX_HEATMAP_SIDE_PIXELS, MAX_HEATMAP_SIDE_PIXELS))
+    buffer = io.BytesIO()
+    image.save(buffer, "PNG")
+    return buffer.getvalue()
+
+
+def _project_to_image(map_hw: np.ndarray, reader: RunImageReader) -> np.ndarray:
+    """Project a map of the input onto the original current image, with 0 in the cropped parts."""
+    size = get_original_size(reader)
+    map_HW, is_visible_HW = project_to_original(map_hw, reader.preprocessing, size, smooth=False)
+    return map_HW * is_visible_HW
+
+
+def _compute_boxes(
+    cells_P: Any, reader: RunImageReader, *, split_components: bool = False
+) -> list[Box]:
+    """Return the bounding box of a region of the current image, or of each connected component."""
+    mask_hw = upsample_cells_to_mask(cells_P, reader.pixels_HWC.shape[:2])
+    components_hw = mask_hw.astype(np.int16)
+    if split_components:
+        ndimage.label(mask_hw, output=components_hw)
+    components_HW = _project_to_image(components_hw, reader)
+    height, width = components_HW.shape
     return [
-        [x.start / wide, y.start / high, (x.stop - x.start) / wide, (y.stop - y.start) / high]
-        for y, x in filter(None, ndimage.find_objects(parts_HW))
+        [x.start / width, y.start / height, (x.stop - x.start) / width, (y.stop - y.start) / height]
+        for y, x in filter(None, ndimage.find_objects(components_HW))
     ]
 
 
-def _file(photographs: RunImageReader, shard: str, key: str, to: Storage) -> str:
-    """Where the image last read lies, a copy beside the labels unless it is a file by itself."""
-    ref, sample = photographs.find_sample(shard, key), photographs.view.sample
+def _locate_or_copy_image(
+    reader: RunImageReader, shard: str, key: str, destination: Storage
+) -> str:
+    """Return the path of the current image's local file, or copy the image into the destination."""
+    ref = reader.find_sample(shard, key)
+    sample = reader.view.sample
     assert ref is not None and sample is not None
-    member = photographs.data.image or next(e for e in IMAGE_EXTENSIONS if e in ref.members)
-    place = ref.members[member.lower()]
-    if isinstance(place, WholeFile) and (own := to_local_path(place.url)):
-        return own
-    copy = f"images/{shard_to_name(shard)}/{key_to_path(key)}.{member}"
-    to.write(to.path(copy), sample.encoded)
-    return copy
+    extension = reader.data.image or next(name for name in IMAGE_EXTENSIONS if name in ref.members)
+    location = ref.members[extension.lower()]
+    if isinstance(location, WholeFile) and (local_path := to_local_path(location.url)):
+        return local_path
+    copy_path = f"images/{shard_to_name(shard)}/{key_to_path(key)}.{extension}"
+    destination.write(destination.path(copy_path), sample.encoded)
+    return copy_path

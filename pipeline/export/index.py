@@ -1,72 +1,47 @@
-"""Which maps there are: <to>/index/<shard>.parquet, a row a map, for people to join and to resume.
-Files are called by key, shard and method: readable, valid everywhere, never one for two.
+"""The index of an export: `<to>/index/<shard>.parquet`, with one row for each map.
 
-A map counts where its file is there and was made of the row that the run holds now.
+Users can join the index with other tables, and an interrupted export uses it to resume. A map is
+up to date if its file exists and it was drawn from the row that the run contains now.
 """
 
 import posixpath
-import re
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from hashlib import blake2b
-from typing import Any, NamedTuple
-from urllib.parse import quote
+from collections.abc import Mapping
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.errors import RunError, UsageError
+from pipeline.errors import UsageError
+from pipeline.export.file_names import shard_to_name
+from pipeline.export.write_errors import write_file
 from pipeline.storage import Storage, parts
-from pipeline.system.error_messages import format_one_line
-from pipeline.system.retry import call_with_retries
 
-LONGEST = 150
-"""Bytes of a name, of the 255 that file systems take."""
-_OTHERS = re.compile(r"^\.|[^\w.=-]")
-_REFUSED = re.compile(r"""^[ .]|[ .]$|[%<>:"\\|?*\x00-\x1f\x7f\ud800-\udfff]""")
-
-
-def escape_name(text: str) -> str:
-    """Letters and digits as they are, other characters as in URLs; a long text ends in its hash."""
-    return _short(_OTHERS.sub(_coded, text), text)
-
-
-def _short(name: str, text: str) -> str:
-    raw = name.encode()
-    if len(raw) <= LONGEST:
-        return name or "%"
-    digest = blake2b(text.encode("utf-8", "surrogatepass"), digest_size=8).hexdigest()
-    return f"{raw[:LONGEST].decode(errors='ignore')}%-{digest}"  # no coded character begins so
-
-
-def key_to_path(key: str) -> str:
-    """A photograph's file below its shard's folder, in folders of its own and called as it is, but
-    for characters that some system refuses."""
-    return "/".join(_short(_REFUSED.sub(_coded, part), part) for part in key.split("/"))
-
-
-def shard_to_name(shard: str) -> str:
-    """A shard's name without `.tar`; one that never had it is told from its namesake."""
-    stem = shard.removesuffix(".tar")
-    return escape_name(stem) if stem != shard else f"{escape_name(shard)}%"
-
-
-def _coded(found: re.Match[str]) -> str:
-    coded = quote(found[0], safe="", errors="surrogatepass")
-    return coded if coded != found[0] else f"%{ord(coded):02X}"  # which leaves . and ~
-
-
-FOLDER = "index"
-SAVED_EVERY_S = 10.0
-"""What a killed export does again at the most."""
-OTHER_DESTINATION_HINT = "give another to=<folder or URL>, or remove that one"
+INDEX_DIRECTORY = "index"
+SAVE_INTERVAL_S = 10.0
+"""A killed export repeats at most this many seconds of work."""
+OTHER_DESTINATION_HINT = "choose another to=<directory or URL>, or remove the existing export"
 
 
 class IndexEntry(NamedTuple):
-    """A map of a row: `path` below the folder and, in an array of many, its `place` there;
-    `objective` is None where the map serves all."""
+    """One row of the index. The field names are its columns.
+
+    Attributes:
+        dataset: The name of the image's dataset.
+        shard: The name of the image's shard.
+        key: The key of the image in its shard.
+        model: The name of the model.
+        method: The name of the method.
+        objective: "insertion" or "deletion", or None if both objectives have the same map.
+        target: The explained class.
+        prediction: The model's top-1 class for the whole image.
+        fingerprint: The fingerprint of the row that the map was drawn from.
+        content: The row's hash of the image and its label.
+        path: The map's file or Zarr group, relative to the destination.
+        place: The map's index in its Zarr array, or None for a file.
+        size: The size of the map in bytes.
+    """
 
     dataset: str
     shard: str
@@ -83,102 +58,131 @@ class IndexEntry(NamedTuple):
     size: int
 
 
-NUMBERS = {"target", "prediction", "place", "size"}
-SCHEMA = pa.schema(
-    [(name, pa.int64() if name in NUMBERS else pa.string()) for name in IndexEntry._fields]
+INTEGER_COLUMNS = {"target", "prediction", "place", "size"}
+INDEX_SCHEMA = pa.schema(
+    [(name, pa.int64() if name in INTEGER_COLUMNS else pa.string()) for name in IndexEntry._fields]
 )
 
 
-def write_file(to: Storage, path: str, content: bytes) -> None:
-    """Write a whole file. Raises RunError where that fails."""
-    with wrap_write_errors(to, path):
-        call_with_retries(lambda: to.write(path, content))
-
-
-@contextmanager
-def wrap_write_errors(to: Storage, path: str) -> Iterator[None]:
-    """Raise RunError where writing fails, whatever the store calls it."""
-    try:
-        yield
-    except UsageError:
-        raise
-    except Exception as error:
-        raise RunError(
-            f"to={to.out}: {path} cannot be written: {format_one_line(error)}; mend it and run the same "
-            "command, what is written stays"
-        ) from None
-
-
 class MapIndex:
-    """The maps below a folder, a shard's at a time; `made`: what they are, and of which run. Raises
-    UsageError where the folder holds those of another kind or run."""
+    """Reads and updates the index of an export, holding one shard in memory at a time.
 
-    def __init__(self, to: Storage, made: Mapping[str, str]):
-        self._to, self._made = to, dict(made)
+    Args:
+        destination: The destination of the export.
+        description: The settings that identify the export, which are stored in every index file.
+
+    Raises:
+        UsageError: If the destination contains an export with another description.
+    """
+
+    def __init__(self, destination: Storage, description: Mapping[str, str]):
+        self._destination = destination
+        self._description = dict(description)
         self._shard: str | None = None
         self._entries: dict[tuple[str, str], IndexEntry] = {}
-        self._saved, self._changed = time.monotonic(), False
-        for name in to.list_names(FOLDER)[:1]:
-            found: dict[str, Any] = parts.read_metadata(to.fs, to.path(FOLDER, name))
-            if found != self._made:
-                said = " ".join(f"{key}={value}" for key, value in found.items())
-                raise UsageError(f"to={to.out} holds the maps of {said}; {OTHER_DESTINATION_HINT}")
+        self._last_save_time = time.monotonic()
+        self._has_unsaved_changes = False
+        self._check_description()
 
-    def taken(self) -> dict[str, int]:
-        """How many places of each array are taken; maps of arrays that are gone are forgotten."""
-        found = defaultdict[str, int](int)
-        arrays = pa.array(self._to.list_names(), pa.string())
-        for name in self._to.list_names(FOLDER):
-            path = self._to.path(FOLDER, name)
-            every = parts.read_table(self._to.fs, path)
-            there = every.filter(pc.is_in(every["path"], value_set=arrays))
-            if len(there) < len(every):
-                write_file(self._to, path, parts.serialize_table(there))
-            for one in there.group_by("path").aggregate([("place", "max")]).to_pylist():
-                found[one["path"]] = max(found[one["path"]], one["place_max"] + 1)
-        return found
+    def _check_description(self) -> None:
+        """Raise `UsageError` if the first index file belongs to another export."""
+        destination = self._destination
+        names = destination.list_names(INDEX_DIRECTORY)
+        if not names:
+            return
+        stored = parts.read_metadata(destination.fs, destination.path(INDEX_DIRECTORY, names[0]))
+        if stored != self._description:
+            stored_settings = " ".join(f"{key}={value}" for key, value in stored.items())
+            raise UsageError(
+                f"to={destination.out}: The destination contains the maps of {stored_settings}. "
+                f"Either {OTHER_DESTINATION_HINT}."
+            )
 
-    def open(self, shard: str) -> None:
-        """Go on to a shard; what is known of the one before is saved."""
+    def prune_and_count_slots(self) -> dict[str, int]:
+        """Drop the entries of deleted Zarr arrays from all index files, and measure the others.
+
+        Returns:
+            The number of used slots of each array, by its path. An unknown path gives 0.
+        """
+        destination = self._destination
+        n_slots = defaultdict[str, int](int)
+        existing_arrays = pa.array(destination.list_names(), pa.string())
+        for name in destination.list_names(INDEX_DIRECTORY):
+            path = destination.path(INDEX_DIRECTORY, name)
+            entries = parts.read_table(destination.fs, path)
+            valid_entries = entries.filter(pc.is_in(entries["path"], value_set=existing_arrays))
+            if len(valid_entries) < len(entries):
+                write_file(destination, path, parts.serialize_table(valid_entries))
+            for array in valid_entries.group_by("path").aggregate([("place", "max")]).to_pylist():
+                n_slots[array["path"]] = max(n_slots[array["path"]], array["place_max"] + 1)
+        return n_slots
+
+    def open_shard(self, shard: str) -> None:
+        """Save the current shard, and load those entries of another shard whose files exist.
+
+        Args:
+            shard: The name of the shard that the following calls refer to.
+        """
         if shard == self._shard:
             return
         self.save()
-        self._shard, self._entries = shard, {}
+        self._shard = shard
+        self._entries = {}
+        destination = self._destination
         name = f"{shard_to_name(shard)}.parquet"
-        if name not in self._to.list_names(FOLDER):
+        if name not in destination.list_names(INDEX_DIRECTORY):
             return
-        table = parts.read_table(self._to.fs, self._to.path(FOLDER, name))
+        table = parts.read_table(destination.fs, destination.path(INDEX_DIRECTORY, name))
         entries = [IndexEntry(**row) for row in table.to_pylist()]
-        folders = {posixpath.dirname(entry.path) for entry in entries}
-        there = {folder: set(self._to.list_names(*folder.split("/"))) for folder in folders}
+        names_by_directory = {
+            directory: set(destination.list_names(*directory.split("/")))
+            for directory in {posixpath.dirname(entry.path) for entry in entries}
+        }
         self._entries = {
             (entry.path, entry.key): entry
             for entry in entries
-            if posixpath.basename(entry.path) in there[posixpath.dirname(entry.path)]
+            if posixpath.basename(entry.path) in names_by_directory[posixpath.dirname(entry.path)]
         }
 
-    def known(self, path: str, key: str) -> IndexEntry | None:
-        """The map of an image of this shard, if it is there."""
+    def get_entry(self, path: str, key: str) -> IndexEntry | None:
+        """Look up a map of the current shard.
+
+        Args:
+            path: The map's file or Zarr group, relative to the destination.
+            key: The key of the image.
+
+        Returns:
+            The entry, or None if the map does not exist.
+        """
         return self._entries.get((path, key))
 
     def add(self, entry: IndexEntry) -> None:
-        """A map of this shard that has been written."""
+        """Record a map of the current shard, and save the index if `SAVE_INTERVAL_S` has passed.
+
+        Args:
+            entry: The entry of a map that is completely written.
+        """
         self._entries[entry.path, entry.key] = entry
-        self._changed = True
-        if time.monotonic() - self._saved > SAVED_EVERY_S:
+        self._has_unsaved_changes = True
+        if time.monotonic() - self._last_save_time > SAVE_INTERVAL_S:
             self.save()
 
     def remove(self, entry: IndexEntry) -> None:
-        """A map of this shard that is there no more."""
+        """Forget a map of the current shard.
+
+        Args:
+            entry: The entry of a map that has been deleted.
+        """
         del self._entries[entry.path, entry.key]
-        self._changed = True
+        self._has_unsaved_changes = True
 
     def save(self) -> None:
-        """Write what has been added."""
-        if self._shard is None or not self._changed:
+        """Write the index file of the current shard if its entries have changed."""
+        if self._shard is None or not self._has_unsaved_changes:
             return
         rows = [entry._asdict() for entry in self._entries.values()]
-        content = parts.serialize_table(parts.build_table(rows, self._made, SCHEMA))
-        path = self._to.path(FOLDER, f"{shard_to_name(self._shard)}.parquet")
-        write_file(self._to, path, content)
-        self._saved, self._changed = time.monotonic(), False
+        content = parts.serialize_table(parts.build_table(rows, self._description, INDEX_SCHEMA))
+        path = self._destination.path(INDEX_DIRECTORY, f"{shard_to_name(self._shard)}.parquet")
+        write_file(self._destination, path, content)
+        self._last_save_time = time.monotonic()
+        self._has_unsaved_changes = False

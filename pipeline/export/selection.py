@@ -1,9 +1,9 @@
-"""Which rows of a run become maps: one for each image and folder, of which each method has one and,
-where they differ, each objective."""
+"""Select the rows of a run that become maps: one row for each image and folder.
 
-import posixpath
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+The shape suffix R stands for rows, and G for groups of rows.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, NamedTuple
@@ -14,201 +14,192 @@ import pyarrow.compute as pc
 
 from pipeline.components import suggest_names
 from pipeline.errors import RunError, UsageError
-from pipeline.export.index import escape_name
+from pipeline.export.folders import GROUP_COLUMNS, Group, MapFolder, assign_folders
 from pipeline.storage import RunDir
 from pipeline.storage.parts import dictionary_encode
-from pipeline.studies.titles import LABEL_HEADINGS, build_group_names
 
-LABELS = ["method", *LABEL_HEADINGS, "weights", "objective", "fingerprint", "order_fingerprint"]
-"""Columns that tell groups of rows apart."""
-MAP = ["order", "heat"]
-"""Columns that a map is made of."""
-ROWS_AT_ONCE = 64
-MAPS_AT_ONCE = 256
-Labels = Mapping[str, Any]
-
-
-class MapFolder(NamedTuple):
-    """Its name, and the objective of its maps, None where they serve all."""
-
-    name: str
-    objective: str | None
-
-
-def assign_folders(
-    run: RunDir, provenance: Sequence[Labels], groups: Sequence[Labels], *, judged: bool
-) -> list[MapFolder]:
-    """The folder of each group of rows, given by its LABELS; `provenance`: the run's metadata.
-
-    Rows that judge one order differently share a map, unless it shows how orders were `judged`.
-    """
-    of = [_address(group, judged) for group in groups]
-    first, objectives = dict(reversed([*zip(of, groups, strict=True)])), defaultdict(set)
-    for address, group in zip(of, groups, strict=True):
-        objectives[address].add(group["objective"])
-    several = {address for address, found in objectives.items() if len(found) > 1}
-    same = set() if judged or not several else _serving_all(run, groups, several)
-    unsaid = {} if judged else {"judge": None, "curve_masking": None}
-    titles = build_group_names([{**group, **unsaid} for group in first.values()], provenance)
-    found = []
-    for address, group in zip(of, groups, strict=True):
-        title, objective = titles[first[address]["fingerprint"]].title, group["objective"]
-        name = "+".join(map(escape_name, title.split(", ")))
-        name += f".{objective}" if address in several - same else ""
-        found.append(MapFolder(name, None if address in same else objective))
-    return found
-
-
-def _address(group: Labels, judged: bool) -> str:
-    """What all rows of one map have in common: their order, unless it was lent by another model,
-    which may have seen images of another size."""
-    own = judged or group["order_model"] is not None
-    return (None if own else group["order_fingerprint"]) or group["fingerprint"]
-
-
-def _serving_all(run: RunDir, groups: Sequence[Labels], several: Collection[str]) -> set[str]:
-    """Which addresses have the same map for all objectives, whatever the image."""
-    of = {group["fingerprint"]: _address(group, False) for group in groups}
-    mine = pa.array([print_ for print_, address in of.items() if address in several])
-
-    def rows(part: str) -> Iterator[dict[str, Any]]:
-        columns = ["shard", "key", "fingerprint", "objective", "status", *MAP]
-        for table in run.iter_part_batches(part, columns, MAPS_AT_ONCE):
-            wanted = pc.and_(
-                pc.is_in(table["fingerprint"], value_set=mine), pc.equal(table["status"], "ok")
-            )
-            yield from table.filter(wanted).to_pylist()
-
-    def of_part(path: str) -> tuple[set[str], set[str]]:
-        same, apart = set[str](), set[str]()
-        for _, image in groupby(rows(posixpath.basename(path)), lambda r: (r["shard"], r["key"])):
-            maps = defaultdict[str, dict[str, Any]](dict)
-            for row in image:
-                maps[of[row["fingerprint"]]][row["objective"]] = [row[column] for column in MAP]
-            for address, (one, *others) in ((a, [*m.values()]) for a, m in maps.items()):
-                if others:
-                    (same if all(other == one for other in others) else apart).add(address)
-        return same, apart
-
-    found = run.map_part_paths(of_part)
-    return {a for same, _ in found for a in same} - {a for _, apart in found for a in apart}
-
-
+ROWS_PER_BATCH = 64
+NOT_EXPORTED = -1
+"""The folder index of a group whose method was not requested."""
 Row = dict[str, Any]
 
 
 @dataclass(frozen=True, kw_only=True)
 class RowSelection:
-    """`rows`: for each part a bool for each of its rows, failed ones too where there is no other;
-    `folders`, by fingerprint and objective; `maps`: how many there are; `failed`: how many there
-    are not."""
+    """The rows of a run that are exported.
+
+    Attributes:
+        run: The run directory.
+        selected_by_part: For each result file, a boolean array that marks the selected rows. A
+            failed row is selected if its image and folder have no successful row.
+        folders: The folder for each (fingerprint, objective).
+        n_maps: The number of selected rows that were successful.
+        n_failed: The number of selected rows that failed.
+    """
 
     run: RunDir
-    rows: Mapping[str, np.ndarray]
+    selected_by_part: Mapping[str, np.ndarray]
     folders: Mapping[tuple[str, str], MapFolder]
-    maps: int
-    failed: int
+    n_maps: int
+    n_failed: int
 
-    def images(self, columns: Sequence[str]) -> Iterator[list[Row]]:
-        """These columns of the rows, an image's at a time, with their `folder`; `objective` is None
-        where a map serves all. Raises RunError where a part is there no more."""
-        for part, chosen_R in self.rows.items():
-            begin = 0
+    def iter_images(self, columns: Sequence[str]) -> Iterator[list[Row]]:
+        """Read the selected rows in small batches, and yield them image by image.
+
+        Args:
+            columns: The columns to read.
+
+        Yields:
+            Adjacent rows of one image. Each row also has its "folder", and its "objective" is None
+            if all objectives share the map.
+
+        Raises:
+            RunError: If a result file has disappeared since the rows were selected.
+        """
+        for part_name, selected_R in self.selected_by_part.items():
+            start = 0
             try:
-                for table in self.run.iter_part_batches(part, columns, ROWS_AT_ONCE):
-                    mine = pa.array(chosen_R[begin : begin + len(table)])
-                    begin += len(table)
-                    records = map(self._placed, table.filter(mine).to_pylist())
-                    for _, image in groupby(records, lambda row: (row["shard"], row["key"])):
-                        yield list(image)
+                for table in self.run.iter_part_batches(part_name, columns, ROWS_PER_BATCH):
+                    is_selected = pa.array(selected_R[start : start + len(table)])
+                    start += len(table)
+                    rows = map(self._add_folder, table.filter(is_selected).to_pylist())
+                    for _, image_rows in groupby(rows, lambda row: (row["shard"], row["key"])):
+                        yield list(image_rows)
             except FileNotFoundError:
-                said = f"out={self.run.out}: {part} was rewritten meanwhile; run the command again"
-                raise RunError(said) from None
+                raise RunError(
+                    f"out={self.run.out}: Another command rewrote the file {part_name} during the "
+                    "export. Run this command again."
+                ) from None
 
-    def _placed(self, row: Row) -> Row:
-        name, objective = self.folders[row["fingerprint"], row["objective"]]
-        return row | {"folder": name, "objective": objective}
+    def _add_folder(self, row: Row) -> Row:
+        """Return a copy of a row with the name and the objective of its folder."""
+        folder = self.folders[row["fingerprint"], row["objective"]]
+        return row | {"folder": folder.name, "objective": folder.objective}
 
 
-class _Part(NamedTuple):
-    """A part's rows: each one's group, of which `groups` holds the LABELS, its image's hash, and
-    whether it is good."""
+class _PartSummary(NamedTuple):
+    """A result file's groups, and each row's group index, image hash and success."""
 
     name: str
     groups: list[Row]
-    group_R: np.ndarray
-    image_R: np.ndarray
-    ok_R: np.ndarray
+    group_index_R: np.ndarray
+    image_hash_R: np.ndarray
+    is_ok_R: np.ndarray
 
 
 def select_rows(
-    run: RunDir, provenance: Sequence[Row], only: Sequence[str] = (), *, judged: bool = False
+    run: RunDir, metadata: Sequence[Row], only: Sequence[str] = (), *, split_by_metric: bool = False
 ) -> RowSelection:
-    """Look through a run for rows of the methods `only`, all where empty; others as `folders` has
-    them. A few bytes a row are held. Raises UsageError for a method that the run lacks."""
-    parts = run.map_part_tables([*LABELS, "shard", "key", "status"], _looked_at)
-    known = {group["method"] for part in parts for group in part.groups}
-    if not known:
-        raise UsageError(f"out={run.out}: no rows there; run {run.kind.job} first")
-    for method in only:
-        if method not in known:
-            said = suggest_names(method, sorted(known))
-            raise UsageError(f"only: the run has no rows of {method}; {said}")
-    groups, group_R = _groups(parts)
-    found = assign_folders(run, provenance, groups, judged=judged)
-    wanted = {f.name for f, g in zip(found, groups, strict=True) if not only or g["method"] in only}
-    names = {name: number for number, name in enumerate(dict.fromkeys(f.name for f in found))}
-    folder_G = np.array([names[f.name] if f.name in wanted else -1 for f in found])
-    image_R = np.concatenate([part.image_R for part in parts])
-    ok_R = np.concatenate([part.ok_R for part in parts])
-    first_R = _firsts(folder_G[group_R], image_R, ~ok_R, group_R) & (folder_G[group_R] >= 0)
-    ends = np.cumsum([len(part.ok_R) for part in parts])[:-1]
-    rows = zip(parts, np.split(first_R, ends), strict=True)
+    """Scan a run and select one row for each map, keeping only a few bytes per row in memory.
+
+    Args:
+        run: The run directory.
+        metadata: The metadata of the run's result files.
+        only: The names of the methods to include. By default, all methods are included.
+        split_by_metric: Whether rows that evaluate the same order differently are separate maps.
+
+    Returns:
+        The selection. A successful row is preferred to a failed row.
+
+    Raises:
+        UsageError: If the run has no rows, or no rows of a requested method.
+    """
+    summaries = run.map_part_tables([*GROUP_COLUMNS, "shard", "key", "status"], _summarize_part)
+    _check_methods(run, summaries, only)
+    groups, group_index_R = _merge_groups(summaries)
+    folders = assign_folders(run, metadata, groups, split_by_metric=split_by_metric)
+    folder_index_R = _number_folders(folders, groups, only)[group_index_R]
+    image_hash_R = np.concatenate([summary.image_hash_R for summary in summaries])
+    is_ok_R = np.concatenate([summary.is_ok_R for summary in summaries])
+    selected_R = _mark_preferred_rows(folder_index_R, image_hash_R, is_ok_R, group_index_R)
+    selected_R &= folder_index_R != NOT_EXPORTED
+
+    part_ends = np.cumsum([len(summary.is_ok_R) for summary in summaries])
+    part_selections = zip(summaries, np.split(selected_R, part_ends[:-1]), strict=True)
     return RowSelection(
         run=run,
-        rows={part.name: chosen_R for part, chosen_R in rows if chosen_R.any()},
+        selected_by_part={summary.name: mask for summary, mask in part_selections if mask.any()},
         folders={
             (group["fingerprint"], group["objective"]): folder
-            for group, folder in zip(groups, found, strict=True)
+            for group, folder in zip(groups, folders, strict=True)
         },
-        maps=int((first_R & ok_R).sum()),
-        failed=int((first_R & ~ok_R).sum()),
+        n_maps=int((selected_R & is_ok_R).sum()),
+        n_failed=int((selected_R & ~is_ok_R).sum()),
     )
 
 
-def _looked_at(name: str, table: pa.Table) -> _Part:
+def _summarize_part(name: str, table: pa.Table) -> _PartSummary:
+    """Reduce the rows of a result file to their group, image hash and status."""
+    # Combine the columns one at a time, renumbering after each so that the codes cannot overflow.
     code_R = np.zeros(len(table), np.int64)
-    for column in LABELS:
-        values, place_R = dictionary_encode(table[column])
-        _, code_R = np.unique(code_R * (len(values) + 1) + place_R, return_inverse=True)
-    _, first, group_R = np.unique(code_R, return_index=True, return_inverse=True)
-    places = zip(table["shard"].to_pylist(), table["key"].to_pylist(), strict=True)
-    image_R = np.fromiter(map(hash, places), np.int64, len(table))
-    ok_R = np.asarray(pc.fill_null(pc.equal(table["status"], "ok"), False))
-    groups = table.select(LABELS).take(pa.array(first)).to_pylist()
-    return _Part(name, groups, group_R.astype(np.int32), image_R, ok_R)
-
-
-def _groups(parts: Sequence[_Part]) -> tuple[list[Row], np.ndarray]:
-    """The groups of all parts, preferred ones first, and which of them each row is of."""
-    groups = [dict(one) for one in {tuple(g.items()): None for p in parts for g in p.groups}]
-    groups.sort(
-        key=lambda group: (  # of several that give one map, one judged as it was searched counts
-            group["curve_masking"] != group["masking"],
-            group["objective"] != "insertion",
-            group["fingerprint"],
-        )
+    for column in GROUP_COLUMNS:
+        values, value_index_R = dictionary_encode(table[column])
+        _, code_R = np.unique(code_R * (len(values) + 1) + value_index_R, return_inverse=True)
+    _, first_row_G, group_index_R = np.unique(code_R, return_index=True, return_inverse=True)
+    images = zip(table["shard"].to_pylist(), table["key"].to_pylist(), strict=True)
+    return _PartSummary(
+        name=name,
+        groups=table.select(GROUP_COLUMNS).take(pa.array(first_row_G)).to_pylist(),
+        group_index_R=group_index_R.astype(np.int32),
+        image_hash_R=np.fromiter(map(hash, images), np.int64, len(table)),
+        is_ok_R=np.asarray(pc.fill_null(pc.equal(table["status"], "ok"), False)),
     )
-    place = {tuple(group.items()): number for number, group in enumerate(groups)}
-    of_parts = [np.array([place[tuple(g.items())] for g in p.groups], int) for p in parts]
-    rows = [of[part.group_R] for of, part in zip(of_parts, parts, strict=True)]
-    return groups, np.concatenate(rows)
 
 
-def _firsts(*keys_R: np.ndarray) -> np.ndarray:
-    """Whether each row is the first, by all keys, of those that share the first two."""
-    order = np.lexsort(keys_R[::-1])
-    folder, image = keys_R[0][order], keys_R[1][order]
-    found = np.zeros(len(order), bool)
-    found[order] = np.r_[True, (folder[1:] != folder[:-1]) | (image[1:] != image[:-1])]
-    return found
+def _check_methods(run: RunDir, summaries: Sequence[_PartSummary], only: Sequence[str]) -> None:
+    """Raise `UsageError` if the run is empty or lacks a requested method."""
+    methods = {group["method"] for summary in summaries for group in summary.groups}
+    if not methods:
+        raise UsageError(f"out={run.out}: The directory has no rows. Run {run.kind.job} first.")
+    for method in only:
+        if method not in methods:
+            suggestion = suggest_names(method, sorted(methods))
+            raise UsageError(f"only: The run has no rows of {method}. {suggestion}")
+
+
+def _merge_groups(summaries: Sequence[_PartSummary]) -> tuple[list[Row], np.ndarray]:
+    """Return all distinct groups, sorted by preference, and the group index of each row."""
+    distinct = {tuple(group.items()): group for summary in summaries for group in summary.groups}
+    groups = sorted(distinct.values(), key=_get_preference_key)
+    index_by_group = {tuple(group.items()): index for index, group in enumerate(groups)}
+    indices = []
+    for summary in summaries:
+        index_G = np.array([index_by_group[tuple(group.items())] for group in summary.groups], int)
+        indices.append(index_G[summary.group_index_R])
+    return groups, np.concatenate(indices)
+
+
+def _get_preference_key(group: Group) -> tuple[bool, bool, str]:
+    """Sort groups so that curves under the search's own masking come first, then insertion."""
+    return (
+        group["curve_masking"] != group["masking"],
+        group["objective"] != "insertion",
+        group["fingerprint"],
+    )
+
+
+def _number_folders(
+    folders: Sequence[MapFolder], groups: Sequence[Group], only: Sequence[str]
+) -> np.ndarray:
+    """Return a folder index for each group, or `NOT_EXPORTED` if its folder was not requested."""
+    index_by_name: dict[str, int] = {}
+    for folder, group in zip(folders, groups, strict=True):
+        if not only or group["method"] in only:
+            index_by_name.setdefault(folder.name, len(index_by_name))
+    return np.array([index_by_name.get(folder.name, NOT_EXPORTED) for folder in folders])
+
+
+def _mark_preferred_rows(
+    folder_index_R: np.ndarray,
+    image_hash_R: np.ndarray,
+    is_ok_R: np.ndarray,
+    group_index_R: np.ndarray,
+) -> np.ndarray:
+    """Mark one row for each folder and image: a successful row, and then the lowest group index."""
+    sorted_rows = np.lexsort((group_index_R, ~is_ok_R, image_hash_R, folder_index_R))
+    folders = folder_index_R[sorted_rows]
+    images = image_hash_R[sorted_rows]
+    starts_new_map = (folders[1:] != folders[:-1]) | (images[1:] != images[:-1])
+    is_preferred_R = np.zeros(len(sorted_rows), bool)
+    is_preferred_R[sorted_rows] = np.r_[True, starts_new_map]
+    return is_preferred_R

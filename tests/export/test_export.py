@@ -1,4 +1,4 @@
-"""Heat maps of a run as files: what they hold, where they lie, what is written again."""
+"""Test the export of maps: their values, their file names, and which maps are written again."""
 
 import json
 from pathlib import Path
@@ -18,16 +18,11 @@ from pipeline import players
 from pipeline.errors import RunError, UsageError
 from pipeline.export import export
 from pipeline.export import maps as exported
-from pipeline.export.drawing import compute_input_coordinates, project_to_original
-from pipeline.export.index import (
-    IndexEntry,
-    MapIndex,
-    escape_name,
-    key_to_path,
-    shard_to_name,
-    wrap_write_errors,
-)
-from pipeline.export.writing import FileSink, ZarrSink
+from pipeline.export.file_names import escape_name, key_to_path, shard_to_name
+from pipeline.export.index import IndexEntry, MapIndex
+from pipeline.export.projection import compute_input_coordinates, project_to_original
+from pipeline.export.sinks import FileSink, ZarrSink
+from pipeline.export.write_errors import wrap_write_errors
 from pipeline.players import png
 from pipeline.players.label_maps import transform_label_map
 from pipeline.report.gallery import RunImageReader
@@ -166,7 +161,7 @@ def test_the_same_command_writes_what_is_missing_or_was_computed_anew(tmp_path, 
     assert [path for path in before if before[path] != after[path]] == [
         f"{found.to}/gradcam/t/a.npy"
     ]
-    for name in run.sealed():
+    for name in run.list_parts():
         run.remove(run.path("results", name))
     changed = [row | {"heat": cells("new")} for row in heated("g2", keys=["a", "z"])]
     seal(run.out, (changed, made("g2", "gradcam", dataset=data)))
@@ -179,7 +174,7 @@ def test_the_same_command_writes_what_is_missing_or_was_computed_anew(tmp_path, 
 @pytest.mark.parametrize("form", ["npy", "zarr"])
 def test_the_map_of_a_row_that_fails_anew_goes(run, data, form):
     found = export(run.out, format=form, only=["gradcam"])
-    for name in run.sealed():
+    for name in run.list_parts():
         run.remove(run.path("results", name))
     changed = heated("g2")
     for row in changed:
@@ -216,7 +211,7 @@ def test_a_map_goes_only_when_others_of_its_chunk_are_written(tmp_path, monkeypa
         assert remover.is_alive()
         return wrap_write_errors(*given)
 
-    monkeypatch.setattr("pipeline.export.writing.writing", slow)
+    monkeypatch.setattr("pipeline.export.sinks.wrap_write_errors", slow)
     sink.put(entries[1], np.full((2, 2), 2, np.float32))
     sink.flush()
     remover.join()
@@ -234,7 +229,7 @@ def test_an_interrupted_export_goes_on_where_it_was(run, monkeypatch):
         return put(self, entry, values)
 
     with monkeypatch.context() as patched:
-        patched.setattr("pipeline.export.Files.put", breaking)
+        patched.setattr("pipeline.export.sinks.FileSink.put", breaking)
         with pytest.raises(KeyboardInterrupt):
             export(run.out, workers=1)
     there = len(table(f"{run.out}/maps/heat_npy"))
@@ -244,7 +239,7 @@ def test_an_interrupted_export_goes_on_where_it_was(run, monkeypatch):
 
 
 def test_zarr_is_an_array_a_method_whose_maps_keep_their_places(run, data, monkeypatch):
-    monkeypatch.setattr("pipeline.export.writing.CHUNK_BYTES", 4 * 8 * 8 * 4)
+    monkeypatch.setattr("pipeline.export.sinks.CHUNK_BYTES", 4 * 8 * 8 * 4)
     found = export(run.out, format="zarr", only=["gradcam"])
     group = zarr.open_group(f"{found.to}/gradcam.zarr", mode="r")
     assert group["heat"].shape == (6, 8, 8) and group["heat"].chunks == (4, 8, 8)
@@ -347,7 +342,7 @@ def test_regions_that_a_row_keeps_need_no_photograph(tmp_path):
     run = seal(tmp_path / "run", whole)
     first = next(exported(run.out, "order"))
     assert np.array_equal(first.values, np.argsort(curve("a", "m")["order"])[regions_HW])
-    with pytest.raises(UsageError, match=r"the photographs are needed, but .*/nowhere/x.tar"):
+    with pytest.raises(UsageError, match=r"needs the run's images, but .*/nowhere/x.tar"):
         export(run.out, "overlay", "png")
 
 
@@ -356,8 +351,11 @@ def test_an_image_that_is_gone_is_told_and_the_others_are_there(tmp_path, data):
     run = seal(tmp_path / "run", (mine, made("m", "moxi", dataset=data)))
     found = export(run.out, "overlay", "png")
     assert found.maps == 2
-    assert found.problems[0] == "s.tar, gone: s.tar holds no gone"
-    with pytest.raises(RunError, match=r"2 maps could not be drawn: s\.tar, gone"):
+    assert found.problems[0] == (
+        "s.tar, gone: The shard s.tar no longer contains the image gone. Restore the dataset that "
+        "the run used."
+    )
+    with pytest.raises(RunError, match=r"2 maps could not be drawn, .* error was: s\.tar, gone"):
         job.main.job(job.main.settings([f"out={run.out}", "what=overlay", "format=png"]))
 
 
@@ -412,31 +410,36 @@ def test_names_are_never_one_for_two():
 @pytest.mark.parametrize(
     ("overrides", "said"),
     [
-        (["what=overlay", "format=npy"], "format=npy does not fit what=overlay: give format=png"),
-        (["what=order", "format=png"], "give format=npy or zarr"),
-        (["what=maps"], "what=maps: give one of heat, order, overlay"),
-        (["only=[grad_cam]"], "only: the run has no rows of grad_cam; use one of gradcam"),
-        (["out=/nowhere"], "no rows there; run pixel-quorum evaluate first"),
+        (
+            ["what=overlay", "format=npy"],
+            "format=npy: .* cannot store what=overlay. Use format=png",
+        ),
+        (["what=order", "format=png"], "Use format=npy or zarr"),
+        (["what=maps"], "what=maps: The value must be one of heat, order, overlay"),
+        (["only=[grad_cam]"], "only: The run has no rows of grad_cam. Use one of gradcam"),
+        (["out=/nowhere"], "has no rows. Run pixel-quorum evaluate first"),
     ],
 )
 def test_what_cannot_be_had_is_refused_at_once(run, overrides, said):
     with pytest.raises(UsageError, match=said):
         job.main.job(job.main.settings([f"out={run.out}", *overrides]))
-    assert not run.names("maps")
+    assert not run.list_names("maps")
 
 
 def test_a_missing_zarr_and_a_folder_of_other_maps_are_refused(run, tmp_path, monkeypatch):
-    monkeypatch.setattr("pipeline.export.find_spec", lambda name: None)
+    monkeypatch.setattr("pipeline.export.api.find_spec", lambda name: None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[zarr\]'"):
         export(run.out, format="zarr")
     to = str(tmp_path / "to")
     export(run.out, to=to)
-    with pytest.raises(UsageError, match=r"holds the maps of .*what=heat; give another to="):
+    with pytest.raises(
+        UsageError, match=r"contains the maps of .*what=heat\. Either choose another to="
+    ):
         export(run.out, "order", to=to)
 
 
 def test_the_job_says_how_many_maps_there_are_and_where(run, capsys):
     job.main.job(job.main.settings([f"out={run.out}", f"to={run.out}/x"]))
     failed, told = capsys.readouterr().out.splitlines()
-    assert failed == "1 maps left out: their rows have failed"
+    assert failed == "1 maps were left out, because their rows have failed."
     assert told == f"11 maps, 11 of them new, 0.0 MB: {run.out}/x"

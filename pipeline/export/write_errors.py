@@ -1,0 +1,50 @@
+"""Report a failure to write to an export's destination as one clear error."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from pipeline.errors import RunError, UsageError
+from pipeline.storage import Storage
+from pipeline.system.error_messages import end_sentence, format_one_line
+from pipeline.system.retry import call_with_retries
+
+
+def write_file(destination: Storage, path: str, content: bytes) -> None:
+    """Write a whole file, retrying after temporary failures.
+
+    Args:
+        destination: The destination of the export.
+        path: The full path of the file in the destination's file system.
+        content: The bytes to write.
+
+    Raises:
+        RunError: If the file cannot be written.
+    """
+    with wrap_write_errors(destination, path):
+        call_with_retries(lambda: destination.write(path, content))
+
+
+@contextmanager
+def wrap_write_errors(destination: Storage, path: str) -> Iterator[None]:
+    """Convert the exceptions of a block into `RunError`, because every store raises its own types.
+
+    Args:
+        destination: The destination of the export.
+        path: The file that the block writes, for the message.
+
+    Yields:
+        Nothing.
+
+    Raises:
+        RunError: If the block raises anything except `UsageError`, which passes through.
+    """
+    try:
+        yield
+    except UsageError:
+        raise
+    except Exception as error:
+        raise RunError(
+            f"to={destination.out}: The file {path} cannot be written: "
+            f"{end_sentence(format_one_line(error))} Fix the cause and run the same command "
+            "again, which keeps the finished maps."
+        ) from None
