@@ -3,10 +3,10 @@ defaults:
   - recommend_schema
   - dataset: webdataset
   - model: resnet18
-  - answer: null  # of other models than classifiers: box | mask | words | similarity | score
+  - answer: null  # The output to explain if the model is not a classifier: box, mask, words, similarity or score.
   - players: patch7
   - masking: zero
-  - masking@curve_masking: ${masking}  # judge under another: masking@curve_masking=blur
+  - masking@curve_masking: ${masking}  # The masking of the curves. Choose another with masking@curve_masking=blur.
   - judge: regions
   - methods: [random_0, gradcam, layercam, input_x_gradient, chefer, libragrad, libragrad_gradcam, attnlrp, integrated_gradients, occlusion, kernel_shap, rise_players, moxi_fast]
   - until: never
@@ -14,29 +14,29 @@ defaults:
   - tracking: disabled
   - _self_
 
-out: runs/recommend/${dataset.name}  # run directory; `pixel-quorum aggregate` makes a report of it
-objective: both  # what orders are for: insertion | deletion | both
-margin: 0.02  # of the mean area: what a method has to add to be worth a higher price
-confidence: 0.95  # that a comparison is settled rightly
-thorough: false  # true: every method on every image
+out: runs/recommend/${dataset.name}  # The run directory. `pixel-quorum aggregate` turns it into a report.
+objective: both  # The curves by which the methods are compared: insertion, deletion or both.
+margin: 0.02  # The gain in mean AUC that justifies a more expensive method.
+confidence: 0.95  # The probability that a comparison is settled correctly.
+thorough: false  # With true, every method runs on every image.
 dataset:
-  limit: 128  # images at the most, drawn at random; fewer where they decide
+  limit: 128  # The maximum number of random images. Fewer are used if they settle all comparisons.
   seed: 0
 methods:
   integrated_gradients: {forwards: 20}
   occlusion: {patch: 32, stride: 16}
   kernel_shap: {forwards: 300}
   rise_players: {forwards: 300}
-target: prediction  # the class explained: prediction | label | a class index or name
+target: prediction  # The class to explain: prediction, label, or a class index or name.
 orders: null
 engine:
-  precision: fp32  # fp32 | tf32 | bf16 | verified (greedy: bf16 ranks, fp32 decides); `pixel-quorum compare` tells what changes
-  tokens_per_batch: null  # batch budget, a token is 256 pixels; null chooses from the device
-  images_in_flight: null  # null keeps two batches pooled
-retry: none  # failed: rows that failed before are computed again
-max_failed: 0.05  # share of failed rows beyond which the command ends with exit status 1
+  precision: fp32  # fp32, tf32, bf16 or verified (a greedy search ranks in bf16 and decides in fp32). `pixel-quorum compare` shows the effect.
+  tokens_per_batch: null  # The size of a batch, where a token is 256 pixels. null chooses it for the device.
+  images_in_flight: null  # The number of images in progress at a time. null keeps enough work for two batches.
+retry: none  # With "failed", rows that failed earlier are computed again.
+max_failed: 0.05  # The exit status is 1 if a larger fraction of the rows fails.
 lock:
-  wait_s: 600  # seconds to wait for another command that writes into out; 0: refuse at once
-published: {}  # numbers of a paper, shown beside ours
-table: null  # a paper's rows and columns
-plugins: []  # packages whose classes may be named beside pipeline's: plugins=[mypkg]
+  wait_s: 600  # The seconds to wait for another command that writes into out. With 0, the command fails at once.
+published: {}  # A paper's results, which are shown beside ours.
+table: null  # The rows and columns of a paper's table.
+plugins: []  # Other packages whose classes the settings may name, such as plugins=[mypkg].

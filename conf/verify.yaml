@@ -3,5 +3,5 @@ defaults:
   - verify_schema
   - _self_
 
-out: ???  # a run directory: a path, or any fsspec URL (s3://bucket/run)
-plugins: []  # packages whose data sets the rows' files may name: plugins=[mypkg]
+out: ???  # The run directory, as a path or an fsspec URL such as s3://bucket/run.
+plugins: []  # Other packages whose datasets the stored settings may name, such as plugins=[mypkg].

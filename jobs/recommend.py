@@ -1,13 +1,14 @@
-"""Which method should I use for this model? A short answer, from as few images as it takes.
+"""Recommend an explanation method for a model, using as few images as possible.
 
-Candidates are tried in order of their price, on random images, and have to be better than the best
-cheaper one by more than a margin. More images follow only for what is not decided. The same command
-again, or with more methods, computes what is missing; `aggregate` makes a report of it.
+The candidate methods are tried on random images and sorted by their cost in forward passes. A
+method is worth its cost if it beats the best cheaper method by more than a margin. More images are
+added only for undecided comparisons. Running the command again, also with more methods, computes
+only the missing rows. `pixel-quorum aggregate` turns the rows into a report.
 
     pixel-quorum recommend dataset=demo
     pixel-quorum recommend model=timm model.name=resnet50 dataset=images dataset.path=photos
     pixel-quorum recommend methods=[gradcam,rise_players,moxi_fast] objective=deletion ...
-    pixel-quorum recommend thorough=true dataset.limit=300 ...  # all beside all
+    pixel-quorum recommend thorough=true dataset.limit=300 ...  # every method on every image
 """
 
 from collections.abc import Mapping
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from jobs.evaluate import EvaluateConfig
 from pipeline.components.limits import between, inside, one_of, setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point, record_command
 from pipeline.errors import UsageError
 
@@ -23,16 +25,17 @@ if TYPE_CHECKING:
     from pipeline.recommendation import Recommendation
     from pipeline.run.session import RunSession
 
-FIRST = 8
-"""Images of the first round, at least; each further round has twice as many in all."""
-SHORTENED = ("integrated_gradients", "occlusion", "kernel_shap", "rise_players")
-"""Methods whose budget conf/recommend.yaml sets, asked for or not."""
+MIN_FIRST_ROUND_IMAGES = 8
+"""Each further round doubles the total number of images."""
+METHODS_WITH_BUDGET = ("integrated_gradients", "occlusion", "kernel_shap", "rise_players")
+"""`conf/recommend.yaml` sets a smaller budget for these methods, even if they are not selected."""
+RACE_SETTINGS = ("objective", "margin", "confidence", "thorough")
+"""The settings that this command adds to the settings of an evaluation."""
 
 
 @dataclass
 class RecommendConfig(EvaluateConfig):
-    """Settings: those of an evaluation, and when a method is worth its price. See
-    conf/recommend.yaml."""
+    """The settings of an evaluation and of the comparison. `conf/recommend.yaml` explains them."""
 
     objective: str = setting("both", one_of("both", "insertion", "deletion"))
     margin: float = setting(0.02, between(0, 1))
@@ -42,26 +45,55 @@ class RecommendConfig(EvaluateConfig):
 
 @entry_point("recommend", RecommendConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """A few lines, a table, and what it took."""
+    """Compare the methods, print the recommendation and its cost, and save it in `out`.
+
+    Args:
+        settings: The resolved fields of `RecommendConfig`.
+
+    Raises:
+        UsageError: If `dataset.slice` is set, or fewer than two methods are usable.
+    """
     from pipeline.recommendation import save_recommendation
     from pipeline.run.lock import listen_for_stop
     from pipeline.run.session import RunSession
 
-    if settings["dataset"].get("slice"):
-        raise UsageError("dataset.slice: leave it out; rounds are slices of the images drawn")
-    for name in SHORTENED:
-        if "_target_" not in settings["methods"].get(name, {}):
-            settings["methods"].pop(name, None)
-    own = {name: settings.pop(name) for name in ("objective", "margin", "confidence", "thorough")}
+    config = read_options(RecommendConfig, settings)
+    if config.dataset.get("slice"):
+        raise UsageError(
+            "dataset.slice: This command slices the images itself, once for each round. Remove "
+            "the setting."
+        )
+    # The evaluation settings are stored with the rows, so they must not contain anything else.
+    evaluation = {name: value for name, value in settings.items() if name not in RACE_SETTINGS}
+    evaluation["methods"] = _drop_unselected_budgets(config.methods)
     with (
-        listen_for_stop(settings) as stop,
+        listen_for_stop(evaluation) as stop,
         RunSession("curves", stop, record=record_command) as session,
     ):
-        found, everything = find_recommendation(settings, session, **own)
-        spent = session.compute_total_outcome().counters.forwards
-    print(f"\n{found.build_table().to_text()}\n\n{found.format_advice()}\n")
-    print(f"forwards: {spent:,}; every method on every image would take some {everything:,}")
-    save_recommendation(settings["out"], found)
+        recommendation, exhaustive_forwards = find_recommendation(
+            evaluation,
+            session,
+            objective=config.objective,
+            margin=config.margin,
+            confidence=config.confidence,
+            thorough=config.thorough,
+        )
+        spent_forwards = session.compute_total_outcome().counters.forwards
+    print(f"\n{recommendation.build_table().to_text()}\n\n{recommendation.format_advice()}\n")
+    print(
+        f"forwards: {spent_forwards:,}; every method on every image would take about "
+        f"{exhaustive_forwards:,}"
+    )
+    save_recommendation(config.out, recommendation)
+
+
+def _drop_unselected_budgets(methods: Mapping[str, Any]) -> dict[str, Any]:
+    """Remove the entries that contain only the budget of a method that the user did not select."""
+    return {
+        name: method
+        for name, method in methods.items()
+        if name not in METHODS_WITH_BUDGET or "_target_" in method
+    }
 
 
 def find_recommendation(
@@ -73,7 +105,23 @@ def find_recommendation(
     confidence: float,
     thorough: bool,
 ) -> "tuple[Recommendation, int]":
-    """What is recommended, and the forwards that all methods on all images would take."""
+    """Evaluate the methods in rounds until every comparison is settled or the images are used up.
+
+    Args:
+        settings: The complete settings of an evaluation with all candidate methods.
+        session: The session that computes the rows.
+        objective: "insertion", "deletion" or "both".
+        margin: The gain in mean AUC that justifies a higher cost.
+        confidence: The probability that a comparison is settled correctly.
+        thorough: Whether to run every method on every image in a single round.
+
+    Returns:
+        The recommendation, and the forward passes that every method on every image would take.
+
+    Raises:
+        UsageError: If fewer than two methods are usable.
+        RunError: If rows are missing or too many rows failed in a round.
+    """
     from pipeline.data import build_dataset
     from pipeline.evaluation.rows import CURVES
     from pipeline.recommendation import (
@@ -87,41 +135,43 @@ def find_recommendation(
     from pipeline.storage import RunDir
 
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
-    candidates = Candidates.of(settings, objectives)
-    total = sum(1 for _ in build_dataset(settings).index())
-    rounds = 1 if thorough else 1 + max(0, (total // FIRST).bit_length() - 1)
-    race = Race(names=candidates.names, margin=margin, alpha=1 - confidence, rounds=rounds)
-    asked, run = list(candidates.names), RunDir(settings["out"], CURVES)
-    prints: dict[str, str] = {}
-    for left in reversed(range(rounds)):
-        prints |= _computed(settings, session, asked, 2**left)
-        values = collect_measurements(run.read([*RESULT_COLUMNS]), prints, objectives)
-        race.names = values.sort_by_cost(candidates.names)
-        compared = race.compare_methods(values.get_quality_arrays())
-        asked = list_undecided_methods(compared)
-        if not asked:
+    candidates = Candidates.from_settings(settings, objectives)
+    n_images = sum(1 for _ in build_dataset(settings).index())
+    n_rounds = 1 if thorough else max(1, (n_images // MIN_FIRST_ROUND_IMAGES).bit_length())
+    race = Race(names=candidates.names, margin=margin, alpha=1 - confidence, rounds=n_rounds)
+    run = RunDir(settings["out"], CURVES)
+    undecided_methods = list(candidates.names)
+    fingerprints: dict[str, str] = {}
+    for remaining_rounds in reversed(range(n_rounds)):
+        fingerprints |= _evaluate_round(settings, session, undecided_methods, 2**remaining_rounds)
+        measurements = collect_measurements(run.read([*RESULT_COLUMNS]), fingerprints, objectives)
+        race.names = measurements.sort_by_cost(candidates.names)
+        comparisons = race.compare_methods(measurements.get_quality_arrays())
+        undecided_methods = list_undecided_methods(comparisons)
+        if not undecided_methods:
             break
-    found = Recommendation(
+    recommendation = Recommendation(
         names=race.names,
-        comparisons=compared,
-        measurements=values,
+        comparisons=comparisons,
+        measurements=measurements,
         margin=margin,
         confidence=confidence,
         refused=candidates.refused,
     )
-    each = [
-        values.compute_mean_forwards(name) + candidates.judged[name] for name in candidates.names
-    ]
-    return found, round(total * sum(each))
+    forwards_per_image = sum(
+        measurements.compute_mean_forwards(name) + candidates.metric_forwards[name]
+        for name in candidates.names
+    )
+    return recommendation, round(n_images * forwards_per_image)
 
 
-def _computed(
-    settings: Mapping[str, Any], session: "RunSession", asked: list[str], every: int
+def _evaluate_round(
+    settings: Mapping[str, Any], session: "RunSession", method_names: list[str], stride: int
 ) -> Mapping[str, str]:
-    """Explain each `every`-th image with the methods asked for; the addresses of their rows."""
-    methods = {name: settings["methods"][name] for name in asked}
-    drawn = {**settings["dataset"], "slice": f"0/{every}" if every > 1 else None}
-    outcome = session.complete({**settings, "dataset": drawn, "methods": methods})
+    """Run some methods on every `stride`-th image, and return the fingerprint of each method."""
+    methods = {name: settings["methods"][name] for name in method_names}
+    dataset = {**settings["dataset"], "slice": f"0/{stride}" if stride > 1 else None}
+    outcome = session.complete({**settings, "dataset": dataset, "methods": methods})
     if outcome.failure is not None:
         raise outcome.failure
     return outcome.fingerprints

@@ -1,17 +1,18 @@
-"""Say whether a run directory is whole; nothing is written. Exit status 1 unless it is.
-
-What should be there comes from the directory itself: parts say with which settings they were made,
-config.yaml what was accepted last. The data sets must be where those say; no model is loaded. Every
-byte of every part is read.
+"""Check that a run directory is complete and undamaged. If it is not, the exit status is 1.
 
     pixel-quorum verify out=runs/mine
 
-missing     a sample of a data set lacks a row that its sweep asks for: run the sweep again
-duplicate   a row lies there more than once, and counts once: compact removes the others
-failed      a row has no result, for the reasons given: mend these, run again with retry=failed
-foreign     a row of a sample that no data set has or of settings that no part names; another file
-unreadable  a part that is damaged, or no part: remove it, run the sweep again
-staged      files that wait to become parts (not wrong): run the sweep again
+The expected rows follow from the directory itself. Each result file stores the settings that
+produced it, and config.yaml stores the settings of the latest command. The datasets must still be
+at the paths in these settings. The command reads every byte of every result file. It loads no
+model and writes nothing. It counts these cases:
+
+missing     A sample lacks a requested row. Run the evaluation again.
+duplicate   A row is stored several times but counts once. `pixel-quorum compact` removes copies.
+failed      A row has an error instead of a result. Fix the cause and run with retry=failed.
+foreign     No stored settings request this row or its sample, or a file is not a result file.
+unreadable  A result file is damaged. Remove it and run the evaluation again.
+staged      A file waits to be merged into the results. This is no error. Run the evaluation again.
 """
 
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.errors import RunError, UsageError
 
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class VerifyConfig:
-    """Settings: see conf/verify.yaml."""
+    """The settings of `pixel-quorum verify`. `conf/verify.yaml` explains each field."""
 
     out: str = MISSING
     plugins: list[str] = field(default_factory=list)
@@ -36,34 +38,58 @@ class VerifyConfig:
 
 @entry_point("verify", VerifyConfig)
 def main(settings: dict[str, Any]) -> None:
-    """A table of what is wrong, with examples."""
+    """Verify each kind of rows in a run directory, and print the problems with examples.
+
+    Args:
+        settings: The resolved fields of `VerifyConfig`.
+
+    Raises:
+        UsageError: If the directory has no rows, or one of its datasets cannot be opened.
+        RunError: If the run has any problem.
+    """
     from pipeline.storage import RunDir
     from pipeline.studies import load_row_kinds
     from pipeline.verification import verify_run
 
-    out = settings["out"]
-    runs = [RunDir(out, kind) for kind in load_row_kinds()]
-    verdicts = [verify_run(run, settings["plugins"]) for run in runs]
-    verdicts = [v for v in verdicts if v.expected or any(t.count for t in v.get_tallies().values())]
-    if not verdicts:
-        raise UsageError(f"out={out}: no rows there; give out=<a run's directory>")
-    for verdict in verdicts:
-        print(format_row_check(verdict))
-    wrong = [
-        f"{tally.count:,} {name} in {verdict.kind}"
-        for verdict in verdicts
-        for name, tally in verdict.get_problems().items()
+    config = read_options(VerifyConfig, settings)
+    checks = [verify_run(RunDir(config.out, kind), config.plugins) for kind in load_row_kinds()]
+    checks = [check for check in checks if not _is_empty(check)]
+    if not checks:
+        raise UsageError(
+            f"out={config.out}: The directory has no rows. Set out to the directory of a run."
+        )
+    for check in checks:
+        print(format_row_check(check))
+    problems = [
+        f"{tally.count:,} {name} in {check.kind}"
+        for check in checks
+        for name, tally in check.get_problems().items()
         if tally.count
     ]
-    if wrong:
-        raise RunError(f"out={out} is not whole: {', '.join(wrong)}")
-    print(f"{out} is whole")
+    if problems:
+        raise RunError(
+            f"out={config.out}: The run is not whole: {', '.join(problems)}. "
+            "`pixel-quorum verify --help` explains how to fix each case."
+        )
+    print(f"{config.out} is whole")
 
 
-def format_row_check(verdict: "RowCheck") -> str:
-    """A verdict as text."""
-    lines = [f"{verdict.kind}: {verdict.expected:,} rows expected"]
-    for name, tally in verdict.get_tallies().items():
+def _is_empty(check: "RowCheck") -> bool:
+    """Return whether the run neither expects nor contains anything of this kind of rows."""
+    return not check.expected and not any(tally.count for tally in check.get_tallies().values())
+
+
+def format_row_check(check: "RowCheck") -> str:
+    """Format the result of a verification for the terminal.
+
+    Args:
+        check: The result for one kind of rows.
+
+    Returns:
+        The number of expected rows, followed by the count and the examples of each case.
+    """
+    lines = [f"{check.kind}: {check.expected:,} rows expected"]
+    for name, tally in check.get_tallies().items():
         lines.append(f"  {name:12}{tally.count:,}")
         lines += [f"    {example}" for example in tally.examples]
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""jobs.recommend: what is settled, on how many images, and what is said of it."""
+"""Test how methods are compared by quality and cost, and how the recommendation is presented."""
 
 from itertools import permutations
 from pathlib import Path
@@ -152,7 +152,7 @@ def test_the_job(tmp_path: Path, shared_ray: str, demo_shards: str) -> None:
     ]
     said = job("recommend", *asked).stdout
     assert "use " in said and "left out: rollout: " in said
-    assert "left out: moxi_insertion: it has no order for deletion" in said
+    assert "left out: moxi_insertion: The method has no order for deletion" in said
     table = (tmp_path / "recommendation.csv").read_text().splitlines()
     assert {line.split(",")[0] for line in table[1:]} == {"random_0", "gradcam", "moxi_fast"}
     again = job("recommend", *asked).stdout

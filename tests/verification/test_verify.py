@@ -1,3 +1,5 @@
+"""Test that verification finds missing, duplicate, failed, foreign and unreadable rows."""
+
 import json
 
 import pytest
@@ -74,10 +76,10 @@ def test_everything_wrong_is_counted_and_named(data, tmp_path, capsys):
         "results: 10 rows expected",
         "s.tar c moxi deletion",
         "1 rows: no image",
-        "1 rows of unheard of insertion, which no settings name",
-        "s.tar: 2 rows of samples that are not in the data set",
-        "u.tar: 2 rows of a shard that is not in the data set",
-        "results/notes.txt is no part",
+        "1 rows of unheard of insertion, which no settings request",
+        "s.tar: 2 rows of samples that are not in the dataset",
+        "u.tar: 2 rows of a shard that is not in the dataset",
+        "results/notes.txt is not a result file",
         "broken.parquet is no readable Parquet file",
     ):
         assert line in said
@@ -121,7 +123,7 @@ def test_settings_accepted_last_count_too(data, tmp_path):
     accept(target="label")  # a sweep that has no row yet
     assert (verify_run(run).expected, wrong(verify_run(run))) == (4 + 10, {"missing": 10})
     run.write(run.path("config.yaml"), b"[1, 2")
-    with pytest.raises(UsageError, match=r"config.yaml holds no settings of a run"):
+    with pytest.raises(UsageError, match=r"config.yaml does not contain the settings of a run"):
         verify_run(run)
 
 
@@ -159,5 +161,5 @@ def test_parts_that_say_nothing_of_settings_are_foreign(tmp_path):
 
 def test_nothing_is_nothing_to_verify(tmp_path):
     assert wrong(verify_run(RunDir(str(tmp_path), CURVES))) == {}
-    with pytest.raises(UsageError, match="no rows there"):
+    with pytest.raises(UsageError, match="has no rows"):
         job.main.job(job.main.settings([f"out={tmp_path}"]))

@@ -1,0 +1,141 @@
+"""Compare each method with the best cheaper method, in rounds with more and more images.
+
+After each round, a comparison looks at the confidence interval of the mean paired difference:
+
+- "better": The interval lies above 0, and the mean is larger than the margin.
+- "no better": The interval lies below the margin.
+- "open": More images are needed. If this remains so after the last round, the cheaper method wins.
+
+The intervals are widened so that the error rate holds for all rounds together.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+import numpy as np
+
+from pipeline.statistics.certainty import (
+    Estimate,
+    estimate_mean,
+    has_too_few_samples,
+    locate_interval,
+)
+
+Verdict = Literal["better", "no better", "open"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Comparison:
+    """The comparison of a method with the best cheaper method.
+
+    Attributes:
+        method: The more expensive method.
+        against: The best of the cheaper methods.
+        verdict: Whether `method` is better by more than the margin.
+        gain: The mean quality of `method` minus that of `against`, on the images that both have.
+    """
+
+    method: str
+    against: str
+    verdict: Verdict
+    gain: Estimate
+
+
+@dataclass(kw_only=True)
+class Race:
+    """A sequential comparison of methods that remembers the verdicts of earlier rounds.
+
+    Attributes:
+        names: The methods, the cheapest method first.
+        margin: The gain in quality that justifies a higher cost.
+        alpha: The accepted probability of a wrong verdict per comparison, over all rounds.
+        rounds: The maximum number of rounds.
+        settled: The comparisons that are no longer open, by (method, against).
+    """
+
+    names: Sequence[str]
+    margin: float
+    alpha: float
+    rounds: int
+    settled: dict[tuple[str, str], Comparison] = field(default_factory=dict)
+
+    def compare_methods(self, qualities: Mapping[str, np.ndarray]) -> list[Comparison]:
+        """Run one round of comparisons. A comparison that is already settled is not repeated.
+
+        Args:
+            qualities: Each method's quality on the same images, with NaN where it is missing.
+
+        Returns:
+            One comparison for each method except the cheapest, in the order of `names`.
+        """
+        best = self.names[0]
+        comparisons = []
+        for name in self.names[1:]:
+            comparison = self.settled.get((name, best)) or self._compare_pair(name, best, qualities)
+            comparisons.append(comparison)
+            if comparison.verdict != "open":
+                self.settled[name, best] = comparison
+            if comparison.verdict == "better":
+                best = name
+        return comparisons
+
+    def _compare_pair(
+        self, method: str, against: str, qualities: Mapping[str, np.ndarray]
+    ) -> Comparison:
+        """Test one pair of methods, with a Bonferroni correction for the number of rounds."""
+        confidence = 1 - self.alpha / self.rounds
+        gain = estimate_gain(qualities[method], qualities[against], confidence)
+        verdict: Verdict = "open"
+        if not has_too_few_samples(gain, 1 - self.alpha):
+            if locate_interval(gain.low, gain.high) == "above" and gain.mean > self.margin:
+                verdict = "better"
+            elif locate_interval(gain.low, gain.high, self.margin, floor=-math.inf) == "within":
+                verdict = "no better"
+        return Comparison(method=method, against=against, verdict=verdict, gain=gain)
+
+
+def estimate_gain(quality_n: np.ndarray, reference_n: np.ndarray, confidence: float) -> Estimate:
+    """Estimate how much better one method is than another, image by image.
+
+    Args:
+        quality_n: The quality of a method on each image, with NaN where it is missing.
+        reference_n: The quality of the other method on the same images.
+        confidence: The confidence level of the interval.
+
+    Returns:
+        The mean of `quality_n - reference_n` over the images that both methods have.
+    """
+    gain_n = quality_n - reference_n
+    return estimate_mean(gain_n[np.isfinite(gain_n)], confidence=confidence, within=(-1, 1))
+
+
+def list_undecided_methods(comparisons: Sequence[Comparison]) -> list[str]:
+    """List the methods that must be run on more images.
+
+    Args:
+        comparisons: The result of a round.
+
+    Returns:
+        Both methods of every open comparison, without duplicates.
+    """
+    methods = []
+    for comparison in comparisons:
+        if comparison.verdict == "open":
+            methods += [comparison.against, comparison.method]
+    return list(dict.fromkeys(methods))
+
+
+def list_worthwhile_methods(names: Sequence[str], comparisons: Sequence[Comparison]) -> list[str]:
+    """List the methods that are worth their cost.
+
+    Args:
+        names: All methods, the cheapest method first.
+        comparisons: The result of a round.
+
+    Returns:
+        The cheapest method, and every method that beats all cheaper methods. The last is the best.
+    """
+    winners = [comparison.method for comparison in comparisons if comparison.verdict == "better"]
+    return [names[0], *winners]

@@ -1,0 +1,207 @@
+"""Compare the rows of a run with the expected rows, and count each kind of problem.
+
+The shape suffix n stands for the samples of a shard, and W for the requested row keys.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from pipeline.data import build_dataset
+from pipeline.storage import CommittedIndex, RunDir
+from pipeline.storage.committed import ShardRowStatus
+from pipeline.verification.expectations import (
+    DatasetRequest,
+    Settings,
+    collect_expected_rows,
+    read_last_accepted_settings,
+)
+from pipeline.verification.survey import PartSurvey, RowKey, survey_part
+
+MAX_EXAMPLES = 10
+
+
+@dataclass
+class Tally:
+    """The number of cases of one problem, with a few examples.
+
+    Attributes:
+        count: The number of affected rows or files.
+        examples: Descriptions of at most `MAX_EXAMPLES` cases.
+    """
+
+    count: int = 0
+    examples: list[str] = field(default_factory=list)
+
+    def add(self, count: int, example: str) -> None:
+        """Add cases to the tally.
+
+        Args:
+            count: The number of new cases. If it is 0, the example is ignored.
+            example: One description for all new cases.
+        """
+        self.count += count
+        if count and len(self.examples) < MAX_EXAMPLES:
+            self.examples.append(example)
+
+
+@dataclass
+class RowCheck:
+    """The result of verifying one kind of rows in a run directory.
+
+    Attributes:
+        kind: The subdirectory of the rows, such as "results".
+        expected: The number of rows that the settings request.
+        missing: Requested rows that do not exist.
+        duplicate: Additional copies of rows.
+        failed: Rows whose computation failed.
+        foreign: Rows that no settings request, and files that are not result files.
+        unreadable: Damaged result files.
+        staged: Files that are not yet merged into result files. They are not a problem.
+    """
+
+    kind: str
+    expected: int = 0
+    missing: Tally = field(default_factory=Tally)
+    duplicate: Tally = field(default_factory=Tally)
+    failed: Tally = field(default_factory=Tally)
+    foreign: Tally = field(default_factory=Tally)
+    unreadable: Tally = field(default_factory=Tally)
+    staged: Tally = field(default_factory=Tally)
+
+    def get_problems(self) -> dict[str, Tally]:
+        """Return, by name, the tallies that must all be zero for the run to be whole."""
+        names = ("missing", "duplicate", "failed", "foreign", "unreadable")
+        return {name: getattr(self, name) for name in names}
+
+    def get_tallies(self) -> dict[str, Tally]:
+        """Return all tallies by name, including the staged files."""
+        return self.get_problems() | {"staged": self.staged}
+
+
+def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
+    """Check a run for missing, duplicate, failed, foreign and unreadable rows.
+
+    This reads every byte of every result file and lists the samples of every dataset.
+
+    Args:
+        run: The run directory, opened for one kind of rows.
+        plugins: Other packages whose classes the stored settings may name.
+
+    Returns:
+        The counts and examples of each problem.
+
+    Raises:
+        UsageError: If a dataset of the run cannot be opened, or `config.yaml` is damaged.
+    """
+    surveys = run.map_part_paths(lambda path: survey_part(run, path))
+    method_names, requests = collect_expected_rows(surveys, read_last_accepted_settings(run))
+    requests = [(_relocate_key_list(dataset, run), row_keys) for dataset, row_keys in requests]
+    readable_parts = [survey.name for survey in surveys if not survey.read_error]
+    committed = CommittedIndex.read(run, list(method_names), part_names=readable_parts)
+
+    check = RowCheck(run.kind.folder)
+    unexpected_shards = committed.shards
+    for shard, keys, requested_nW in _iter_shard_requests(requests, list(method_names), plugins):
+        status = committed.get_shard_status(shard, keys)
+        _check_shard(check, shard, keys, requested_nW, status, method_names)
+        unexpected_shards.discard(shard)
+    for shard in sorted(unexpected_shards):
+        n_rows = committed.get_shard_status(shard, []).n_unexpected_rows
+        check.foreign.add(n_rows, f"{shard}: {n_rows} rows of a shard that is not in the dataset")
+    _check_surveys(check, surveys, method_names)
+    _check_other_files(check, run)
+    return check
+
+
+def _relocate_key_list(dataset: Settings, run: RunDir) -> Settings:
+    """Point `dataset.keys` at the run's current location if it is a key list in `findings/`."""
+    relative_path = "/".join(str(dataset.get("keys")).split("/")[-2:])
+    if relative_path.startswith("findings/") and run.fs.exists(run.path(relative_path)):
+        return {**dataset, "keys": run.location(relative_path)}
+    return dataset
+
+
+def _iter_shard_requests(
+    requests: Sequence[DatasetRequest], row_keys: Sequence[RowKey], plugins: Sequence[str]
+) -> Iterator[tuple[str, pa.Array, np.ndarray]]:
+    """Yield each shard's name, sample keys, and an (n, W) mask of all requested rows."""
+    requests_by_shard: dict[str, list[tuple[pa.Array, np.ndarray]]] = defaultdict(list)
+    for dataset, requested_row_keys in requests:
+        requested_W = np.array([row_key in requested_row_keys for row_key in row_keys], bool)
+        refs = build_dataset({"dataset": dataset, "plugins": plugins}).index()
+        for shard, shard_refs in groupby(refs, key=lambda ref: ref.shard):
+            keys = pa.array([ref.key for ref in shard_refs], pa.string())
+            requests_by_shard[shard].append((keys, requested_W))
+    for shard, shard_requests in requests_by_shard.items():
+        all_keys = pc.unique(pa.chunked_array([keys for keys, _ in shard_requests], pa.string()))
+        requested_nW = np.zeros((len(all_keys), len(row_keys)), bool)
+        for keys, requested_W in shard_requests:
+            requested_nW[np.asarray(pc.index_in(keys, value_set=all_keys))] |= requested_W
+        yield shard, all_keys, requested_nW
+
+
+def _check_shard(
+    check: RowCheck,
+    shard: str,
+    keys: pa.Array,
+    requested_nW: np.ndarray,
+    status: ShardRowStatus,
+    method_names: Mapping[RowKey, str],
+) -> None:
+    """Add the expected, missing, duplicate, failed and foreign rows of one shard to `check`."""
+    check.expected += int(requested_nW.sum())
+    row_names = [f"{method} {variant}" for (_, variant), method in method_names.items()]
+    for tally, counts_nW in (
+        (check.missing, requested_nW & (status.row_counts_nW == 0)),
+        (check.duplicate, np.maximum(status.row_counts_nW - 1, 0)),
+        (check.failed, status.failed_nW),
+    ):
+        tally.count += int(counts_nW.sum())
+        n_new_examples = MAX_EXAMPLES - len(tally.examples)
+        for sample_index, row_index in np.argwhere(counts_nW)[:n_new_examples].tolist():
+            tally.examples.append(f"{shard} {keys[sample_index]} {row_names[row_index]}")
+    n_rows = status.n_unexpected_rows
+    check.foreign.add(n_rows, f"{shard}: {n_rows} rows of samples that are not in the dataset")
+
+
+def _check_surveys(
+    check: RowCheck, surveys: Sequence[PartSurvey], method_names: Mapping[RowKey, str]
+) -> None:
+    """Add damaged files and unrequested rows, and show the commonest errors for failed rows."""
+    error_counts: Counter[str] = Counter()
+    for survey in surveys:
+        if survey.read_error:
+            check.unreadable.add(1, survey.read_error)
+        for (fingerprint, variant), n_rows in survey.row_counts.items():
+            if (fingerprint, variant) not in method_names:
+                check.foreign.add(
+                    n_rows,
+                    f"{survey.name}: {n_rows} rows of {fingerprint} {variant}, which no settings "
+                    "request",
+                )
+        error_counts += survey.error_counts
+    if check.failed.count:
+        check.failed.examples = [
+            f"{n_rows} rows: {error}" for error, n_rows in error_counts.most_common(MAX_EXAMPLES)
+        ]
+
+
+def _check_other_files(check: RowCheck, run: RunDir) -> None:
+    """Add foreign files among the results, and staged files.
+
+    Names with a leading dot are ignored, because they are interrupted writes that no reader opens.
+    """
+    directory = run.kind.folder
+    for name in run.list_names(directory):
+        if not name.startswith(".") and not name.endswith(".parquet"):
+            check.foreign.add(1, f"{directory}/{name} is not a result file")
+    for path in run.fs.find(run.path("staging", directory)):
+        name = path.rpartition("/")[2]
+        if name.endswith(".parquet") and not name.startswith("."):
+            check.staged.add(1, path)
