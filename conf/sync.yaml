@@ -3,6 +3,6 @@ defaults:
   - sync_schema
   - _self_
 
-out: ???  # the run directory that `pixel-quorum evaluate` and `pixel-quorum aggregate` wrote with tracking=offline
-project: pixel-quorum
-entity: null  # W&B's user or team; null: that of the key
+out: ???  # The run directory that `pixel-quorum evaluate` or `pixel-quorum aggregate` wrote with tracking=offline.
+project: pixel-quorum  # The W&B project.
+entity: null  # The W&B user or team. null means the default of your login.

@@ -1,4 +1,4 @@
-"""Upload a run directory's offline W&B runs; those that are uploaded already are left alone.
+"""Upload the offline W&B runs of a run directory, skipping the runs that are already uploaded.
 
 pixel-quorum sync out=runs/pets
 pixel-quorum sync out=runs/pets entity=my-team project=explanations
@@ -10,13 +10,14 @@ from typing import Any
 from omegaconf import MISSING
 
 from pipeline.components.limits import setting
+from pipeline.components.options import read_options
 from pipeline.config import entry_point
 from pipeline.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
 class SyncConfig:
-    """Settings: see conf/sync.yaml."""
+    """The settings of `pixel-quorum sync`. `conf/sync.yaml` explains each field."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     project: str = "pixel-quorum"
@@ -25,11 +26,20 @@ class SyncConfig:
 
 @entry_point("sync", SyncConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Say how many."""
+    """Upload the offline runs and print their number.
+
+    Args:
+        settings: The resolved fields of `SyncConfig`.
+
+    Raises:
+        UsageError: If the directory has no offline runs, or there is no W&B login.
+        RunError: If W&B did not accept all runs.
+    """
     from pipeline.tracking.sync import upload_offline_runs
 
-    now, before = upload_offline_runs(settings)
-    print(f"{settings['out']}: {now} runs uploaded, {before} were before")
+    config = read_options(SyncConfig, settings)
+    n_uploaded, n_skipped = upload_offline_runs(settings)
+    print(f"{config.out}: {n_uploaded} runs uploaded, {n_skipped} already uploaded earlier.")
 
 
 if __name__ == "__main__":

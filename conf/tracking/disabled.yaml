@@ -1,3 +1,3 @@
-# Nobody is told
+# Log to no experiment tracker.
 defaults: [offline, _self_]
 mode: disabled

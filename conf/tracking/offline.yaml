@@ -1,7 +1,7 @@
-# W&B without a server: files in <out>/wandb, which `pixel-quorum sync` uploads
+# Log to W&B files in <out>/wandb, without a server. `pixel-quorum sync` uploads them later.
 mode: offline
-project: pixel-quorum
-entity: null  # W&B's user or team; null: that of the key
-group: null  # null: the run directory's name
-tags: []
-samples: 16  # photographs with their orders in a table
+project: pixel-quorum  # The W&B project.
+entity: null  # The W&B user or team. null means the default of your login.
+group: null  # The W&B group. null means the name of the run directory.
+tags: []  # The tags of the W&B run.
+samples: 16  # The number of images that are logged in a table, together with their orders.

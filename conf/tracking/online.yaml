@@ -1,3 +1,3 @@
-# W&B: a run that can be watched while it works; needs a key (wandb login, WANDB_API_KEY)
+# Log to W&B while the run works. This needs a login (`wandb login` or WANDB_API_KEY).
 defaults: [offline, _self_]
 mode: online

@@ -1,3 +1,3 @@
-# TensorBoard: event files in <out>/tensorboard (extra tensorboard)
+# Log to TensorBoard event files in <out>/tensorboard. This needs the extra "tensorboard".
 defaults: [offline, _self_]
 mode: tensorboard

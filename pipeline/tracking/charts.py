@@ -1,10 +1,12 @@
-"""Curves as W&B draws them: one chart with intervals for each quantity, from a preset of ours.
+"""Build W&B custom charts that show mean curves with their confidence intervals.
 
-A preset belongs to a W&B user or team. Where none is known, which is so offline without
-`tracking.entity`, the same table is drawn by W&B's own lines, without intervals.
+The charts use our own Vega preset, which belongs to a W&B user or team. Offline and without
+`tracking.entity`, no user is known. The same table is then drawn by W&B's built-in line chart,
+without the intervals.
 """
 
 import logging
+import math
 from typing import Any
 
 import wandb
@@ -16,44 +18,49 @@ logger = logging.getLogger(__name__)
 PRESET_NAME = "pixel-quorum-curves"
 FALLBACK_PRESET = "wandb/lineseries/v0"
 COLUMNS = ("step", "lineKey", "lineVal", "low", "high")
-"""Those that W&B's own lines read, and the interval."""
+"""The three columns that W&B's built-in line chart reads, and the bounds of the interval."""
 MAX_CHART_ROWS = 10_000
-"""Of a custom chart; W&B drops what is beyond."""
+"""W&B drops the rows of a custom chart beyond this number."""
 
-_X = {"field": "${field:step}", "type": "quantitative", "title": "${string:xname}"}
-_COLOUR = {"field": "${field:lineKey}", "type": "nominal", "title": None}
-_RUN = {"field": "name", "type": "nominal", "title": "run"}
+_X_ENCODING = {"field": "${field:step}", "type": "quantitative", "title": "${string:xname}"}
+_COLOUR_ENCODING = {"field": "${field:lineKey}", "type": "nominal", "title": None}
+_RUN_ENCODING = {"field": "name", "type": "nominal", "title": "run"}
 
 
-def _axis(field: str) -> dict[str, Any]:
-    return {"field": f"${{field:{field}}}", "type": "quantitative", "title": "${string:yname}"}
+def _build_y_encoding(column: str) -> dict[str, Any]:
+    """Return the Vega-Lite encoding that puts a column on the y axis."""
+    return {"field": f"${{field:{column}}}", "type": "quantitative", "title": "${string:yname}"}
 
 
 VEGA_SPEC: dict[str, Any] = {
     "$schema": "https://vega.github.io/schema/vega-lite/v5.json",
-    "description": "Mean curves with their intervals; runs that are shown together by dashes",
+    "description": "Mean curves with confidence intervals. Runs differ by their dash pattern.",
     "data": {"name": "wandb"},
     "title": "${string:title}",
-    "encoding": {"x": _X, "color": _COLOUR},
+    "encoding": {"x": _X_ENCODING, "color": _COLOUR_ENCODING},
     "layer": [
         {
             "mark": {"type": "area", "opacity": 0.15},
             "encoding": {
-                "y": _axis("low"),
+                "y": _build_y_encoding("low"),
                 "y2": {"field": "${field:high}"},
-                "detail": _RUN,
+                "detail": _RUN_ENCODING,
             },
         },
         {
             "mark": {"type": "line", "tooltip": True},
-            "encoding": {"y": _axis("lineVal"), "strokeDash": _RUN},
+            "encoding": {"y": _build_y_encoding("lineVal"), "strokeDash": _RUN_ENCODING},
         },
     ],
 }
 
 
 def publish_preset(entity: str) -> None:
-    """Make the preset known to a user or team, once; an older one of the name stays."""
+    """Create our chart preset on the W&B server. An existing preset of that name is kept.
+
+    Args:
+        entity: The W&B user or team that owns the preset.
+    """
     try:
         wandb.Api().create_custom_chart(
             entity=entity,
@@ -63,22 +70,32 @@ def publish_preset(entity: str) -> None:
             access="private",
             spec=VEGA_SPEC,
         )
-    except Exception as error:  # W&B has no question whether one is there
-        logger.debug("preset %s/%s: %s", entity, PRESET_NAME, error)
+    except Exception as error:  # W&B offers no way to check whether the preset already exists.
+        logger.debug("The preset %s/%s was not created: %s", entity, PRESET_NAME, error)
 
 
 def build_custom_chart(chart: Chart, entity: str | None) -> Any:
-    """A custom chart of the means of a chart's lines and their intervals."""
-    step = -(-len(chart.x_G) * len(chart.lines) // MAX_CHART_ROWS)
-    shown = sorted({*range(0, len(chart.x_G), step), len(chart.x_G) - 1})
-    data: list[Any] = [
-        [float(chart.x_G[i]), title, float(band.mean_G[i]), float(band.low_G[i]), high]
-        for title, band in chart.lines.items()
-        for i, high in ((i, float(band.high_G[i])) for i in shown)
-    ]
+    """Convert a study's chart into a W&B custom chart.
+
+    Args:
+        chart: The lines with their intervals. Points are thinned out to fit `MAX_CHART_ROWS`, but
+            both end points are kept.
+        entity: The owner of our preset, or None to use W&B's built-in line chart.
+
+    Returns:
+        An object for `wandb.Run.log`.
+    """
+    n_points = len(chart.x_G)
+    stride = math.ceil(n_points * len(chart.lines) / MAX_CHART_ROWS)
+    indices = sorted({*range(0, n_points, stride), n_points - 1})
+    rows: list[Any] = []
+    for title, band in chart.lines.items():
+        for index in indices:
+            values = [float(values_G[index]) for values_G in (band.mean_G, band.low_G, band.high_G)]
+            rows.append([float(chart.x_G[index]), title, *values])
     return wandb.plot_table(
         vega_spec_name=f"{entity}/{PRESET_NAME}" if entity else FALLBACK_PRESET,
-        data_table=wandb.Table(columns=list[Any](COLUMNS), data=data),
+        data_table=wandb.Table(columns=list[Any](COLUMNS), data=rows),
         fields={column: column for column in COLUMNS},
         string_fields={
             "title": f"{chart.name}: {chart.quantity}",

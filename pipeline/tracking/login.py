@@ -1,29 +1,47 @@
-"""Whether W&B lets us in, by whichever of its logins: a key in the environment, netrc or settings,
-an identity token's file; of wandb.ai or of a server of one's own (WANDB_BASE_URL)."""
+"""Check that W&B has credentials, for wandb.ai or for the server in `WANDB_BASE_URL`.
+
+Every login that W&B supports counts: a key in the environment, in netrc or in W&B's settings, and
+the file of an identity token.
+"""
 
 import os
 
 import wandb
 
 from pipeline.errors import UsageError
+from pipeline.system.error_messages import end_sentence, format_one_line
 
-OFF = ("offline", "dryrun", "disabled")
+MODES_WITHOUT_SERVER = ("offline", "dryrun", "disabled")
 
 
-def require_login(otherwise: str) -> None:
-    """Raise UsageError unless there is a login; `otherwise` says what to do without one. Neither a
-    server nor whoever sits at the terminal is asked."""
-    if (mode := os.environ.get("WANDB_MODE", "").lower()) in OFF:
-        raise UsageError(f"WANDB_MODE={mode} keeps W&B from its server; unset it, or {otherwise}")
-    try:
-        wandb.setup(settings=wandb.Settings(silent=True))  # else it asks who we are, to tell us
-        known = wandb.login(prompt=False, verify=False)
-    except wandb.Error as error:
-        raise UsageError(f"W&B: {error}; mend it, or {otherwise}") from None
-    if not known:
-        server = os.environ.get("WANDB_BASE_URL")
-        where = f" for {server}" if server else ""
+def require_login(alternative: str) -> None:
+    """Check for a W&B login without contacting a server or prompting the user.
+
+    Args:
+        alternative: What the user can do instead of logging in. It follows "or" in the message.
+
+    Raises:
+        UsageError: If the login is missing or invalid, or `WANDB_MODE` forbids connections.
+    """
+    mode = os.environ.get("WANDB_MODE", "").lower()
+    if mode in MODES_WITHOUT_SERVER:
         raise UsageError(
-            f"there is no W&B login{where}; run wandb login, set WANDB_API_KEY or "
-            f"WANDB_IDENTITY_TOKEN_FILE, or {otherwise}"
+            f"WANDB_MODE={mode} prevents W&B from contacting its server. Unset the variable, or "
+            f"{alternative}."
+        )
+    try:
+        # Unless it is silent, W&B asks its server for the user's name in order to print it.
+        wandb.setup(settings=wandb.Settings(silent=True))
+        is_logged_in = wandb.login(prompt=False, verify=False)
+    except wandb.Error as error:
+        raise UsageError(
+            f"The W&B login failed: {end_sentence(format_one_line(error))} Fix the login, or "
+            f"{alternative}."
+        ) from None
+    if not is_logged_in:
+        server = os.environ.get("WANDB_BASE_URL")
+        for_server = f" for {server}" if server else ""
+        raise UsageError(
+            f"There is no W&B login{for_server}. Run `wandb login`, set WANDB_API_KEY or "
+            f"WANDB_IDENTITY_TOKEN_FILE, or {alternative}."
         )

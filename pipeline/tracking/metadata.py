@@ -1,7 +1,7 @@
-"""Names, ids and settings of a tracked run, without secrets.
+"""Compute the IDs, names and logged settings of tracked runs. Secrets are never included.
 
-Settings keep their names and nesting, so that runs of one sweep compare by them. Where a run
-directory holds several evaluations, a setting in which they differ lists its values.
+Settings keep their names and nesting, so that the runs of a sweep can be compared by them. If a
+run directory contains several evaluations, a setting in which they differ lists all its values.
 """
 
 import json
@@ -15,87 +15,182 @@ from pipeline.storage import Storage
 from pipeline.studies import StudySummary
 from pipeline.system.credentials import redact_secrets
 
-ELSEWHERE = ("cluster", "lock", "tracking", "retry", "max_failed", "published", "table")
-"""Settings that do not say what is computed, or that are no settings to compare runs by."""
-REFUSED = {
+UNLOGGED_SETTINGS = ("cluster", "lock", "tracking", "retry", "max_failed", "published", "table")
+"""Settings that do not affect the results, or by which runs are not compared."""
+NAME_RULES = {
     "artifact": (r"[^a-zA-Z0-9_.-]", 128),
     "project": (r"[^ -~]|[/\\#?%:]", 128),
     "label": (r"[^ -~]", 128),
     "tag": (r"[^ -~]", 64),
     "key": (r"\*", 1000),
 }
-"""What W&B does not take in names, and how long they may be; a label is that of a run or group, a
-key that of a number."""
+"""The characters that W&B rejects in each kind of name, and the maximum length. A "label" is the
+name of a run or a group, and a "key" is the name of a logged value."""
 
 
 def resolve_location(out: str) -> str:
-    """Where a run directory is, for people and stores elsewhere: an absolute path, or its URL."""
-    place = Storage(out)
-    return str(Path(place.path()).resolve()) if place.is_local else out.rstrip("/")
+    """Return a name for a run directory that does not depend on the working directory.
+
+    Args:
+        out: The path or URL of the run directory.
+
+    Returns:
+        The absolute path of a local directory, or the URL without a trailing slash.
+    """
+    storage = Storage(out)
+    return str(Path(storage.path()).resolve()) if storage.is_local else out.rstrip("/")
 
 
 def get_directory_name(out: str) -> str:
-    """The last part of its place."""
+    """Return the name of a run directory, which is the default name of its tracked runs.
+
+    Args:
+        out: The path or URL of the run directory.
+
+    Returns:
+        The last component of its absolute path or URL.
+    """
     return resolve_location(out).rstrip("/").rpartition("/")[2]
 
 
 def sanitize_name(kind: str, name: str) -> str:
-    """A name as W&B takes it: as it is, or without what is refused and with a hash of what it was,
-    so that no two become one."""
-    refused, most = REFUSED[kind]
-    if len(name) <= most and not re.search(refused, name):
+    """Make a name acceptable to W&B without letting two names collide.
+
+    Args:
+        kind: A key of `NAME_RULES`.
+        name: Any text.
+
+    Returns:
+        A valid name unchanged. In any other name, rejected characters become "_", the length is
+        limited, and a hash of the original name is appended.
+    """
+    rejected_pattern, max_length = NAME_RULES[kind]
+    if len(name) <= max_length and not re.search(rejected_pattern, name):
         return name
-    return f"{re.sub(refused, '_', name)[: most - 9]}-{compute_fingerprint(name)[:8]}"
+    suffix = f"-{compute_fingerprint(name)[:8]}"
+    return re.sub(rejected_pattern, "_", name)[: max_length - len(suffix)] + suffix
+
+
+def sanitize_artifact_name(name: str) -> str:
+    """Make a name acceptable to W&B as the name of an artifact.
+
+    Args:
+        name: Any text.
+
+    Returns:
+        At most 128 ASCII letters, digits, "_", "." and "-"; see `sanitize_name`.
+    """
+    return sanitize_name("artifact", name)
 
 
 def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
-    """Id of an evaluation: the same settings in the same place are the same run."""
-    return compute_fingerprint(
-        {"out": resolve_location(settings["out"]), "settings": select_logged_settings(settings)}
-    )
+    """Compute the run ID of an evaluation.
+
+    Args:
+        settings: The complete settings of the evaluation.
+
+    Returns:
+        A fingerprint of the run directory and the logged settings, so that a resumed evaluation
+        has the same ID.
+    """
+    location = resolve_location(settings["out"])
+    return compute_fingerprint({"out": location, "settings": select_logged_settings(settings)})
 
 
-def compute_aggregation_id(settings: Mapping[str, Any], found: Sequence[StudySummary]) -> str:
-    """Id of an aggregation by what it found: the same rows, seen alike, are the same run."""
-    told = {key: value for key, value in settings.items() if key != "out"}
-    rows = json.loads(json.dumps([list(map(dict, one.rows)) for one in found], default=str))
+def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> str:
+    """Compute the content ID of an aggregation.
+
+    Args:
+        settings: The complete settings of the aggregation.
+        summaries: The aggregated results of each study.
+
+    Returns:
+        A fingerprint of the run directory, the settings and the summary rows.
+    """
+    other_settings = {key: value for key, value in settings.items() if key != "out"}
+    rows = [list(map(dict, summary.rows)) for summary in summaries]
+    plain_rows = json.loads(json.dumps(rows, default=str))
+    location = resolve_location(settings["out"])
     return compute_fingerprint(
-        {"out": resolve_location(settings["out"]), "settings": told, "found": repr(rows)}
+        {"out": location, "settings": other_settings, "found": repr(plain_rows)}
     )
 
 
 def select_logged_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Settings that say what is computed, without secrets."""
-    return redact_secrets({key: value for key, value in settings.items() if key not in ELSEWHERE})
+    """Select the settings that become the config of a tracked run.
+
+    Args:
+        settings: The complete settings of a command.
+
+    Returns:
+        A copy without the `UNLOGGED_SETTINGS`, in which secrets are redacted.
+    """
+    return redact_secrets(
+        {key: value for key, value in settings.items() if key not in UNLOGGED_SETTINGS}
+    )
 
 
-def merge_evaluation_settings(found: Sequence[StudySummary]) -> dict[str, Any]:
-    """The settings of all evaluations whose rows were found, as those of one."""
-    made = {
-        json.dumps(entry["fingerprints"]): select_logged_settings(entry["config"])
-        for one in found
-        for entry in one.run.read_all_metadata()
+def merge_evaluation_settings(summaries: Sequence[StudySummary]) -> dict[str, Any]:
+    """Combine the logged settings of all evaluations whose rows were aggregated.
+
+    Args:
+        summaries: The aggregated results of each study.
+
+    Returns:
+        One tree of settings, as `merge_settings` builds it.
+    """
+    settings_by_fingerprints = {
+        json.dumps(provenance["fingerprints"]): select_logged_settings(provenance["config"])
+        for summary in summaries
+        for provenance in summary.run.read_all_metadata()
     }
-    return merge_settings(list(made.values()))
+    return merge_settings(list(settings_by_fingerprints.values()))
 
 
 def merge_settings(configs: Sequence[Any]) -> Any:
-    """One tree of several; a leaf in which they differ lists its values as text."""
+    """Merge several trees of settings into one tree.
+
+    Args:
+        configs: Nested mappings, or the values of one setting.
+
+    Returns:
+        A tree with the keys of all trees. Where their values differ, it has a text that lists the
+        values, such as "7, 14".
+    """
     if all(isinstance(config, Mapping) for config in configs):
         keys = dict.fromkeys(key for config in configs for key in config)
-        return {key: merge_settings([one[key] for one in configs if key in one]) for key in keys}
-    texts = list(dict.fromkeys(map(_text, configs)))
-    return configs[0] if len(texts) == 1 else ", ".join(texts)
+        return {
+            key: merge_settings([config[key] for config in configs if key in config])
+            for key in keys
+        }
+    distinct_texts = list(dict.fromkeys(map(format_value, configs)))
+    return configs[0] if len(distinct_texts) == 1 else ", ".join(distinct_texts)
 
 
-def flatten_settings(node: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Leaves by dotted name, for trackers that do not nest."""
-    for key, value in node.items():
+def flatten_settings(settings: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """List nested settings under dotted names, for trackers that do not support nesting.
+
+    Args:
+        settings: Nested mappings.
+        prefix: The text to put in front of every name.
+
+    Yields:
+        Pairs such as ("players.grid", 7).
+    """
+    for key, value in settings.items():
         if isinstance(value, Mapping):
             yield from flatten_settings(value, f"{prefix}{key}.")
         else:
             yield f"{prefix}{key}", value
 
 
-def _text(value: Any) -> str:
+def format_value(value: Any) -> str:
+    """Format a setting or a table cell for display.
+
+    Args:
+        value: Any value.
+
+    Returns:
+        A string unchanged, and any other value as JSON.
+    """
     return value if isinstance(value, str) else json.dumps(value, default=str)

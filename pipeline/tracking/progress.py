@@ -1,6 +1,6 @@
-"""Send progress to the tracker while a run works, from <out>/progress.json.
+"""Watch `<out>/progress.json` while a run works, and pass its changes to the tracker.
 
-A thread of its own, so that neither a slow tracker nor a slow store ever keeps the driver waiting.
+This happens in a separate thread, so that a slow tracker or store never blocks the driver.
 """
 
 import json
@@ -10,43 +10,62 @@ from typing import Any
 
 from pipeline.storage import Storage
 
-EVERY_S = 5.0
-PATIENCE_S = 60.0
-"""How long a tracker may take to hear the last word."""
+POLL_INTERVAL_S = 5.0
+STOP_TIMEOUT_S = 60.0
+"""How long the tracker may take to accept the last update."""
 
 
 class ProgressWatcher(threading.Thread):
-    """Tells what is new until it is left."""
+    """A daemon thread that polls `progress.json`. Content from an earlier run is ignored.
+
+    Args:
+        out: The path or URL of the run directory.
+        on_progress: Called in this thread with the parsed file whenever it has changed.
+        interval_s: The seconds between two polls.
+    """
 
     def __init__(
-        self, out: str, tell: Callable[[Mapping[str, Any]], None], every_s: float = EVERY_S
+        self,
+        out: str,
+        on_progress: Callable[[Mapping[str, Any]], None],
+        interval_s: float = POLL_INTERVAL_S,
     ):
         super().__init__(name="tracking", daemon=True)
-        self._place, self._tell, self._every_s = Storage(out), tell, every_s
-        self._over = threading.Event()
-        self._seen = self._read()  # an earlier run's
+        self._storage = Storage(out)
+        self._on_progress = on_progress
+        self._interval_s = interval_s
+        self._stop_requested = threading.Event()
+        self._last_content = self._read_file()
 
     def run(self) -> None:
-        """Until `leave`, and once more."""
-        while not self._over.wait(self._every_s):
-            self._look()
-        self._look()
+        """Poll until `stop` is called, and then once more to catch the final state."""
+        while not self._stop_requested.wait(self._interval_s):
+            self._poll()
+        self._poll()
 
     def stop(self) -> bool:
-        """Hear the last word; False where the tracker does not answer."""
-        self._over.set()
-        self.join(PATIENCE_S)
+        """Ask the thread to finish, and wait for its last update.
+
+        Returns:
+            Whether the thread ended within `STOP_TIMEOUT_S`.
+        """
+        self._stop_requested.set()
+        self.join(STOP_TIMEOUT_S)
         return not self.is_alive()
 
-    def _look(self) -> None:
-        content = self._read()
-        if content and content != self._seen:
-            self._seen = content
-            self._tell(json.loads(content))
+    def _poll(self) -> None:
+        """Call `on_progress` if the file has new content."""
+        content = self._read_file()
+        if content and content != self._last_content:
+            self._last_content = content
+            self._on_progress(json.loads(content))
 
-    def _read(self) -> bytes:
+    def _read_file(self) -> bytes:
+        """Return the content of `progress.json`, or no bytes if it cannot be read."""
         try:
-            content: Any = self._place.fs.cat_file(self._place.path("progress.json"))
-        except Exception:  # not there yet, or a store that does not answer: look again
+            content: Any = self._storage.fs.cat_file(self._storage.path("progress.json"))
+        except (
+            Exception
+        ):  # The file may not exist yet, or the store is down. The next poll retries.
             return b""
         return content

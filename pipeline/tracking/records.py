@@ -1,4 +1,4 @@
-"""Remember the W&B runs of a run directory: <out>/wandb-runs/<id>.json."""
+"""Remember the W&B runs of a run directory in `<out>/wandb-runs/<id>.json`."""
 
 import json
 from collections.abc import Sequence
@@ -11,10 +11,16 @@ RECORDS_DIRECTORY = "wandb-runs"
 
 @dataclass(frozen=True, kw_only=True)
 class RunRecord:
-    """A W&B run of a run directory.
+    """A W&B run that belongs to a run directory. The field names are the keys of its file.
 
-    `base`: its id without the number of an offline repetition; `artifact`: what it logs; `uses`:
-    artifacts of other runs that it stands on; `content`: id of the aggregation that it holds.
+    Attributes:
+        id: The ID of the W&B run.
+        base: The ID without the number that a repeated offline run gets.
+        job: The type of the run, such as "evaluate" or "aggregate".
+        mode: "offline" or "online".
+        artifact: The name of the artifact that the run logs.
+        uses: The names of other runs' artifacts that this run was computed from.
+        content: The content ID of the finished result that the run contains, if any.
     """
 
     id: str
@@ -26,17 +32,29 @@ class RunRecord:
     content: str = ""
 
 
-def read_records(place: Storage) -> list[RunRecord]:
-    """All of them, by id."""
-    known = {field.name for field in fields(RunRecord)}
-    found = []
-    for name in place.list_names(RECORDS_DIRECTORY):
-        told = json.loads(place.fs.cat_file(place.path(RECORDS_DIRECTORY, name)))
-        found.append(RunRecord(**{key: value for key, value in told.items() if key in known}))
-    return found
+def read_records(storage: Storage) -> list[RunRecord]:
+    """Read the records of all W&B runs of a run directory.
+
+    Args:
+        storage: The run directory.
+
+    Returns:
+        The records, sorted by file name. Keys that this release does not know are ignored.
+    """
+    field_names = {field.name for field in fields(RunRecord)}
+    records = []
+    for name in storage.list_names(RECORDS_DIRECTORY):
+        stored = json.loads(storage.fs.cat_file(storage.path(RECORDS_DIRECTORY, name)))
+        records.append(RunRecord(**{key: stored[key] for key in stored.keys() & field_names}))
+    return records
 
 
-def write_record(place: Storage, record: RunRecord) -> None:
-    """Add one, or replace that of the same id."""
+def write_record(storage: Storage, record: RunRecord) -> None:
+    """Write the record of a W&B run.
+
+    Args:
+        storage: The run directory.
+        record: The record, which replaces an existing record with the same ID.
+    """
     content = json.dumps(asdict(record), indent=1).encode()
-    place.write(place.path(RECORDS_DIRECTORY, f"{record.id}.json"), content)
+    storage.write(storage.path(RECORDS_DIRECTORY, f"{record.id}.json"), content)

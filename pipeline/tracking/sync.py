@@ -1,7 +1,7 @@
-"""Upload offline W&B runs of a run directory, each once, and say which stands on which.
+"""Upload the offline W&B runs of a run directory, each only once, and link their artifacts.
 
-W&B itself marks what it has uploaded, with a file <run>.wandb.synced. That an aggregation stands on
-an evaluation's rows W&B can only be told online, so it is told here.
+W&B marks an uploaded run with a file `<run>.wandb.synced`. It accepts the link from an aggregation
+to the rows of its evaluations only online, so that link is added after the upload.
 """
 
 import logging
@@ -9,89 +9,118 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import wandb
 
+from pipeline.components.options import read_options
 from pipeline.errors import RunError, UsageError
 from pipeline.storage import Storage
+from pipeline.system.error_messages import end_sentence
 from pipeline.tracking import charts, login, records
 from pipeline.tracking.metadata import sanitize_name
 from pipeline.tracking.records import RunRecord
 
 logger = logging.getLogger(__name__)
 
-MARK = ".synced"
+SYNCED_SUFFIX = ".synced"
+
+
+@dataclass(frozen=True)
+class _SyncOptions:
+    """The run directory, and the W&B project and entity that receive its runs."""
+
+    out: str
+    project: str
+    entity: str | None
 
 
 def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
-    """How many runs were uploaded now, and how many before.
+    """Upload the offline runs that W&B does not have yet.
 
-    Raises UsageError where there are none or nobody is logged in, RunError where W&B did not take
-    all of them.
+    Args:
+        settings: The run directory `out`, and the W&B `project` and `entity`.
+
+    Returns:
+        The number of runs that were uploaded now, and the number that were uploaded earlier.
+
+    Raises:
+        UsageError: If the directory has no offline runs, or there is no W&B login.
+        RunError: If W&B did not accept all runs.
     """
-    place = Storage(settings["out"])
-    runs = [name for name in place.list_names("wandb") if name.startswith("offline-run-")]
-    waiting = [name for name in runs if not _marked(place, name)]
+    options = read_options(_SyncOptions, settings)
+    storage = Storage(options.out)
+    runs = [name for name in storage.list_names("wandb") if name.startswith("offline-run-")]
     if not runs:
         raise UsageError(
-            f"out={place.out}: no offline run there; evaluate and aggregate write them "
-            "with tracking=offline"
+            f"out={storage.out}: The directory has no offline runs. Run `pixel-quorum evaluate` or "
+            "`pixel-quorum aggregate` with tracking=offline to create them."
         )
-    if not waiting:
+    pending_runs = [name for name in runs if not _is_synced(storage, name)]
+    if not pending_runs:
         return 0, len(runs)
-    login.require_login("leave the runs where they are")
-    if settings["entity"]:
-        charts.publish_preset(settings["entity"])
-    said = _upload(place, waiting, settings)
-    left = [name for name in waiting if not _marked(place, name)]
-    if left:
+    login.require_login("keep the runs offline")
+    if options.entity:
+        charts.publish_preset(options.entity)
+    project = sanitize_name("project", options.project)
+    last_message = _run_wandb_sync(storage, pending_runs, project, options.entity)
+    n_failed = sum(not _is_synced(storage, name) for name in pending_runs)
+    if n_failed:
         raise RunError(
-            f"{len(left)} of {len(waiting)} runs were not uploaded: {said}; run the same command "
-            "again"
+            f"{n_failed} of {len(pending_runs)} runs were not uploaded: "
+            f"{end_sentence(last_message)} Run the same command again to retry them."
         )
-    link_artifacts(records.read_records(place), settings)
-    return len(waiting), len(runs) - len(waiting)
+    link_artifacts(records.read_records(storage), project, options.entity)
+    return len(pending_runs), len(runs) - len(pending_runs)
 
 
-def link_artifacts(made: Sequence[RunRecord], settings: Mapping[str, Any]) -> None:
-    """Make the rows of evaluations inputs of the aggregations that stand on them. That this fails
-    is no failure of the upload."""
-    scope = "/".join(
-        filter(None, (settings["entity"], sanitize_name("project", settings["project"])))
-    )
+def link_artifacts(run_records: Sequence[RunRecord], project: str, entity: str | None) -> None:
+    """Declare each uploaded run's input artifacts in W&B. A failure is only logged as a warning.
+
+    Args:
+        run_records: The runs, whose `uses` name their inputs.
+        project: The valid name of the W&B project.
+        entity: The W&B user or team, or None for the default of the login.
+    """
+    scope = "/".join(filter(None, (entity, project)))
     try:
         api = wandb.Api()
-        for record in made:
+        for record in run_records:
             for name in record.uses:
                 api.run(f"{scope}/{record.id}").use_artifact(api.artifact(f"{scope}/{name}:latest"))
     except Exception as error:
-        logger.warning("W&B: uploaded, but without lineage: %s", error)
+        logger.warning("The runs were uploaded, but without the lineage of artifacts: %s", error)
 
 
-def _marked(place: Storage, run: str) -> bool:
-    return any(name.endswith(MARK) for name in place.list_names("wandb", run))
+def _is_synced(storage: Storage, run_name: str) -> bool:
+    """Return whether W&B has marked an offline run as uploaded."""
+    return any(name.endswith(SYNCED_SUFFIX) for name in storage.list_names("wandb", run_name))
 
 
-def _upload(place: Storage, waiting: Sequence[str], settings: Mapping[str, Any]) -> str:
-    """Run W&B's own command; returns the last line that it said. Runs in a store are fetched, and
-    their marks put beside them."""
-    command = [sys.executable, "-m", "wandb", "sync", "--project"]
-    command += [sanitize_name("project", settings["project"])]
-    command += ["--entity", settings["entity"]] if settings["entity"] else []
-    with tempfile.TemporaryDirectory() as folder:
-        root = Path(place.path("wandb") if place.is_local else folder)
-        if not place.is_local:
-            for name in waiting:
-                place.fs.get(f"{place.path('wandb', name)}/", f"{root / name}/", recursive=True)
-        paths = [str(root / name) for name in waiting]
-        done = subprocess.run(
-            [*command, *paths], capture_output=True, encoding="utf-8", errors="replace"
-        )
-        if not place.is_local:
-            for mark in root.glob(f"*/*{MARK}"):
-                to = place.path("wandb", mark.parent.name, mark.name)
-                place.fs.pipe_file(to, mark.read_bytes())
-    lines = [line.strip() for line in f"{done.stdout}\n{done.stderr}".splitlines() if line.strip()]
-    return lines[-1].removeprefix("wandb: ") if lines else f"exit status {done.returncode}"
+def _run_wandb_sync(
+    storage: Storage, run_names: Sequence[str], project: str, entity: str | None
+) -> str:
+    """Run `wandb sync` and return the last line of its output.
+
+    Runs in a remote directory are downloaded first, and their markers are copied back afterwards.
+    """
+    command = [sys.executable, "-m", "wandb", "sync", "--project", project]
+    if entity:
+        command += ["--entity", entity]
+    with tempfile.TemporaryDirectory() as temporary_directory:
+        root = Path(storage.path("wandb") if storage.is_local else temporary_directory)
+        if not storage.is_local:
+            for name in run_names:
+                storage.fs.get(f"{storage.path('wandb', name)}/", f"{root / name}/", recursive=True)
+        command += [str(root / name) for name in run_names]
+        process = subprocess.run(command, capture_output=True, encoding="utf-8", errors="replace")
+        if not storage.is_local:
+            for marker in root.glob(f"*/*{SYNCED_SUFFIX}"):
+                remote_path = storage.path("wandb", marker.parent.name, marker.name)
+                storage.fs.pipe_file(remote_path, marker.read_bytes())
+    output = f"{process.stdout}\n{process.stderr}".strip()
+    if not output:
+        return f"exit status {process.returncode}"
+    return output.splitlines()[-1].strip().removeprefix("wandb: ")

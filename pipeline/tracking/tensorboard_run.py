@@ -1,6 +1,5 @@
-"""TensorBoard: a folder of event files, <out>/tensorboard/<job>-<id>."""
+"""The TensorBoard tracker, which writes event files to `<out>/tensorboard/<job>-<id>`."""
 
-import json
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -11,76 +10,84 @@ from torch.utils import tensorboard
 
 from pipeline.statistics import fill_missing_columns
 from pipeline.storage import Storage
-from pipeline.studies import StudySummary
-from pipeline.tracking import metadata
+from pipeline.studies import Chart, StudySummary
+from pipeline.tracking.metadata import flatten_settings, format_value
+from pipeline.tracking.options import TrackingOptions
+
+PROGRESS_FIELDS = ("done", "in_flight", "share", "forwards_per_s", "failed_rows")
 
 
 class TensorBoardRun:
-    """Scalars, texts and pictures under an id of ours; the same again replaces what is there."""
+    """A `Tracker` that writes TensorBoard events. It replaces an earlier run with the same ID.
 
-    def __init__(
-        self,
-        settings: Mapping[str, Any],
-        job: str,
-        id: str,
-        config: Mapping[str, Any],
-    ):
-        folder = Path(Storage(settings["out"]).path("tensorboard", f"{job}-{id}"))
-        shutil.rmtree(folder, ignore_errors=True)
-        self._writer = tensorboard.SummaryWriter(str(folder))
-        flat = sorted(metadata.flatten_settings(config))
-        self._writer.add_text("config", _markdown(["setting", "value"], flat))
+    Args:
+        options: The tracking options, whose run directory must be local.
+        job: The type of the run, such as "evaluate" or "aggregate".
+        run_id: The ID of the run.
+        config: The settings, which are logged as a table.
+    """
 
-    def log_progress(self, told: Mapping[str, Any]) -> None:
-        """What progress.json says, by whole seconds."""
-        for name in ("done", "in_flight", "share", "forwards_per_s", "failed_rows"):
-            self._writer.add_scalar(f"run/{name}", told[name], round(told["seconds"]))
+    def __init__(self, options: TrackingOptions, job: str, run_id: str, config: Mapping[str, Any]):
+        directory = Path(Storage(options.out).path("tensorboard", f"{job}-{run_id}"))
+        shutil.rmtree(directory, ignore_errors=True)
+        self._writer = tensorboard.SummaryWriter(str(directory))
+        config_table = _format_markdown(["setting", "value"], sorted(flatten_settings(config)))
+        self._writer.add_text("config", config_table)
 
-    def numbers(self, numbers: Mapping[str, Any]) -> None:
-        """Those that are numbers; words as text."""
-        for name, value in numbers.items():
+    def log_progress(self, progress: Mapping[str, Any]) -> None:
+        """Log the progress as scalars whose step is the elapsed time in whole seconds."""
+        for name in PROGRESS_FIELDS:
+            self._writer.add_scalar(f"run/{name}", progress[name], round(progress["seconds"]))
+
+    def numbers(self, values: Mapping[str, Any]) -> None:
+        """Log final values: numbers as scalars, and everything else as text."""
+        for name, value in values.items():
             if isinstance(value, int | float):
                 self._writer.add_scalar(name, value)
             else:
                 self._writer.add_text(name, str(value))
 
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
-        """Where it lies."""
+        """Log the paths as text, because TensorBoard has no artifacts."""
         self._writer.add_text(f"files/{kind}", "\n\n".join(paths))
 
-    def log_study(self, found: StudySummary, samples: int) -> None:
-        """Curves over per cent of their axis, the table, so many photographs, numbers."""
-        for chart in found.charts:
-            for title, band in chart.lines.items():
-                sides = {"": band.mean_G, "/low": band.low_G, "/high": band.high_G}
-                for side, values_G in sides.items():
-                    name = f"{chart.name}/{chart.quantity}/{title}{side}"
-                    for x, y in zip(chart.x_G, values_G, strict=True):
-                        self._writer.add_scalar(name, float(y), round(100 * float(x)))
-        if rows := fill_missing_columns(found.rows):
-            table = _markdown(list(rows[0]), [list(row.values()) for row in rows])
-            self._writer.add_text(found.name, table)
-        for i, row in enumerate(found.build_samples(samples)):
-            for name, value in row.items():
+    def log_study(self, summary: StudySummary, n_samples: int) -> None:
+        """Log a study's curves as scalars, its table as Markdown, and its images and values."""
+        for chart in summary.charts:
+            self._log_chart(chart)
+        if rows := fill_missing_columns(summary.rows):
+            table = _format_markdown(list(rows[0]), [list(row.values()) for row in rows])
+            self._writer.add_text(summary.name, table)
+        for step, sample in enumerate(summary.build_samples(n_samples)):
+            for column, value in sample.items():
                 if isinstance(value, np.ndarray):
-                    self._writer.add_image(f"{row['key']}/{name}", value, i, dataformats="HWC")
-        self.numbers({**found.numbers, **found.texts})
+                    tag = f"{sample['key']}/{column}"
+                    self._writer.add_image(tag, value, step, dataformats="HWC")
+        self.numbers({**summary.numbers, **summary.texts})
 
     def send_alert(self, title: str, text: str, level: str) -> None:
-        """TensorBoard sends nothing; it is a text."""
+        """Log the alert as text, because TensorBoard cannot send notifications."""
         self._writer.add_text(f"alert/{level}", f"**{title}**\n\n{text}")
 
     def close(self, *, failed: bool = False) -> None:
-        """Write what is left."""
+        """Log the final state and flush the event file."""
         self._writer.add_text("state", "failed" if failed else "finished")
         self._writer.close()
 
+    def _log_chart(self, chart: Chart) -> None:
+        """Log each line and its bounds as scalars. Steps are integers, so x is in percent."""
+        for title, band in chart.lines.items():
+            series = {"": band.mean_G, "/low": band.low_G, "/high": band.high_G}
+            for suffix, values_G in series.items():
+                tag = f"{chart.name}/{chart.quantity}/{title}{suffix}"
+                for x, y in zip(chart.x_G, values_G, strict=True):
+                    self._writer.add_scalar(tag, float(y), round(100 * float(x)))
 
-def _markdown(heads: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
-    lines = [heads, ["---"] * len(heads), *rows]
-    return "\n".join("| " + " | ".join(map(_text, line)) + " |" for line in lines)
 
-
-def _text(value: Any) -> str:
-    text = value if isinstance(value, str) else json.dumps(value, default=str)
-    return text.replace("|", "\\|")
+def _format_markdown(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
+    """Return a Markdown table of arbitrary values."""
+    lines = []
+    for row in [headers, ["---"] * len(headers), *rows]:
+        cells = [format_value(value).replace("|", "\\|") for value in row]
+        lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""Open, fill and close a W&B run."""
+"""The Weights & Biases tracker, in online or offline mode."""
 
 import logging
 import os
@@ -20,188 +20,219 @@ from pipeline.statistics import fill_missing_columns
 from pipeline.storage import Storage
 from pipeline.studies import Chart, StudySummary
 from pipeline.system.credentials import redact_secrets
-from pipeline.system.error_messages import format_one_line
-from pipeline.tracking import charts, metadata
-from pipeline.tracking.metadata import sanitize_name
+from pipeline.system.error_messages import end_sentence, format_one_line
+from pipeline.tracking import charts
+from pipeline.tracking.metadata import get_directory_name, resolve_location, sanitize_name
+from pipeline.tracking.options import TrackingOptions
 
 logger = logging.getLogger(__name__)
 
 PATIENCE_S = 30
-"""Seconds that W&B may take to answer at the beginning, and four times that to upload at the end;
-what is not uploaded stays on disk for pixel-quorum sync."""
-CLOCK = "run/seconds"
+"""The timeout for starting a run. The upload at the end may take four times as long. Data that is
+not uploaded in time stays on disk for `pixel-quorum sync`."""
+ELAPSED_TIME_KEY = "run/seconds"
 
 
 class WandbRun:
-    """A run that is open."""
+    """A `Tracker` that logs to W&B.
 
-    def __init__(
-        self,
-        settings: Mapping[str, Any],
-        job: str,
-        id: str,
-        config: Mapping[str, Any],
-    ):
-        """Online a run of this id goes on, if there is one; where W&B does not answer, the run is
-        an offline one."""
-        tracking = redact_secrets(settings["tracking"])
-        self._place = Storage(settings["out"])
-        self._online = tracking["mode"] == "online"
-        self._folder = self._place.path() if self._place.is_local else tempfile.mkdtemp()
-        Path(self._folder).mkdir(parents=True, exist_ok=True)
-        called = metadata.get_directory_name(settings["out"])
-        about = {
-            "project": sanitize_name("project", tracking["project"]),
-            "entity": tracking["entity"],
-            "group": sanitize_name("label", tracking["group"] or called),
+    In online mode, an existing run with the same ID is resumed. If W&B cannot be reached, the run
+    becomes an offline run.
+
+    Args:
+        options: The tracking options.
+        job: The type of the run, such as "evaluate" or "aggregate".
+        run_id: The ID of the run.
+        config: The settings to store with the run. Secrets are redacted.
+
+    Attributes:
+        run: The underlying `wandb.Run`.
+    """
+
+    def __init__(self, options: TrackingOptions, job: str, run_id: str, config: Mapping[str, Any]):
+        self._storage = Storage(options.out)
+        self._is_online = options.mode == "online"
+        # W&B can only write to a local directory. For a remote run directory, `close` copies it.
+        self._local_directory = (
+            self._storage.path() if self._storage.is_local else tempfile.mkdtemp()
+        )
+        Path(self._local_directory).mkdir(parents=True, exist_ok=True)
+        name = get_directory_name(options.out)
+        entity = redact_secrets(options.entity)
+        arguments = {
+            "project": sanitize_name("project", redact_secrets(options.project)),
+            "entity": entity,
+            "group": sanitize_name("label", redact_secrets(options.group) or name),
             "job_type": job,
-            "tags": [sanitize_name("tag", str(tag)) for tag in tracking["tags"] if tag],
-            "id": id,
-            "dir": self._folder,
+            "tags": [sanitize_name("tag", str(tag)) for tag in redact_secrets(options.tags) if tag],
+            "id": run_id,
+            "dir": self._local_directory,
         }
-        if self._online:
+        if self._is_online:
             try:
-                self.run = _opened("online", about | {"name": sanitize_name("label", called)})
+                self.run = _init_run("online", name, arguments)
             except Exception as error:
-                logger.warning("W&B: %s; %s", format_one_line(error), self._later)
-                self._online = False
-                _forget_service()  # which would not begin another run of this id
-        if not self._online:
-            self.run = _opened(
-                "offline", about | {"name": sanitize_name("label", f"{called}-{job}")}
-            )
+                self._switch_to_offline("W&B could not start an online run", error)
+                _shut_down_service()  # The service would refuse a second run with the same ID.
+        if not self._is_online:
+            self.run = _init_run("offline", f"{name}-{job}", arguments)
         self.run.config.update(redact_secrets(config), allow_val_change=True)
-        self.run.define_metric("run/*", step_metric=CLOCK)
-        self._entity = (self.run.entity if self._online else None) or tracking["entity"]
-        if self._online and self._entity:
+        self.run.define_metric("run/*", step_metric=ELAPSED_TIME_KEY)
+        self._entity = (self.run.entity if self._is_online else None) or entity
+        if self._is_online and self._entity:
             charts.publish_preset(self._entity)
 
-    def log_progress(self, told: Mapping[str, Any]) -> None:
-        """What progress.json says, over the seconds of the run."""
+    def log_progress(self, progress: Mapping[str, Any]) -> None:
+        """Log the progress as metrics that are plotted over the elapsed seconds."""
         self.run.log(
             {
-                CLOCK: told["seconds"],
-                "run/images": told["done"],
-                "run/in_flight": told["in_flight"],
-                "run/share": told["share"],
-                "run/forwards_per_s": told["forwards_per_s"],
-                "run/images_per_s": sum(actor["images_per_s"] for actor in told["actors"]),
-                "run/failed_rows": told["failed_rows"],
+                ELAPSED_TIME_KEY: progress["seconds"],
+                "run/images": progress["done"],
+                "run/in_flight": progress["in_flight"],
+                "run/share": progress["share"],
+                "run/forwards_per_s": progress["forwards_per_s"],
+                "run/images_per_s": sum(actor["images_per_s"] for actor in progress["actors"]),
+                "run/failed_rows": progress["failed_rows"],
             }
         )
 
-    def numbers(self, numbers: Mapping[str, Any]) -> None:
-        """Into the summary."""
-        self.run.summary.update(dict(numbers))
+    def numbers(self, values: Mapping[str, Any]) -> None:
+        """Log final values by storing them in the run's summary."""
+        self.run.summary.update(dict(values))
 
     def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
-        """What lies below <out>, by reference; online, artifacts that it stands on are inputs of
-        this run (offline W&B cannot say so: pixel-quorum sync does)."""
-        if self._online:
-            for other in uses:
-                self.run.use_artifact(f"{other}:latest")
-        made = wandb.Artifact(name, type=kind)
-        for path in paths:
-            if not self._place.fs.exists(self._place.path(path)):
-                continue
-            where = f"{metadata.resolve_location(self._place.out)}/{path}"
-            if self._place.is_local:
-                made.add_reference(
-                    f"file://{where}", name=path, checksum=False, max_objects=1_000_000
-                )
-            else:  # add_reference would ask the store, by a library of its own
-                entry = ArtifactManifestEntry(path=LogicalPath(path), ref=where, digest=where)
-                made.manifest.add_entry(entry)
-        self.run.log_artifact(made)
+        """Log an artifact with references to those of the paths that exist.
 
-    def log_study(self, found: StudySummary, samples: int) -> None:
-        """Curves, in charts with intervals and as a hidden history over their axis; the table, so
-        many photographs, and numbers with the direction in which they are better."""
-        for axis in dict.fromkeys(chart.axis for chart in found.charts):
-            self._history(axis, [chart for chart in found.charts if chart.axis == axis])
-        for chart in found.charts:
-            drawn = charts.build_custom_chart(chart, self._entity)
-            self.run.log({f"curves/{chart.name}/{chart.quantity}": drawn})
-        if found.rows:
-            self.run.log({found.name: _table(fill_missing_columns(found.rows))})
-        if samples and (rows := fill_missing_columns(list(found.build_samples(samples)))):
-            self.run.log({f"{found.name}/images": _table(rows)})
-        numbers = {sanitize_name("key", name): number for name, number in found.numbers.items()}
-        aims = {
-            sanitize_name("key", name): way
-            for name, way in found.directions.items()
-            if name in found.numbers
-        }
-        for name, way in aims.items():
-            self._hide(name, summary=way)
-        self.run.log({name: numbers[name] for name in aims})
-        self.numbers({name: number for name, number in numbers.items() if name not in aims})
-        self.numbers(found.texts)
+        W&B can declare `uses` as inputs only online. For offline runs, `pixel-quorum sync` does it.
+        """
+        if self._is_online:
+            for input_name in uses:
+                self.run.use_artifact(f"{input_name}:latest")
+        artifact = wandb.Artifact(name, type=kind)
+        for path in paths:
+            if not self._storage.fs.exists(self._storage.path(path)):
+                continue
+            location = f"{resolve_location(self._storage.out)}/{path}"
+            if self._storage.is_local:
+                artifact.add_reference(
+                    f"file://{location}", name=path, checksum=False, max_objects=1_000_000
+                )
+            else:  # `add_reference` would query the store, using its own client library.
+                entry = ArtifactManifestEntry(path=LogicalPath(path), ref=location, digest=location)
+                artifact.manifest.add_entry(entry)
+        self.run.log_artifact(artifact)
+
+    def log_study(self, summary: StudySummary, n_samples: int) -> None:
+        """Log a study's curves as custom charts and hidden metrics, and its tables and values."""
+        for axis in dict.fromkeys(chart.axis for chart in summary.charts):
+            self._log_curve_points(axis, [chart for chart in summary.charts if chart.axis == axis])
+        for chart in summary.charts:
+            custom_chart = charts.build_custom_chart(chart, self._entity)
+            self.run.log({f"curves/{chart.name}/{chart.quantity}": custom_chart})
+        if summary.rows:
+            self.run.log({summary.name: _build_table(fill_missing_columns(summary.rows))})
+        samples = list(summary.build_samples(n_samples)) if n_samples else []
+        if samples:
+            self.run.log({f"{summary.name}/images": _build_table(fill_missing_columns(samples))})
+        self._log_study_numbers(summary)
+        self.numbers(summary.texts)
 
     def send_alert(self, title: str, text: str, level: str) -> None:
-        """As W&B sends it by mail or chat; `level`: INFO, WARN or ERROR."""
-        self.run.send_alert(title=title, text=text, level=level)
+        """Raise a W&B alert, which W&B delivers by email or chat."""
+        self.run.alert(title=title, text=text, level=level)
 
     def close(self, *, failed: bool = False) -> None:
-        """Upload what is left, for a while; what W&B has not taken by then is an offline run. Where
-        <out> is a store, the files of offline runs go there."""
+        """Finish the run. If its upload fails or times out, keep it as an offline run.
+
+        Raises:
+            RunError: If an offline run cannot be copied to a remote run directory.
+        """
         try:
             self.run.finish(exit_code=int(failed))
-        except Exception as error:  # a TimeoutError, or W&B's own process has ended
+        except Exception as error:  # The upload timed out, or W&B's service process has ended.
             if isinstance(error, ConnectionError):
-                _forget_service()
-            if self._online:
-                logger.warning("W&B has not taken all of the run: %s; %s", error, self._later)
-                self._online = False
-                files = Path(self.run.dir).parent
-                files.rename(files.with_name(f"offline-{files.name}"))
-        if self._place.is_local:
-            return
-        for files in Path(self._folder).glob("wandb/offline-run-*"):
-            _forget_service()  # until it has ended, it may still be writing
-            to = self._place.path("wandb", files.name)
+                _shut_down_service()
+            if self._is_online:
+                self._switch_to_offline("W&B did not receive the whole run", error)
+                directory = Path(self.run.dir).parent
+                directory.rename(directory.with_name(f"offline-{directory.name}"))
+        if not self._storage.is_local:
+            self._move_offline_runs_to_storage()
+
+    def _switch_to_offline(self, problem: str, error: Exception) -> None:
+        """Treat the run as offline from now on, and tell the user how to upload it later."""
+        self._is_online = False
+        logger.warning(
+            "%s: %s The run is kept, and `pixel-quorum sync out=%s` uploads it.",
+            problem,
+            end_sentence(format_one_line(error)),
+            self._storage.out,
+        )
+
+    def _move_offline_runs_to_storage(self) -> None:
+        """Copy offline runs to the remote run directory, and delete the temporary directory."""
+        for directory in Path(self._local_directory).glob("wandb/offline-run-*"):
+            _shut_down_service()  # The service may keep writing files until it has ended.
+            destination = self._storage.path("wandb", directory.name)
             try:
-                self._place.fs.put(f"{files}/", f"{to}/", recursive=True)
+                self._storage.fs.put(f"{directory}/", f"{destination}/", recursive=True)
             except Exception as error:
-                stays = f"the W&B run stays in {files}"
                 raise RunError(
-                    f"{to} cannot be written: {format_one_line(error)}; {stays}"
+                    f"The directory {destination} cannot be written: "
+                    f"{end_sentence(format_one_line(error))} The W&B run stays in {directory}, "
+                    "from where `wandb sync` can upload it."
                 ) from None
-        shutil.rmtree(self._folder, ignore_errors=True)
+        shutil.rmtree(self._local_directory, ignore_errors=True)
 
-    @property
-    def _later(self) -> str:
-        return f"it is kept, and pixel-quorum sync out={self._place.out} uploads it"
-
-    def _history(self, axis: str, drawn: Sequence[Chart]) -> None:
-        """Every point, for panels of one's own; none by itself, and no end point in the summary."""
-        lines = {
-            sanitize_name("key", f"curve/{chart.name}/{title}/{chart.quantity}{side}"): values_G
-            for chart in drawn
-            for title, band in chart.lines.items()
-            for side, values_G in (("", band.mean_G), ("_low", band.low_G), ("_high", band.high_G))
+    def _log_study_numbers(self, summary: StudySummary) -> None:
+        """Log a study's final numbers, telling W&B for each whether "min" or "max" is best."""
+        values = {sanitize_name("key", name): value for name, value in summary.numbers.items()}
+        directions = {
+            sanitize_name("key", name): direction
+            for name, direction in summary.directions.items()
+            if name in summary.numbers
         }
-        self._hide(axis, summary="none")
-        for name in lines:
-            self._hide(name, summary="none", step_metric=axis)
-        for i, x in enumerate(drawn[0].x_G):
-            points = {name: float(values_G[i]) for name, values_G in lines.items()}
+        for key, direction in directions.items():
+            self._define_hidden_metric(key, summary=direction)
+        self.run.log({key: values[key] for key in directions})
+        self.numbers({key: value for key, value in values.items() if key not in directions})
+
+    def _log_curve_points(self, axis: str, axis_charts: Sequence[Chart]) -> None:
+        """Log every point of the charts with this x axis, so that users can build panels.
+
+        The metrics get neither an automatic panel nor an entry in the summary.
+        """
+        series = {}
+        for chart in axis_charts:
+            for title, band in chart.lines.items():
+                name = f"curve/{chart.name}/{title}/{chart.quantity}"
+                series[sanitize_name("key", name)] = band.mean_G
+                series[sanitize_name("key", f"{name}_low")] = band.low_G
+                series[sanitize_name("key", f"{name}_high")] = band.high_G
+        self._define_hidden_metric(axis, summary="none")
+        for key in series:
+            self._define_hidden_metric(key, summary="none", step_metric=axis)
+        for index, x in enumerate(axis_charts[0].x_G):
+            points = {key: float(values_G[index]) for key, values_G in series.items()}
             self.run.log({axis: float(x)} | points)
 
-    def _hide(self, key: str, **how: str) -> None:
-        """No panel by itself for a key, whose points W&B would take for levels of nesting."""
-        self.run.define_metric(key.replace(".", r"\."), hidden=True, **how)
+    def _define_hidden_metric(self, key: str, **metric_options: str) -> None:
+        """Define a metric that gets no automatic panel."""
+        # W&B would read an unescaped dot as a level of nesting.
+        self.run.define_metric(key.replace(".", r"\."), hidden=True, **metric_options)
 
 
-def _opened(mode: Literal["online", "offline"], about: Mapping[str, Any]) -> Any:
-    """Begin a run, or go on with it, where it can be known that there is one. W&B's reports of its
-    own errors are connections, too, which an offline run has none of."""
+def _init_run(mode: Literal["online", "offline"], name: str, arguments: Mapping[str, Any]) -> Any:
+    """Call `wandb.init`. Only an online run can be resumed, because that needs the server."""
     if mode == "offline":
+        # W&B's error reports would open connections, which an offline run must not do.
         os.environ["WANDB_ERROR_REPORTING"] = "false"
-    given, sys.argv = sys.argv, redact_secrets(sys.argv)  # W&B keeps the command line
+    original_argv = sys.argv
+    sys.argv = redact_secrets(sys.argv)  # W&B stores the command line.
     try:
         return wandb.init(
             mode=mode,
+            name=sanitize_name("label", name),
             resume="allow" if mode == "online" else None,
             settings=wandb.Settings(
                 silent=True,
@@ -210,22 +241,26 @@ def _opened(mode: Literal["online", "offline"], about: Mapping[str, Any]) -> Any
                 finish_timeout=4 * PATIENCE_S,
                 finish_timeout_raises=True,
             ),
-            **about,
+            **arguments,
         )
     finally:
-        sys.argv = given
+        sys.argv = original_argv
 
 
-def _forget_service() -> None:
-    """Of W&B's own process, which may have ended, as where all of a job are told to: at exit it
-    would be missed, with forty lines."""
+def _shut_down_service() -> None:
+    """Stop W&B's service process, or forget it if it has already ended.
+
+    A scheduler may have signalled all processes of the job. If W&B missed its service only at exit,
+    it would print a long traceback.
+    """
     with suppress(Exception):
         wandb.teardown()
 
 
-def _table(rows: Sequence[Mapping[str, Any]]) -> Any:
-    """Pictures are arrays (H, W, 3) of uint8."""
+def _build_table(rows: Sequence[Mapping[str, Any]]) -> Any:
+    """Convert rows with equal keys into a W&B table. A uint8 (H, W, 3) array becomes an image."""
     data: list[Any] = [
-        [wandb.Image(v) if isinstance(v, np.ndarray) else v for v in row.values()] for row in rows
+        [wandb.Image(value) if isinstance(value, np.ndarray) else value for value in row.values()]
+        for row in rows
     ]
     return wandb.Table(columns=list[Any](rows[0]), data=data)

@@ -1,4 +1,4 @@
-"""Offline runs are uploaded once, wherever they lie; TensorBoard reads back what it was told."""
+"""Test the upload of offline W&B runs from local and remote directories, and TensorBoard logs."""
 
 import subprocess
 import sys
@@ -73,7 +73,7 @@ def test_runs_are_uploaded_once_and_linked(place, monkeypatch):
     server = Server(monkeypatch)
     settings = {"out": place.out, "project": "p", "entity": "team"}
     server.takes = lambda name: name.endswith("aa")
-    with pytest.raises(RunError, match=r"^1 of 2 runs were not uploaded: no such project; run"):
+    with pytest.raises(RunError, match=r"^1 of 2 runs were not uploaded: no such project\. Run"):
         upload_offline_runs(settings)
     assert not server.linked
     server.takes = lambda name: True
@@ -115,7 +115,7 @@ def test_an_online_run_that_is_not_uploaded_is_kept_and_found(
     tracked = {"mode": "online", "project": "p", "entity": None, "group": None, "tags": []}
     for _ in range(2):
         tracking.log_sweep_cell({"out": out, "tracking": tracked}, {"model": "a"}, {"auc": 0.5})
-    assert f"pixel-quorum sync out={out} uploads it" in caplog.text
+    assert f"pixel-quorum sync out={out}` uploads it" in caplog.text
     server = Server(monkeypatch)
     assert upload_offline_runs({"out": out, "project": "p", "entity": None}) == (1, 0)
     assert len(server.uploaded) == 1
@@ -135,13 +135,13 @@ def test_what_a_store_does_not_take_stays_here(tmp_path, monkeypatch, caplog):
         {"out": "memory://full", "tracking": tracked}, {"model": "a"}, {"auc": 0.5}
     )
     (run,) = tmp_path.glob("*/wandb/offline-run-*")
-    assert f"read-only; the W&B run stays in {run}" in caplog.text
+    assert f"read-only. The W&B run stays in {run}" in caplog.text
 
 
 def test_lineage_that_fails_is_a_warning_and_no_run_a_usage_error(tmp_path, monkeypatch, caplog):
     server = Server(monkeypatch)
     settings = {"out": str(tmp_path), "project": "p", "entity": None}
-    with pytest.raises(UsageError, match=r"no offline run there; evaluate and"):
+    with pytest.raises(UsageError, match=r"no offline runs\. Run `pixel-quorum evaluate`"):
         upload_offline_runs(settings)
     folder = tmp_path / "wandb" / "offline-run-1-bb"
     folder.mkdir(parents=True)
@@ -153,7 +153,7 @@ def test_lineage_that_fails_is_a_warning_and_no_run_a_usage_error(tmp_path, monk
     monkeypatch.setattr(wandb, "login", lambda **how: True)
     monkeypatch.setattr(server, "artifact", lambda name: 1 / 0)
     assert upload_offline_runs(settings) == (1, 0)
-    assert "uploaded, but without lineage" in caplog.text
+    assert "uploaded, but without the lineage" in caplog.text
 
 
 def test_a_preset_is_published_once_and_an_older_one_stays(monkeypatch):
@@ -201,7 +201,11 @@ def test_files_in_a_store_are_named_without_asking_it(monkeypatch):
     )
     run = SimpleNamespace(log_artifact=logged.append)
     WandbRun.log_artifact(
-        SimpleNamespace(_online=False, _place=place, run=run), "x", "rows", ["results", "masks"], []
+        SimpleNamespace(_is_online=False, _storage=place, run=run),
+        "x",
+        "rows",
+        ["results", "masks"],
+        [],
     )
     (entries,) = (made.manifest.entries for made in logged)
     assert {path: entry.ref for path, entry in entries.items()} == {"results": "s3://b/run/results"}

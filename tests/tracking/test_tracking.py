@@ -1,4 +1,4 @@
-"""What trackers are told, read back with W&B's own reader; no server, no Ray."""
+"""Test what is logged to W&B, by reading offline runs with W&B's own reader. No server is used."""
 
 import json
 import os
@@ -23,7 +23,7 @@ from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from pipeline.run.outcome import Outcome, RowCounts
 from pipeline.statistics import Band
 from pipeline.studies import Chart
-from pipeline.tracking import charts, metadata, records
+from pipeline.tracking import charts, evaluation_run, metadata, records, summaries, tracker
 from pipeline.tracking.progress import ProgressWatcher
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import curve, made, seal
@@ -169,9 +169,9 @@ def test_tables_hold_numbers_photographs_and_orders(run, aggregation):
     (found,) = run.found
     summary = table(aggregation, "summary")
     rows = [dict(zip(summary["columns"], row, strict=True)) for row in summary["data"]]
-    assert [row["title"] for row in rows] == [row["title"] for row in found.summary]
+    assert [row["title"] for row in rows] == [row["title"] for row in found.rows]
     assert [row["auc_probability"] for row in rows] == [
-        pytest.approx(row["auc_probability"]) for row in found.summary
+        pytest.approx(row["auc_probability"]) for row in found.rows
     ]
     rows, pictures = read_image_table(aggregation, "summary")
     assert Counter((row["key"], row["method"], row["objective"]) for row in rows) == Counter(
@@ -227,7 +227,7 @@ def test_artifacts_refer_to_results_and_report_and_know_each_other(run, evaluati
     (rows,) = evaluation["artifact"]
     assert rows["type"] == "rows"
     assert {entry["ref"] for entry in rows["manifest"]["contents"]} == {
-        f"file://{run.place.path('results', part)}" for part in run.place.sealed()
+        f"file://{run.place.path('results', part)}" for part in run.place.list_parts()
     }
     (report,) = [made for made in aggregation["artifact"] if made["type"] == "report"]
     files = {entry["path"]: entry["ref"] for entry in report["manifest"]["contents"]}
@@ -266,9 +266,15 @@ class Told:
         return lambda *given, **more: self.heard.append((name, *given))
 
 
-def test_online_the_aggregation_goes_on_with_the_evaluation_s_run(tmp_path, monkeypatch):
-    monkeypatch.setattr(tracking, "_tracker", Told)
+def use_recording_tracker(monkeypatch) -> None:
+    """Make evaluations and summaries log to new `Told` objects."""
+    for module in (evaluation_run, summaries):
+        monkeypatch.setattr(module, "open_tracker", Told)
     monkeypatch.setattr(Told, "opened", [])
+
+
+def test_online_the_aggregation_goes_on_with_the_evaluation_s_run(tmp_path, monkeypatch):
+    use_recording_tracker(monkeypatch)
     place = seal(tmp_path / "run", ([curve(k, "f") for k in "ab"], made("f")))
     online = OFFLINE | {"mode": "online"}
     config = made("f")["config"] | {"out": place.out, "tracking": online}
@@ -279,19 +285,23 @@ def test_online_the_aggregation_goes_on_with_the_evaluation_s_run(tmp_path, monk
     evaluated(tmp_path / "run", config)
     first, resumed, other, again = Told.opened
     assert first.id == resumed.id == again.id != other.id
-    assert [name for name, *_ in first.heard] == ["progress", "numbers", "artifact", "close"]
+    assert [name for name, *_ in first.heard] == [
+        "log_progress",
+        "numbers",
+        "log_artifact",
+        "close",
+    ]
     assert resumed.heard[-2][-1] == [] and other.heard[-2][-1] == [first.heard[2][1]]
 
 
 def test_a_run_that_fails_ends_as_failed_and_nothing_computed_is_nothing_told(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(tracking, "_tracker", Told)
-    monkeypatch.setattr(Told, "opened", [])
+    use_recording_tracker(monkeypatch)
     settings = {"out": str(tmp_path), "tracking": OFFLINE}
     (tmp_path / "progress.json").write_text(json.dumps(TOLD))  # an earlier run's
     with tracking.EvaluationTracker(settings) as tracked:
-        tracked.log_outcome(SimpleNamespace(computed=0))
+        tracked.log_outcome(SimpleNamespace(computed_images=0))
     assert not Told.opened
     closed = []
     monkeypatch.setattr(Told, "close", lambda self, failed: closed.append(failed), raising=False)
@@ -314,15 +324,14 @@ def test_what_goes_wrong_with_tracking_is_a_warning(tmp_path, monkeypatch, caplo
     place = seal(tmp_path / "run", ([curve("a", "f")], made("f")))
     settings = AGGREGATE | {"out": place.out, "tracking": OFFLINE}
     tracking.log_aggregation(settings, studies.summarize_run(settings))
-    assert "nothing tracked, results are complete on disk: no network" in caplog.text
+    assert "Nothing was logged, but the results are on disk: no network" in caplog.text
     evaluated(tmp_path / "run", settings)
-    assert "nothing more is tracked, results are not touched: no network" in caplog.text
+    assert "Tracking has stopped, but results are unaffected: no network" in caplog.text
     assert not records.read_records(place)
 
 
 def test_a_verdict_that_is_no_pass_is_an_alert(tmp_path, monkeypatch):
-    monkeypatch.setattr(tracking, "_tracker", Told)
-    monkeypatch.setattr(Told, "opened", [])
+    use_recording_tracker(monkeypatch)
     told = {"kind": "auc", "subject": "moxi", "mean": 0.1, "low": 0.0, "high": 0.2, "word": "ok"}
     verdict = {"verdict": "pass", "images": 3, "needed": 9, "quantities": [told]}
     verdict |= {"baseline": "b", "checkpoint": "c"}
@@ -330,10 +339,10 @@ def test_a_verdict_that_is_no_pass_is_an_alert(tmp_path, monkeypatch):
     for word in ("pass", "regression", "inconclusive"):
         lines = [f"it is a {word}", "because"]
         tracking.log_verdict(settings, verdict | {"verdict": word}, lines)
-    alerts = [heard for one in Told.opened for heard in one.heard if heard[0] == "alert"]
+    alerts = [heard for one in Told.opened for heard in one.heard if heard[0] == "send_alert"]
     assert alerts == [
-        ("alert", "it is a regression", "because", "ERROR"),
-        ("alert", "it is a inconclusive", "because", "WARN"),
+        ("send_alert", "it is a regression", "because", "ERROR"),
+        ("send_alert", "it is a inconclusive", "because", "WARN"),
     ]
     assert Told.opened[0].heard[0][1]["auc/moxi_low"] == 0.0
     tracking.log_sweep_cell(settings, {"masking": "zero"}, {"moxi": 0.5})
@@ -342,7 +351,7 @@ def test_a_verdict_that_is_no_pass_is_an_alert(tmp_path, monkeypatch):
 
 def test_a_follower_tells_what_is_new_once(tmp_path):
     heard = []
-    follower = ProgressWatcher(str(tmp_path), heard.append, every_s=0.01)
+    follower = ProgressWatcher(str(tmp_path), heard.append, interval_s=0.01)
     follower.start()
     for done in (1, 2):
         (tmp_path / "progress.json").write_text(json.dumps({"done": done}))
@@ -419,10 +428,11 @@ def test_what_w_and_b_does_not_take_in_a_name_is_left_out_and_no_two_become_one(
 
 OFFLINE_RUN = """
 import json, sys
+from pipeline.tracking.options import TrackingOptions
 from pipeline.tracking.wandb_run import WandbRun
 settings, told = map(json.loads, sys.argv[1:])
-run = WandbRun(settings, "evaluate", "abc", {})
-run.progress(told)
+run = WandbRun(TrackingOptions.from_settings(settings), "evaluate", "abc", {})
+run.log_progress(told)
 run.close()
 """
 
@@ -466,7 +476,7 @@ ONLINE = {"tracking": OFFLINE | {"mode": "online"}}
 
 @pytest.mark.parametrize("way", ["key", "netrc", "token"])
 def test_every_login_of_w_and_b_counts(logged_out, way, tmp_path, monkeypatch):
-    with pytest.raises(UsageError, match=r"^tracking=online: .* wandb login"):
+    with pytest.raises(UsageError, match=r"^tracking=online: .* `wandb login`"):
         tracking.check_tracker_available(ONLINE)
     if way == "key":
         monkeypatch.setenv("WANDB_API_KEY", "0" * 40)
@@ -483,19 +493,22 @@ def test_every_login_of_w_and_b_counts(logged_out, way, tmp_path, monkeypatch):
 def test_a_login_that_cannot_work_is_one_line(logged_out, monkeypatch):
     monkeypatch.setenv("WANDB_API_KEY", "short")
     with pytest.raises(
-        UsageError, match=r"^tracking=online: W&B: WANDB_API_KEY invalid: .*offline"
+        UsageError,
+        match=r"^tracking=online: The W&B login failed: WANDB_API_KEY invalid: .*offline",
     ):
         tracking.check_tracker_available(ONLINE)
     monkeypatch.setenv("WANDB_MODE", "offline")
-    with pytest.raises(UsageError, match="tracking=online: WANDB_MODE=offline keeps W&B from"):
+    with pytest.raises(UsageError, match="tracking=online: WANDB_MODE=offline prevents W&B from"):
         tracking.check_tracker_available(ONLINE)
 
 
 def test_what_cannot_work_is_refused_before_anything_is_computed(monkeypatch):
     tracking.check_tracker_available({"tracking": OFFLINE})
     board = {"tracking": OFFLINE | {"mode": "tensorboard"}, "out": "memory://x"}
-    with pytest.raises(UsageError, match=r"^tracking=tensorboard: out=memory://x is a store"):
+    with pytest.raises(
+        UsageError, match=r"^tracking=tensorboard: .* remote directory out=memory://x"
+    ):
         tracking.check_tracker_available(board)
-    monkeypatch.setattr(tracking, "find_spec", lambda name: None)
+    monkeypatch.setattr(tracker, "find_spec", lambda name: None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[tensorboard\]'"):
         tracking.check_tracker_available(board)

@@ -1,0 +1,179 @@
+"""Log finished results: an aggregation, a cell of a sweep, or the verdict of a re-evaluation.
+
+Each result has a content ID. A result that W&B has already received is not logged again. Errors
+are logged as warnings and never raised.
+"""
+
+import logging
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any
+
+from pipeline.components import compute_fingerprint
+from pipeline.storage import Storage
+from pipeline.studies import StudySummary
+from pipeline.tracking import metadata, records
+from pipeline.tracking.options import TrackingOptions
+from pipeline.tracking.records import RunRecord
+from pipeline.tracking.tracker import Tracker, close_without_raising, open_tracker
+
+logger = logging.getLogger(__name__)
+
+VERDICT_FIELDS_BY_SUFFIX = {"": "mean", "_low": "low", "_high": "high", "_verdict": "word"}
+"""The logged fields of a quantity's verdict, by the suffix of their name in the tracker."""
+
+
+def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> None:
+    """Log each study's charts, table, images and values, and a reference to the report.
+
+    Args:
+        settings: The complete settings of the aggregation, which are logged as config.
+        summaries: The aggregated results of each study in the run directory.
+    """
+    options = TrackingOptions.from_settings(settings)
+    if options.mode == "disabled":
+        return
+    with _warn_on_error():
+        content_id = metadata.compute_aggregation_id(settings, summaries)
+        if _is_already_logged(options, content_id):
+            return
+        storage = Storage(options.out)
+        evaluations = [
+            record for record in records.read_records(storage) if record.job == "evaluate"
+        ]
+        config = metadata.merge_evaluation_settings(summaries) | {
+            "aggregate": metadata.select_logged_settings(settings),
+            "evaluation_runs": [record.id for record in evaluations],
+        }
+        directory_name = metadata.get_directory_name(options.out)
+        artifact_name = metadata.sanitize_artifact_name(f"report-{directory_name}-{content_id[:8]}")
+        record = _choose_aggregation_run(options.mode, evaluations, content_id, artifact_name)
+        with _open_run(options, "aggregate", record, content_id, config) as tracker:
+            for summary in summaries:
+                tracker.log_study(summary, options.samples)
+            tables = [name for name in storage.list_names() if name.endswith((".parquet", ".csv"))]
+            paths = ["report", "tables", *tables]
+            tracker.log_artifact(artifact_name, "report", paths, list(record.uses))
+
+
+def _choose_aggregation_run(
+    mode: str, evaluations: Sequence[RunRecord], content_id: str, artifact_name: str
+) -> RunRecord:
+    """Return the only online evaluation run if it has no aggregation yet, or else a new run."""
+    online_runs = [record for record in evaluations if record.mode == "online"]
+    if mode == "online" and len(online_runs) == 1 and not online_runs[0].content:
+        return online_runs[0]
+    return RunRecord(
+        id=content_id,
+        base=content_id,
+        job="aggregate",
+        mode=mode,
+        artifact=artifact_name,
+        uses=list(dict.fromkeys(record.artifact for record in evaluations if record.artifact)),
+    )
+
+
+def log_sweep_cell(
+    settings: Mapping[str, Any], swept_options: Mapping[str, str], scores: Mapping[str, float]
+) -> None:
+    """Log one cell of a sweep as its own run, in the same group as the other cells.
+
+    Args:
+        settings: The settings of the command, of which `tracking` and `out` are read.
+        swept_options: The cell's value of each swept setting, which become the run's config.
+        scores: The cell's results by name.
+    """
+    options = TrackingOptions.from_settings(settings)
+    config = {"sweep": dict(swept_options)}
+    run_id = compute_fingerprint([metadata.resolve_location(options.out), config, dict(scores)])
+    _log_values(options, "cell", run_id, config, scores)
+
+
+def log_verdict(
+    settings: Mapping[str, Any], verdict: Mapping[str, Any], lines: Sequence[str]
+) -> None:
+    """Log the statistics of a re-evaluation, and send an alert unless it passed.
+
+    Args:
+        settings: The complete settings of the re-evaluation, which are logged as config.
+        verdict: The content of `verdict.json`.
+        lines: The summary for people. The first line is the alert's title, and the rest its text.
+    """
+    options = TrackingOptions.from_settings(settings)
+    values = {name: verdict[name] for name in ("verdict", "images", "needed")}
+    for quantity in verdict["quantities"]:
+        name = "/".join(filter(None, (quantity["kind"], quantity["subject"])))
+        for suffix, field in VERDICT_FIELDS_BY_SUFFIX.items():
+            values[f"{name}{suffix}"] = quantity[field]
+    config = {
+        "baseline": verdict["baseline"],
+        "checkpoint": verdict["checkpoint"],
+        "reevaluate": metadata.select_logged_settings(settings),
+    }
+    alert = None
+    if verdict["verdict"] != "pass":
+        level = "ERROR" if verdict["verdict"] == "regression" else "WARN"
+        alert = (lines[0], "\n".join(lines[1:]), level)
+    location = metadata.resolve_location(options.out)
+    run_id = compute_fingerprint([location, repr(config), repr(values)])
+    _log_values(options, "reevaluate", run_id, config, values, alert)
+
+
+def _log_values(
+    options: TrackingOptions,
+    job: str,
+    run_id: str,
+    config: Mapping[str, Any],
+    values: Mapping[str, Any],
+    alert: tuple[str, str, str] | None = None,
+) -> None:
+    """Log final values, and an optional (title, text, level) alert, as a run of their own."""
+    if options.mode == "disabled":
+        return
+    with _warn_on_error():
+        if _is_already_logged(options, run_id):
+            return
+        record = RunRecord(id=run_id, base=run_id, job=job, mode=options.mode)
+        with _open_run(options, job, record, run_id, config) as tracker:
+            tracker.numbers(values)
+            if alert is not None:
+                tracker.send_alert(*alert)
+
+
+def _is_already_logged(options: TrackingOptions, content_id: str) -> bool:
+    """Return whether a run in the current mode already contains this result."""
+    for record in records.read_records(Storage(options.out)):
+        if record.content == content_id and record.mode == options.mode:
+            logger.info("tracking: The run %s already contains these results.", record.id)
+            return True
+    return False
+
+
+@contextmanager
+def _open_run(
+    options: TrackingOptions,
+    job: str,
+    record: RunRecord,
+    content_id: str,
+    config: Mapping[str, Any],
+) -> Iterator[Tracker]:
+    """Open a run for a block. If the block succeeds, record that the run contains `content_id`."""
+    tracker = open_tracker(options, job, record.id, config)
+    try:
+        yield tracker
+    except Exception:
+        close_without_raising(tracker, failed=True)
+        raise
+    tracker.close()
+    if options.mode != "tensorboard":
+        records.write_record(Storage(options.out), replace(record, content=content_id))
+
+
+@contextmanager
+def _warn_on_error() -> Iterator[None]:
+    """Turn any exception of a block into a warning, because tracking must not fail a command."""
+    try:
+        yield
+    except Exception as error:
+        logger.warning("tracking: Nothing was logged, but the results are on disk: %s", error)
