@@ -13,7 +13,8 @@ The datasets refer to the original image files. An image that is not a local fil
 
 import io
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
@@ -21,15 +22,17 @@ from PIL import Image
 from scipy import ndimage
 
 from pipeline import statistics
+from pipeline.components.options import read_options
 from pipeline.data import IMAGE_EXTENSIONS
 from pipeline.data.members import WholeFile
 from pipeline.data.shard_listing import to_local_path
 from pipeline.export.file_names import key_to_path, shard_to_name
 from pipeline.export.projection import get_original_size, project_to_original
-from pipeline.findings.evidence import upsample_cells, upsample_cells_to_mask
+from pipeline.findings.cells import upsample_cells, upsample_cells_to_mask
 from pipeline.findings.study import load_findings
 from pipeline.report.image_reader import RunImageReader
 from pipeline.storage import RunDir, Storage
+from pipeline.studies.options import AggregationOptions
 
 IMAGE_COLUMNS = ("dataset", "shard", "key", "label", "prediction", "without")
 EFFECT_COLUMNS = ("put", "put_low", "put_high")
@@ -42,19 +45,30 @@ Box = list[float]
 """The values of the `BOX_COLUMNS`."""
 
 
+@dataclass(frozen=True)
+class _ExportOptions:
+    """The settings of `pixel-quorum findings` that the export needs."""
+
+    to: str
+    confidence: float = AggregationOptions.confidence
+    plugins: Sequence[str] = ()
+
+
 def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     """Write the table and the FiftyOne datasets of a run's findings.
 
     Args:
         run: The run directory, opened for the rows of `pixel-quorum findings`.
-        settings: The settings of that command. `to` is the destination, and `load_findings`
-            reads the others.
+        settings: The settings of that command. `to` is the destination, `confidence` decides which
+            trials are findings, and `plugins` lists the other packages that may be imported.
 
     Returns:
         A line for the terminal with the counts, the destination, and any unreadable images.
     """
-    destination = Storage(settings["to"])
-    _, findings, evidence, _, reader = load_findings(run, settings)
+    options = read_options(_ExportOptions, settings)
+    destination = Storage(options.to)
+    aggregation = AggregationOptions(confidence=options.confidence, plugins=options.plugins)
+    _, findings, evidence, _, reader = load_findings(run, aggregation)
     images = zip(evidence["shard"].to_pylist(), evidence["key"].to_pylist(), strict=True)
     evidence_indices = {image: index for index, image in enumerate(images)}
     rows: list[dict[str, Any]] = []

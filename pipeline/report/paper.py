@@ -210,7 +210,7 @@ def _draw_panel(
     """Plot curves with their intervals, and return the lines by title for the legend."""
     lines: dict[str, Artist] = {}
     for curve in curves:
-        style = styles[curve.name] | {"markersize": 2.5}
+        style: dict[str, Any] = styles[curve.name] | {"markersize": 2.5}
         band = curve.band
         (lines[curve.name.title],) = panel.plot(curve.x_G, band.mean_G, lw=1.1, **style)
         panel.fill_between(

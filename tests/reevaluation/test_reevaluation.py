@@ -74,7 +74,7 @@ def test_settings_are_those_of_all_methods_and_refused_where_they_differ(tmp_pat
         baselines.load_baseline_settings(baselines.build_baseline(old, {}, "main"), CURVES, [])
     evil = made("f", judge={"_target_": "os.system"}) | now
     bad = seal(tmp_path / "evil", ([curve("a", "f")], evil))
-    with pytest.raises(UsageError, match="not part of pipeline"):
+    with pytest.raises(UsageError, match="not part of Pixel Quorum"):
         baselines.load_baseline_settings(baselines.build_baseline(bad, {}, "main"), CURVES, [])
 
 
@@ -227,7 +227,7 @@ def test_wandb_has_the_numbers_and_an_alert_and_never_fails_a_night(tmp_path, mo
     told = SimpleNamespace(summary={}, alerts=[], entity=None)
     told.finish = told.define_metric = lambda *what, **how: None
     told.config = SimpleNamespace(update=lambda *what, **how: None)
-    told.send_alert = lambda **what: told.alerts.append(what)
+    told.alert = lambda **what: told.alerts.append(what)
     monkeypatch.setattr(wandb, "init", lambda **how: told)
     mode = {"mode": "offline", "project": "p", "entity": None, "group": None, "tags": []}
     settings = {"out": str(tmp_path / "g"), "tracking": mode}

@@ -80,7 +80,7 @@ def test_everything_wrong_is_counted_and_named(data, tmp_path, capsys):
         "s.tar: 2 rows of samples that are not in the dataset",
         "u.tar: 2 rows of a shard that is not in the dataset",
         "results/notes.txt is not a result file",
-        "broken.parquet is no readable Parquet file",
+        "broken.parquet is not a readable Parquet file",
     ):
         assert line in said
 
