@@ -12,7 +12,7 @@ import torch
 from PIL import Image
 
 from jobs import evaluate, reevaluate
-from pipeline import config
+from pipeline.config import history
 from pipeline.engine import Engine
 from pipeline.evaluation.build import build_curves_work
 from pipeline.studies.work import build_provenance
@@ -61,7 +61,7 @@ def held(place, *overrides, out="v1"):
     given = [f"out={place}/{out}", "baseline=main", f"baselines={place}/names", "resamples=100"]
     given += ["tracking=disabled", "cluster.actors=1", *overrides]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(config, "CURRENT_COMMAND", ["jobs.reevaluate", *given])
+        patch.setattr(history, "CURRENT_COMMAND", ["jobs.reevaluate", *given])
         try:
             reevaluate.main.job(reevaluate.main.settings(given))
         except SystemExit as ended:
