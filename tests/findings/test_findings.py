@@ -70,7 +70,7 @@ GROUP = {
 PLAIN = {"judge": "regions", "masking": "zero", "curve_masking": "zero"}
 
 SEEN: Any = SimpleNamespace(
-    class_name="class {}".format, read=lambda *_: None, pixels_HWC=np.ones((SIZE, SIZE, 3))
+    format_class="class {}".format, read=lambda *_: None, pixels_HWC=np.ones((SIZE, SIZE, 3))
 )
 """Photographs that are found again."""
 NONE = EVIDENCE.schema.empty_table()

@@ -136,9 +136,11 @@ def test_unknown_settings_and_a_missing_package_name_the_fix(tiny_model, images,
         Corruption(kind="rain")
     with pytest.raises(UsageError, match=r"masking\.severity=6"):
         Corruption(kind="fog", severity=6)
-    with pytest.raises(UsageError, match=r"masking\.attack='cw': give one of pgd, fgsm"):
+    with pytest.raises(
+        UsageError, match=r"masking\.attack='cw': The value must be one of pgd, fgsm"
+    ):
         Adversarial(attack="cw")
-    with pytest.raises(UsageError, match=r"masking\.steps=0: give at least 1"):
+    with pytest.raises(UsageError, match=r"masking\.steps=0: The value must be at least 1"):
         Adversarial(steps=0)
     real = builtins.__import__
 

@@ -213,7 +213,7 @@ def test_rows_call_superpixels_what_they_are(players, name):
 @pytest.mark.parametrize(
     ("made", "said"),
     [
-        (lambda: Slico(region_size=0), r"players\.region_size=0: give at least 1"),
+        (lambda: Slico(region_size=0), r"players\.region_size=0: The value must be at least 1"),
         (lambda: Slico(region_size=65)(view()), r"players\.region_size=65: .* 64x96"),
         (lambda: Seeds(num_levels=0), r"players\.num_levels=0"),
         (lambda: Seeds(smoothing=6), r"players\.smoothing=6"),
