@@ -184,7 +184,7 @@ def test_clusters_widen_intervals(tmp_path):
         assert a["auc_probability"] == pytest.approx(b["auc_probability"])
         assert b["auc_probability_low"] != a["auc_probability_low"]
     with pytest.raises(
-        UsageError, match="cluster=identity: No row has this attribute. Use a column"
+        UsageError, match=r"cluster=identity: No row has this attribute. Use a column"
     ):
         found_in(run, cluster="identity")
 
@@ -204,10 +204,10 @@ def test_subsets_and_attributes(run):
         if r["title"] == key and r["objective"] == "insertion"
     )
     assert mean == pytest.approx(next(r["value"] for r in some if r["is"] == "2"))
-    with pytest.raises(UsageError, match="subset=label:7: No rows match.* label .* such as 1, 2"):
+    with pytest.raises(UsageError, match=r"subset=label:7: No rows match.* label .* such as 1, 2"):
         found_in(run, subset="label:7")
     with pytest.raises(
-        UsageError, match="against=moxie: The run has no such method. Use one of moxi"
+        UsageError, match=r"against=moxie: The run has no such method. Use one of moxi"
     ):
         found_in(run, against="moxie")
 

@@ -264,7 +264,7 @@ def test_whose_orders_is_asked_where_there_are_several(shard, tmp_path):
     own, other = sorted(names, key=lambda name: A in name)
     with pytest.raises(UsageError, match=r"of several models: .*Choose one"):
         settings(shard, tmp_path / "x", B, *few, f"orders={place.out}")
-    with pytest.raises(UsageError, match="'vgg'}: No orders of random_0 match .* are from test"):
+    with pytest.raises(UsageError, match=r"'vgg'}: No orders of random_0 match .* are from test"):
         settings(shard, tmp_path / "x", B, *few, f"orders={{run: {place.out}, model: vgg}}")
     chosen = settings(
         shard, tmp_path / "x", B, *few, f"orders={{run: {place.out}, model: {other}}}"
