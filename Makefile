@@ -57,7 +57,7 @@ faults: setup ## processes of real clusters are killed; takes a while
 	$(BIN)/python -m pytest -m slow -s tests/run/test_faults.py
 
 hosts: setup ## several hosts on this machine lose their power, their cables and their store; needs root
-	@$(BIN)/python tests/support/hosts.py
+	@$(BIN)/python -m tests.support.hosts
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/run/test_hosts.py
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/run/test_gpu_utilisation.py
 
@@ -67,6 +67,8 @@ cluster: setup ## the cluster of docs/clusters.md on this machine: a head with a
 lint: setup ## ruff, pyright, import-linter
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+# The jobs import the folder pipeline/ as pixel_quorum. This link lets pyright follow those imports.
+	@mkdir -p build/typing && ln -sfn ../../pipeline build/typing/pixel_quorum
 	$(BIN)/pyright --pythonpath $(BIN)/python
 	$(BIN)/lint-imports
 

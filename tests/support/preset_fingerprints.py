@@ -1,17 +1,13 @@
-"""Content addresses of what every preset and experiment of conf/ makes, by which rows are found.
+"""Compute the fingerprint of every preset and experiment in conf/.
 
-`python tests/support/preset_fingerprints.py` writes data/preset_fingerprints.json anew, after a change that is meant to compute
-rows again.
+After a change that is meant to invalidate stored rows, run
+`python -m tests.support.preset_fingerprints` to rewrite fixtures/preset_fingerprints.json.
 """
 
 import json
-import sys
 from importlib import import_module
 from pathlib import Path
 from typing import Any
-
-if __name__ == "__main__":
-    sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from pipeline.api.presets import load_preset_settings
 from pipeline.components import build_component, compute_fingerprint, describe_component
@@ -26,8 +22,7 @@ ROLES = (*GROUPS, "curve_masking")
 
 
 def address(role: str, node: Any) -> str:
-    """Of components by what they are; of data and models, which are not opened, by what their
-    settings add to an address."""
+    """Fingerprint a component. Data sets and models are not opened; their settings stand in."""
     if role == "dataset":
         return compute_fingerprint(get_dataset_fingerprint_settings(node))
     return compute_fingerprint(
