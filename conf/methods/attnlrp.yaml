@@ -1,4 +1,4 @@
-# Relevance propagated through a transformer's attention as well
+# AttnLRP: relevance propagation that also passes through the attention of a transformer.
 attnlrp:
   _target_: pipeline.methods.libragrad.LibraGrad
   rule: attnlrp

@@ -1,3 +1,3 @@
-# Control: random noise, blurred
+# Control: a heatmap of blurred random noise.
 blurred_random:
   _target_: pipeline.methods.controls.BlurredRandom

@@ -1,3 +1,3 @@
-# Control: the centre of the image, whatever it shows
+# Control: a Gaussian around the centre, which ignores the content of the image.
 center_gaussian:
   _target_: pipeline.methods.controls.CenterGaussian

@@ -1,4 +1,4 @@
-# Why not another class? With target=<class index or name>: hides players until it is the prediction,
-# then those that carry it
+# Explains a class that is not predicted. With target=<class index or name>, it hides players until
+# that class is predicted, and then it hides the players that support the class.
 class_targeted:
   _target_: pipeline.methods.class_targeted.ClassTargeted

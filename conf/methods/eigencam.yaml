@@ -1,3 +1,3 @@
-# First principal component of the feature map, the same for every class
+# EigenCAM: the first principal component of the feature map. It is the same for every class.
 eigencam:
   _target_: pipeline.methods.cams.EigenCam

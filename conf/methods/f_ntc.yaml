@@ -1,4 +1,4 @@
-# F-NTC, eqs. 6 and 7: the target's logit is held
+# Undesirable pixels with F-NTC (eqs. 6 and 7), which keeps the target's logit unchanged.
 f_ntc:
   _target_: pipeline.methods.undesirable.Undesirable
   anchor: target

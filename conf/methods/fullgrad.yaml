@@ -1,3 +1,3 @@
-# FullGrad: what the image and all biases of a convolutional network add to the logit
+# FullGrad: the contributions of the image and of all biases to the logit of a CNN.
 fullgrad:
   _target_: pipeline.methods.fullgrad.FullGrad

@@ -1,3 +1,4 @@
-# What the class token takes from each patch in the last layer, for CLIP and Vision Transformers
+# Grad-ECLIP: each patch's contribution to the class token in the last layer of CLIP or a Vision
+# Transformer.
 grad_eclip:
   _target_: pipeline.methods.grad_eclip.GradEclip

@@ -1,3 +1,3 @@
-# Feature maps weighted by their mean gradient
+# Grad-CAM: the feature maps weighted by their mean gradient.
 gradcam:
   _target_: pipeline.methods.gradcam.GradCam

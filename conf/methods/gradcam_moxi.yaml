@@ -1,4 +1,5 @@
-gradcam_moxi:  # Grad-CAM as the authors of MoXI set it for their comparison
+# Grad-CAM with the settings that the authors of MoXI used in their comparison.
+gradcam_moxi:
   _target_: pipeline.methods.gradcam.GradCam
   eigen_smooth: true
   aug_smooth: true

@@ -1,2 +1,3 @@
-hsic:  # HSIC attribution on the run's players; hsic_grid8 plays on a grid of its own, as its authors do
+# HSIC attribution on the run's players. hsic_grid8 uses its own grid, as the authors do.
+hsic:
   _target_: pipeline.methods.hsic.Hsic

@@ -1,4 +1,6 @@
-hsic_grid8:  # HSIC attribution on 8 x 8 cells, hidden by the mean colour, and bilinear between them
+# HSIC attribution on 8 x 8 cells that are hidden with the mean colour. The scores are interpolated
+# bilinearly.
+hsic_grid8:
   _target_: pipeline.methods.own_players.OwnPlayers
   method:
     _target_: pipeline.methods.hsic.Hsic

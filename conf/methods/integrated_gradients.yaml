@@ -1,5 +1,5 @@
-# The gradient along the way from a baseline to the image
+# Integrated gradients: the gradient accumulated along the path from a baseline to the image.
 integrated_gradients:
   _target_: pipeline.methods.integrated_gradients.IntegratedGradients
   baseline:
-    _target_: pipeline.masking.zero.Zero  # any masking of pixels: pipeline.masking.black.Black
+    _target_: pipeline.masking.zero.Zero  # Any pixel masking, such as black.Black.

@@ -1,2 +1,3 @@
-kernel_shap:  # KernelSHAP on the run's players; kernel_shap_slico cuts superpixels of its own
+# KernelSHAP on the run's players. kernel_shap_slico uses its own superpixels.
+kernel_shap:
   _target_: pipeline.methods.kernel_shap.KernelShap

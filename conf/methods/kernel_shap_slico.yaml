@@ -1,4 +1,6 @@
-kernel_shap_slico:  # KernelSHAP on some 49 superpixels, hidden by the mean colour (extra: superpixels)
+# KernelSHAP on about 49 superpixels that are hidden with the mean colour. It needs the extra
+# `superpixels`.
+kernel_shap_slico:
   _target_: pipeline.methods.own_players.OwnPlayers
   method:
     _target_: pipeline.methods.kernel_shap.KernelShap

@@ -1,4 +1,4 @@
-# Feature maps times their positive gradient, position by position
+# LayerCAM: the feature maps multiplied by their positive gradient at each position.
 layercam:
   _target_: pipeline.methods.cams.Cam
   kind: layercam

@@ -1,3 +1,4 @@
-# Where more attention would speak for the class, summed over a Vision Transformer's layers
+# LeGrad: the patches where more attention would raise the target, summed over the layers of a
+# Vision Transformer.
 legrad:
   _target_: pipeline.methods.legrad.LeGrad

@@ -1,4 +1,4 @@
-# The image times a gradient that keeps the balance of a transformer's layers
+# LibraGrad: the image multiplied by a gradient that is balanced across a transformer's layers.
 libragrad:
   _target_: pipeline.methods.libragrad.LibraGrad
   method:

@@ -1,4 +1,4 @@
-# Grad-CAM on such a gradient
+# Grad-CAM with the balanced gradients of LibraGrad.
 libragrad_gradcam:
   _target_: pipeline.methods.libragrad.LibraGrad
   method:

@@ -1,4 +1,4 @@
-# Integrated gradients on such gradients
+# Integrated gradients with the balanced gradients of LibraGrad.
 libragrad_ig:
   _target_: pipeline.methods.libragrad.LibraGrad
   method:

@@ -1,2 +1,3 @@
-lime:  # LIME on the run's players; lime_slico cuts superpixels of its own
+# LIME on the run's players. lime_slico uses its own superpixels.
+lime:
   _target_: pipeline.methods.lime.Lime

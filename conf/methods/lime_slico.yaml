@@ -1,4 +1,6 @@
-lime_slico:  # LIME on some 49 superpixels, hidden by the mean colour (extra: superpixels)
+# LIME on about 49 superpixels that are hidden with the mean colour. It needs the extra
+# `superpixels`.
+lime_slico:
   _target_: pipeline.methods.own_players.OwnPlayers
   method:
     _target_: pipeline.methods.lime.Lime

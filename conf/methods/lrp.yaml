@@ -1,3 +1,3 @@
-# Layer-wise relevance propagation: the logit handed back through a convolutional network
+# Layer-wise relevance propagation: the logit distributed backwards through a CNN.
 lrp:
   _target_: pipeline.methods.lrp.Lrp

@@ -1,4 +1,5 @@
-# Metric-driven attribution (ICLR 2025): inserted into a blurred image, the rest into a black one
+# Metric-driven attribution (ICLR 2025). It inserts the best players into a blurred image and the
+# other players into a black image.
 mda:
   _target_: pipeline.methods.mda.Mda
   insertion_masking:

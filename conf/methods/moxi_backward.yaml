@@ -1,4 +1,5 @@
-# MoXI's insertion score from behind: of all players, those go that it misses least, several a round
+# MoXI's insertion score with backward elimination, which removes several of the least useful
+# players per round.
 moxi_backward:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,4 +1,5 @@
-# MoXI's insertion score from behind, for a Vision Transformer's many players (masking=token_drop)
+# MoXI's insertion score with backward elimination, for a Vision Transformer with many players
+# (masking=token_drop).
 moxi_backward_vit:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,4 +1,4 @@
-# MoXI's insertion score, several sets at once
+# MoXI's insertion score with beam search, which extends several orders in parallel.
 moxi_beam:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,4 +1,4 @@
-# MoXI's insertion score, the best and the worst player a round (LiMA)
+# MoXI's insertion score with LiMA's search, which finds the best and the worst player per round.
 moxi_bidirectional:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,5 +1,5 @@
-# MoXI's insertion score from both ends, for a Vision Transformer (masking=token_drop): the first
-# players screened by passes, the others let go from the full set; then looked at again
+# MoXI's insertion score for a Vision Transformer (masking=token_drop). A screened search picks the
+# first players, backward elimination orders the others, and the order is then revised.
 moxi_both_ends:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,6 +1,5 @@
-# MoXI's insertion score from both ends for many players, 196 say, of a Vision Transformer
-# (masking=token_drop): more is verified than in moxi_both_ends, fewer go in a round,
-# more are looked at again
+# Like moxi_both_ends (masking=token_drop), but for many players, such as 196. It verifies more
+# candidates, removes fewer players per round, and revises more players.
 moxi_both_ends_many:
   _target_: pipeline.methods.subset.Subset
   score:

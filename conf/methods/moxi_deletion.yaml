@@ -1,4 +1,5 @@
-# MoXI: greedy search for the set of players whose loss lowers log-odds most (CVPR 2024, Alg. 2)
+# MoXI deletion: greedy search for the players whose removal lowers the log-odds most (CVPR 2024,
+# Alg. 2).
 moxi_deletion:
   _target_: pipeline.methods.subset.Subset
   score:

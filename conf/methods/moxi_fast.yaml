@@ -1,3 +1,3 @@
-# MoXI's orders for insertion and deletion at a fraction of exact search's price, for any model
+# MoXI's insertion and deletion orders for any model, at a fraction of the cost of exact search.
 moxi_fast:
   _target_: pipeline.methods.fast.Fast

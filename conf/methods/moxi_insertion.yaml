@@ -1,4 +1,5 @@
-# MoXI: greedy search for the set of players whose log-odds are highest (CVPR 2024, Alg. 1)
+# MoXI insertion: greedy search for the set of players with the highest log-odds (CVPR 2024, Alg.
+# 1).
 moxi_insertion:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,4 +1,5 @@
-# MoXI's insertion score, several players a step, for what they do together (VX-CODE)
+# MoXI's insertion score with VX-CODE's search, which picks several players per step for their joint
+# effect.
 moxi_joint:
   _target_: pipeline.methods.subset.Subset
   score:

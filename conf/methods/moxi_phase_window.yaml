@@ -1,4 +1,4 @@
-# MoXI's insertion score, several players from one scoring (PhaseWin)
+# MoXI's insertion score with PhaseWin's search, which picks several players from one ranking.
 moxi_phase_window:
   _target_: pipeline.methods.subset.Subset
   score:

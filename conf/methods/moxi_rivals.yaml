@@ -1,4 +1,5 @@
-# MoXI's insertion score from behind and from the front, for many players, 196 say, of a CNN: the better order, looked at again
+# MoXI's insertion score for a CNN with many players, such as 196. It runs backward elimination and
+# a forward search, keeps the better order, and revises it.
 moxi_rivals:
   _target_: pipeline.methods.subset.Subset
   score:
@@ -11,7 +12,7 @@ moxi_rivals:
         _target_: pipeline.searches.backward.Backward
         share: 0.2
         risk: 0.001
-      rival:  # given up once it cannot win any more
+      rival:  # This search is stopped as soon as it cannot win.
         _target_: pipeline.searches.screened.Screened
         probe:
           _target_: pipeline.searches.probes.stale.Stale

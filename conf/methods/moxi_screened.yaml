@@ -1,4 +1,5 @@
-# MoXI's insertion score, screened: stale gains rank, exact evaluation decides
+# MoXI's insertion score with screened search: earlier gains rank the candidates, and exact
+# evaluations decide.
 moxi_screened:
   _target_: pipeline.methods.subset.Subset
   score:

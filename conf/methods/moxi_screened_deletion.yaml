@@ -1,4 +1,5 @@
-# MoXI's deletion score, screened
+# MoXI's deletion score with screened search: earlier gains rank the candidates, and exact
+# evaluations decide.
 moxi_screened_deletion:
   _target_: pipeline.methods.subset.Subset
   score:

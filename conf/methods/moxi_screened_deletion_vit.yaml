@@ -1,5 +1,6 @@
-# MoXI's deletion score for a Vision Transformer (masking=token_drop), screened by one forward and
-# one backward a step; in the first all are asked, in the end neighbours may change places
+# MoXI's deletion score for a Vision Transformer (masking=token_drop). One forward and one backward
+# pass rank the candidates of each step. The first step evaluates all candidates exactly, and
+# neighbours may be swapped at the end.
 moxi_screened_deletion_vit:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,5 +1,6 @@
-# MoXI's insertion score, screened by passes with frozen keys and values of a Vision Transformer
-# (masking=token_drop); with refresh: 1, risk: 0.003 and most: 8 nearly greedy search's order
+# MoXI's insertion score for a Vision Transformer (masking=token_drop). Passes with frozen keys and
+# values rank the candidates. With refresh: 1, risk: 0.003 and most: 8, the order is nearly the
+# order of greedy search.
 moxi_screened_vit:
   _target_: pipeline.methods.subset.Subset
   score:

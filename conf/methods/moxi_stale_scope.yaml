@@ -1,4 +1,4 @@
-# MoXI's insertion score, most rounds score the head of an older order (EAGLE)
+# MoXI's insertion score with EAGLE's search, which mostly evaluates the top of an older ranking.
 moxi_stale_scope:
   _target_: pipeline.methods.subset.Subset
   score:

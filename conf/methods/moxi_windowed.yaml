@@ -1,4 +1,4 @@
-# MoXI's insertion score, a window of a prior order (MDA)
+# MoXI's insertion score with MDA's search, which evaluates a window of a prior order.
 moxi_windowed:
   _target_: pipeline.methods.subset.Subset
   score:

@@ -1,5 +1,5 @@
-# Loss of output where a sliding window hides the image
+# Occlusion: the drop of the output when a sliding window hides a part of the image.
 occlusion:
   _target_: pipeline.methods.occlusion.Occlusion
   fill:
-    _target_: pipeline.masking.zero.Zero  # any masking of pixels
+    _target_: pipeline.masking.zero.Zero  # Any pixel masking.

@@ -1,3 +1,3 @@
-# Interactions of all pairs of players
+# The interactions of all pairs of players.
 pairwise:
   _target_: pipeline.methods.pairwise.Pairwise

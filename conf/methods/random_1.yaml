@@ -1,4 +1,4 @@
-# Control: another random order
+# Control: a second random order.
 random_1:
   _target_: pipeline.methods.random.Random
   seed: 1

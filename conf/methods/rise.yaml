@@ -1,3 +1,3 @@
-# RISE: mean output over random soft masks
+# RISE: the mean output under random soft masks.
 rise:
   _target_: pipeline.methods.rise.Rise

@@ -1,3 +1,4 @@
-rise_1000:  # RISE with a quarter of the masks that the paper takes for a ResNet
+# RISE with 1,000 masks, a quarter of the number that the paper uses for a ResNet.
+rise_1000:
   _target_: pipeline.methods.rise.Rise
   forwards: 1000

@@ -1,3 +1,4 @@
-rise_400:  # RISE with few masks, for pictures of few players
+# RISE with 400 masks, for images with few players.
+rise_400:
   _target_: pipeline.methods.rise.Rise
   forwards: 400

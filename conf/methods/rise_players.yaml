@@ -1,2 +1,3 @@
-rise_players:  # RISE on the run's players and under its masking; rise draws soft masks of its own
+# RISE on the run's players and under the run's masking. rise draws its own soft masks.
+rise_players:
   _target_: pipeline.methods.rise_players.RisePlayers

@@ -1,3 +1,3 @@
-# Attention rollout: attention multiplied through all blocks of a Vision Transformer
+# Attention rollout: the attention multiplied through all blocks of a Vision Transformer.
 rollout:
   _target_: pipeline.methods.rollout.Rollout

@@ -1,3 +1,3 @@
-# Magnitude of the gradient at each pixel
+# Saliency: the magnitude of the gradient at each pixel.
 saliency:
   _target_: pipeline.methods.saliency.Saliency

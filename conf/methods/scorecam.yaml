@@ -1,3 +1,3 @@
-# Feature maps weighted by the output for the image that each leaves visible
+# Score-CAM: each feature map weighted by the model's output when that map masks the image.
 scorecam:
   _target_: pipeline.methods.scorecam.ScoreCam

@@ -1,3 +1,3 @@
-# Shapley values from all coalitions, of at most 16 players
+# Exact Shapley values from all coalitions, for at most 16 players.
 shapley_exact:
   _target_: pipeline.methods.shapley.ShapleyExact

@@ -1,3 +1,3 @@
-# Shapley values, by the estimator of MoXI's authors
+# Shapley values with the estimator of MoXI's authors.
 shapley_moxi:
   _target_: pipeline.methods.shapley.ShapleyMoxi

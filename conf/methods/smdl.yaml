@@ -1,4 +1,5 @@
-# SMDL with its authors' weights for superpixels (their README): no confidence, little effectiveness
+# SMDL with the weights that its authors' README gives for superpixels: no confidence term and a
+# small effectiveness term.
 defaults:
   - /score@smdl.score: smdl
   - _self_

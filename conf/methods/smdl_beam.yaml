@@ -1,4 +1,4 @@
-# SMDL's score, several sets at once
+# SMDL's score with beam search, which extends several orders in parallel.
 defaults:
   - /score@smdl_beam.score: smdl
   - _self_

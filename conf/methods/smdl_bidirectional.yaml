@@ -1,4 +1,4 @@
-# SMDL's score, the best and the worst player a round (LiMA)
+# SMDL's score with LiMA's search, which finds the best and the worst player per round.
 defaults:
   - /score@smdl_bidirectional.score: smdl
   - _self_

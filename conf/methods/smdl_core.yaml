@@ -1,4 +1,5 @@
-# SMDL's score, elimination finds the players that matter and greedy search orders them
+# SMDL's score with core search: elimination finds the players that matter, and greedy search orders
+# them.
 defaults:
   - /score@smdl_core.score: smdl
   - _self_

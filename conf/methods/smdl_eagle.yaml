@@ -1,4 +1,4 @@
-# EAGLE's efficient search with its authors' score and settings
+# EAGLE's efficient search with its authors' score and settings.
 defaults:
   - /score@smdl_eagle.score: smdl
   - _self_

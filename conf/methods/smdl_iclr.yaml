@@ -1,4 +1,4 @@
-# SMDL (ICLR 2024) as its code computes it for CUB and Celeb-A: four terms, each of weight 1
+# SMDL (ICLR 2024) as its code computes it for CUB and Celeb-A: four terms, each with the weight 1.
 defaults:
   - /score@smdl_iclr.score: smdl
   - _self_

@@ -1,4 +1,4 @@
-# SMDL's score, several players a step, for what they do together (VX-CODE)
+# SMDL's score with VX-CODE's search, which picks several players per step for their joint effect.
 defaults:
   - /score@smdl_joint.score: smdl
   - _self_

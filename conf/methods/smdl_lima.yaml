@@ -1,4 +1,4 @@
-# LiMA (arXiv 2504.00470): bidirectional search on SMDL's terms
+# LiMA (arXiv 2504.00470): bidirectional search on SMDL's terms.
 defaults:
   - /score@smdl_lima.score: smdl
   - _self_

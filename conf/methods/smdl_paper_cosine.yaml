@@ -1,4 +1,5 @@
-# SMDL (ICLR 2024) as printed: eqs. 7 and 8 compare features with those of the whole image
+# SMDL (ICLR 2024) as the paper prints it: eqs. 7 and 8 compare features with the features of the
+# whole image.
 defaults:
   - /score@smdl_paper_cosine.score: smdl
   - _self_

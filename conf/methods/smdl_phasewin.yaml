@@ -1,4 +1,4 @@
-# PhaseWin (arXiv 2511.10914) with its authors' score and settings, as their code computes it
+# PhaseWin (arXiv 2511.10914) with its authors' score and settings, as their code computes it.
 defaults:
   - /score@smdl_phasewin.score: smdl
   - _self_

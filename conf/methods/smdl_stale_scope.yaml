@@ -1,4 +1,4 @@
-# SMDL's score, most rounds score the head of an older order (EAGLE)
+# SMDL's score with EAGLE's search, which mostly evaluates the top of an older ranking.
 defaults:
   - /score@smdl_stale_scope.score: smdl
   - _self_

@@ -1,4 +1,4 @@
-# SMDL (ICLR 2024) with the weights of its VGGFace2 experiments
+# SMDL (ICLR 2024) with the weights of its VGGFace2 experiments.
 defaults:
   - /score@smdl_vggface2.score: smdl
   - _self_

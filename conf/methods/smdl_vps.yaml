@@ -1,4 +1,4 @@
-# VPS and its successors: consistency and collaboration alone
+# The score of VPS and its successors, which uses only the consistency and collaboration terms.
 smdl_vps:
   _target_: pipeline.methods.subset.Subset
   score:

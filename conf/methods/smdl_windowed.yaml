@@ -1,4 +1,4 @@
-# SMDL's score, a window of a prior order (MDA)
+# SMDL's score with MDA's search, which evaluates a window of a prior order.
 defaults:
   - /score@smdl_windowed.score: smdl
   - _self_

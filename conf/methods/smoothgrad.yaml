@@ -1,3 +1,3 @@
-# Mean gradient of noisy copies
+# SmoothGrad: the mean gradient over noisy copies of the image.
 smoothgrad:
   _target_: pipeline.methods.smoothgrad.SmoothGrad

@@ -1,4 +1,4 @@
-# Mean squared gradient of noisy copies
+# SquareGrad: the mean squared gradient over noisy copies of the image.
 squaregrad:
   _target_: pipeline.methods.smoothgrad.SmoothGrad
   reduce: square

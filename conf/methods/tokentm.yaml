@@ -1,3 +1,4 @@
-# Attention weighted by its gradient and by how layers change tokens, through a Vision Transformer
+# TokenTM: the attention of a Vision Transformer, weighted by its gradient and by how the layers
+# change the tokens.
 tokentm:
   _target_: pipeline.methods.tokentm.TokenTM

@@ -1,3 +1,3 @@
-# Undesirable pixels, eq. 3: no logit is held
+# Undesirable pixels with the base loss (eq. 3), which constrains no logit.
 undesirable_base:
   _target_: pipeline.methods.undesirable.Undesirable

@@ -1,4 +1,5 @@
-# Undesirable players without gradients: hide whichever raises the target's log-odds most
+# Undesirable players without gradients: each step hides the player whose removal raises the
+# target's log-odds most.
 undesirable_greedy:
   _target_: pipeline.methods.subset.Subset
   score:

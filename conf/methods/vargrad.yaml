@@ -1,4 +1,4 @@
-# Variance of the gradient over noisy copies
+# VarGrad: the variance of the gradient over noisy copies of the image.
 vargrad:
   _target_: pipeline.methods.smoothgrad.SmoothGrad
   reduce: variance

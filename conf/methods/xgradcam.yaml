@@ -1,4 +1,4 @@
-# Feature maps weighted by gradient times activation
+# XGrad-CAM: the feature maps weighted by gradient times activation.
 xgradcam:
   _target_: pipeline.methods.cams.Cam
   kind: xgradcam

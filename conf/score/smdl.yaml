@@ -1,4 +1,5 @@
-# SMDL's four terms with its authors' weights for superpixels (their README): no confidence, little effectiveness
+# SMDL's four terms with the weights that its authors' README gives for superpixels: no confidence
+# term and a small effectiveness term.
 _target_: pipeline.scores.submodular.Submodular
 terms:
   confidence:

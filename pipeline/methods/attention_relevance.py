@@ -1,64 +1,66 @@
-"""Attention relevance (Chefer et al., ICCV 2021), for self-attention: attention that its gradient
-favours, followed through all layers.
+"""Attention relevance for self-attention (Chefer et al., ICCV 2021)."""
 
-R = I; layer by layer R <- R + A' R, A' = mean over heads of relu(A * d z_t / d A) (equations 5, 6).
-The heat of a patch is its share in the class token's row.
-"""
-
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import ClassVar
 
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.methods import HeatMap
+from pipeline.methods.heatmaps import HeatMap
 from pipeline.methods.image_copies import select_target_outputs
-from pipeline.methods.rollout import relevance_to_heatmaps, require_plain_vit, run_with_attention
+from pipeline.methods.vit_attention import (
+    build_attention_collector,
+    relevance_to_heatmaps,
+    require_plain_vit,
+    run_with_attention,
+)
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class AttentionRelevance(HeatMap):
-    """No settings. Needs a plain Vision Transformer and reads rows of the matrix, as rollout."""
+    """Propagates gradient-weighted attention through all layers of a Vision Transformer.
+
+    This is the method of Chefer et al. (ICCV 2021), equations 5 and 6. It starts with R = I and
+    updates R <- R + A' R in each layer. A' is the mean over the heads of relu(A * d z_t / d A),
+    where A is the attention and z_t is the target's logit. As in `Rollout`, the importance of a
+    patch is its entry in the class token's row of R.
+
+    The method has no settings. It needs a plain Vision Transformer.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.attention_relevance.AttentionRelevance"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
+        """Return heatmaps that are constant on each patch and have the maximum 1.
+
+        Raises:
+            UsageError: If the model is not a plain Vision Transformer.
+        """
         require_plain_vit(model, "chefer")
-        layers: list[Tensor] = []
+        layers_BhLL: list[Tensor] = []
         with torch.enable_grad():
-            # weights are frozen, so the graph starts at the input
-            logits_BK, pool_BL = run_with_attention(
-                model, images_BCHW.detach().requires_grad_(True), build_attention_collector(layers)
-            )
+            # The weights are frozen, so the graph has to start at the input.
+            x_BCHW = images_BCHW.detach().requires_grad_(True)
+            collect = build_attention_collector(layers_BhLL)
+            logits_BK, pool_BL = run_with_attention(model, x_BCHW, collect)
             select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
-        return relevance_to_heatmaps(model, propagate_relevance(layers), pool_BL)
-
-
-def build_attention_collector(layers_BhLL: list[Tensor]) -> Callable[[Tensor], None]:
-    """What appends each layer's attention, which will have its gradient."""
-
-    def keep(attention_BhLL: Tensor) -> None:
-        if not attention_BhLL.requires_grad:
-            raise UsageError(
-                "this method reads the gradients of attention, which libragrad holds fixed: use it "
-                "by itself, or libragrad with a method of the image's gradients"
-            )
-        attention_BhLL.retain_grad()
-        layers_BhLL.append(attention_BhLL)
-
-    return keep
+        return relevance_to_heatmaps(model, propagate_relevance(layers_BhLL), pool_BL)
 
 
 def propagate_relevance(layers_BhLL: list[Tensor]) -> Tensor:
-    """R (B, L, L) of each layer's attention, which has its gradient, first layer first."""
-    size = layers_BhLL[0].shape[-1]
-    relevance_BLL = torch.eye(size, device=layers_BhLL[0].device)
+    """Accumulate the gradient-weighted attention of all layers (equations 5 and 6).
+
+    Args:
+        layers_BhLL: The attention of each layer with its `grad`, the first layer first.
+
+    Returns:
+        The relevance matrix R (B, L, L).
+    """
+    n_tokens = layers_BhLL[0].shape[-1]
+    relevance_BLL = torch.eye(n_tokens, device=layers_BhLL[0].device)
     for attention_BhLL in layers_BhLL:
         assert attention_BhLL.grad is not None
-        favoured_BhLL = attention_BhLL.detach().float() * attention_BhLL.grad.float()
-        relevance_BLL = relevance_BLL + favoured_BhLL.relu().mean(1) @ relevance_BLL
+        weighted_BhLL = attention_BhLL.detach().float() * attention_BhLL.grad.float()
+        relevance_BLL = relevance_BLL + weighted_BhLL.relu().mean(1) @ relevance_BLL
     return relevance_BLL

@@ -1,10 +1,4 @@
-"""Relatives of Grad-CAM, by torchcam's hooks: heat = relu(sum_k w_k A_k), A the last feature map.
-
-They differ in w, where g_k = d z_t / d A_k:
-`gradcam_pp`: sum over positions of relu(g) g^2 / (2 g^2 + g^3 sum A), g^2 cancelled (Chattopadhay
-et al., WACV 2018, equation 19); `layercam`: relu(g) (Jiang et al., TIP 2021); `xgradcam`: sum of
-g A over sum of A (Fu et al., BMVC 2020); `hirescam`: g itself (Draelos & Carin, arXiv:2011.08891).
-"""
+"""Variants of Grad-CAM, built on torchcam's hooks, and EigenCAM."""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal, cast
@@ -12,30 +6,38 @@ from typing import Any, ClassVar, Literal, cast
 from torch import Tensor
 from torchcam.methods import GradCAM, LayerCAM, XGradCAM
 
-from pipeline.methods import HeatMap, require_gradient
-from pipeline.methods.gradcam import (
+from pipeline.methods.feature_layer import (
+    attach_cam_extractor,
     compute_feature_maps,
     describe_feature_layer,
     project_on_first_component,
     upsample_maps,
 )
+from pipeline.methods.gradients import require_gradient
+from pipeline.methods.heatmaps import HeatMap
 from pipeline.models import Model
 
 
 class GradCamPlusPlus(GradCAM):
-    """torchcam's own leaves the denominator out: it divides a copy (0.5.0)."""
+    """A torchcam extractor for Grad-CAM++.
+
+    The class in torchcam 0.5.0 loses the denominator of the weights, because it divides a copy.
+    """
 
     def _get_weights(self, class_idx: Any, scores: Tensor, **kwargs: Any) -> list[Tensor]:
+        """Return the channel weights (B, D) of equation 19, with g^2 cancelled."""
         self._backprop(scores, class_idx, **kwargs)
-        a_BDhw, g_BDhw = (cast(Tensor, hook[0]).double() for hook in (self.hook_a, self.hook_g))
-        sum_BD11 = a_BDhw.sum((2, 3), keepdim=True)
-        return [(g_BDhw.relu() / (2 + g_BDhw * sum_BD11)).sum((2, 3))]
+        activations_BDhw = cast(Tensor, self.hook_a[0]).double()
+        gradients_BDhw = cast(Tensor, self.hook_g[0]).double()
+        activation_sum_BD11 = activations_BDhw.sum((2, 3), keepdim=True)
+        return [(gradients_BDhw.relu() / (2 + gradients_BDhw * activation_sum_BD11)).sum((2, 3))]
 
 
 class HiResCam(GradCAM):
-    """Each position is weighted by its own gradient."""
+    """A torchcam extractor for HiResCAM, which weights each position by its own gradient."""
 
     def _get_weights(self, class_idx: Any, scores: Tensor, **kwargs: Any) -> list[Tensor]:
+        """Return the gradient (B, D, h, w) without averaging it over the positions."""
         self._backprop(scores, class_idx, **kwargs)
         return [cast(Tensor, self.hook_g[0])]
 
@@ -50,7 +52,19 @@ CAM_EXTRACTORS = {
 
 @dataclass(frozen=True, kw_only=True)
 class Cam(HeatMap, place="cam"):
-    """`kind`: one of KINDS. The layer is the model's `feature_layer`."""
+    """Computes relu(sum_k w_k A_k), where A is the output of the model's `feature_layer`.
+
+    The variants differ in the weights w. Let g = d z_t / d A be the gradient of the target's logit.
+
+    - `gradcam_pp`: the sum over the positions of relu(g) g^2 / (2 g^2 + g^3 sum A)
+      (Chattopadhay et al., WACV 2018, equation 19).
+    - `layercam`: relu(g) (Jiang et al., TIP 2021).
+    - `xgradcam`: the sum of g A divided by the sum of A (Fu et al., BMVC 2020).
+    - `hirescam`: g itself (Draelos & Carin, arXiv:2011.08891).
+
+    Attributes:
+        kind: The variant, which is a key of `CAM_EXTRACTORS`.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.cams.Cam"
 
@@ -59,25 +73,25 @@ class Cam(HeatMap, place="cam"):
     of_model = describe_feature_layer
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Maps (B, H, W), bilinear from the layer's resolution, 0 to 1."""
-        kind, read = CAM_EXTRACTORS[self.kind], model.feature_map
-        with kind(model.module, read.layer, reshape_transform=read.layout.to_maps) as cam:
+        """Return heatmaps from 0 to 1, upsampled bilinearly from the layer's resolution."""
+        with attach_cam_extractor(CAM_EXTRACTORS[self.kind], model) as extractor:
             logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
-            (maps_Bhw,) = cam(targets, require_gradient(logits_BK))
+            (maps_Bhw,) = extractor(targets, require_gradient(logits_BK))
         return upsample_maps(model, maps_Bhw)
 
 
 @dataclass(frozen=True, kw_only=True)
 class EigenCam(HeatMap):
-    """The feature map's first principal component (Muhammad & Yeasin, IJCNN 2020), whatever the
-    target: see `first_component`."""
+    """Shows the first principal component of the feature map (Muhammad & Yeasin, IJCNN 2020).
+
+    The method has no settings and ignores the target class. See `project_on_first_component`.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.cams.EigenCam"
 
     of_model = describe_feature_layer
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Maps (B, H, W), bilinear from the layer's resolution, 0 to 1."""
-        return upsample_maps(
-            model, project_on_first_component(compute_feature_maps(model, images_BCHW).float())
-        )
+        """Return heatmaps from 0 to 1, upsampled bilinearly from the layer's resolution."""
+        features_BDhw = compute_feature_maps(model, images_BCHW).float()
+        return upsample_maps(model, project_on_first_component(features_BDhw))

@@ -1,10 +1,4 @@
-"""Explain any class, also one that is not predicted (MoXI, Fig. 5), by two phases of deletion.
-
-A: while the target t is not the prediction, hide the player whose loss lowers z_c0 - z_t most, c0
-being the prediction on the whole image, among players that support c0 and hurt t (d0 > 0, dt < 0
-with d(b) = z(V) - z(V - b)); among all where there is none. B: while t is the prediction, hide the
-player whose loss lowers v_t most. Players of phase B carry t.
-"""
+"""Explain any class, even a class that the model does not predict (MoXI, CVPR 2024, Fig. 5)."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -14,18 +8,33 @@ import torch
 
 from pipeline.components.limits import Component
 from pipeline.game import Coalitions, Game, Objective, Outputs
-from pipeline.methods import Attribution, MethodCoroutine
+from pipeline.methods.base import Attribution, MethodCoroutine
 from pipeline.scores.target import TIE_TOLERANCES
 from pipeline.searches import argmax_with_ties, build_candidate_sets
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClassTargeted(Component):
-    """For a target that is the prediction, phase A is empty: greedy deletion up to the flip.
+    """Deletes players until the target is predicted, and then until it is no longer predicted.
 
-    `Attribution.details`: `reached`, whether t became the prediction; `phase_a` and `phase_b`, the
-    players hidden in each; `without_candidate`, steps of A where no player met both conditions.
-    The order is A, then B.
+    This is the two-phase deletion of MoXI (CVPR 2024, Fig. 5). Let t be the target, c0 the
+    prediction on the whole image, and d(b) = z(V) - z(V - b) the drop of a logit z when player b is
+    hidden from the visible players V.
+
+    - Phase A runs until t is the prediction. It hides the player that lowers z_c0 - z_t most, among
+      the players that support c0 and hurt t (d_c0 > 0 and d_t < 0). If no player meets both
+      conditions, it chooses among all players.
+    - Phase B runs while t is the prediction. It hides the player that lowers the target's log-odds
+      most. The players of phase B are the evidence for t.
+
+    The order lists the players of phase A and then the players of phase B. If the target is already
+    the prediction, phase A is empty, and the method is greedy deletion until the prediction flips.
+
+    The method has no settings. Its `Attribution.details` has these keys:
+
+    - `reached`: whether t became the prediction.
+    - `phase_a`, `phase_b`: the number of players hidden in each phase.
+    - `without_candidate`: the number of steps of phase A in which no player met both conditions.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.class_targeted.ClassTargeted"
@@ -35,45 +44,59 @@ class ClassTargeted(Component):
     objectives: ClassVar[tuple[Objective, ...]] = ("deletion",)
 
     def most_forwards(self, n_players: int) -> int:
-        """At most n(n+1)/2: step k scores the players that are still visible."""
+        """Return n(n+1)/2, because each step evaluates all players that are still visible."""
         return n_players * (n_players + 1) // 2
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Hide players until t falls, or none is left."""
+        """Hide one player per step until phase B ends or no player is left."""
         hidden_N = np.zeros(game.n_players, dtype=bool)
-        tie = TIE_TOLERANCES["log_odds"]
-        now = game.ends[1:]
+        current = game.ends[1:]
         order: list[int] = []
         path: list[Outputs] = []
-        evaluations = phase_a = without_candidate = 0
-        reached = bool(now.top1_C[0])
-        while len(order) < game.n_players and (not reached or bool(now.top1_C[0])):
+        evaluations = n_phase_a = n_without_candidate = 0
+        in_phase_b = bool(current.top1_C[0])
+        while len(order) < game.n_players:
             visible = np.flatnonzero(~hidden_N)
             outputs = yield Coalitions(~build_candidate_sets(hidden_N, visible))
             evaluations += len(visible)
-            if reached:
-                best = argmax_with_ties(-outputs.value_C, tie)
+            if in_phase_b:
+                best = argmax_with_ties(-outputs.value_C, TIE_TOLERANCES["log_odds"])
             else:
-                target_C = now.logits_CT[0, 0] - outputs.logits_CT[:, 0]
-                rival_C = now.logits_CT[0, 1] - outputs.logits_CT[:, 1]
-                fits_C = (rival_C > 0) & (target_C < 0)
-                without_candidate += int(not fits_C.any())
-                fall_C = rival_C - target_C
-                fall_C = fall_C.where(fits_C, -torch.inf) if fits_C.any() else fall_C
-                best = argmax_with_ties(fall_C, tie)
-                phase_a += 1
+                best, has_candidate = _select_phase_a_removal(current, outputs)
+                n_without_candidate += int(not has_candidate)
+                n_phase_a += 1
             order.append(int(visible[best]))
             hidden_N[visible[best]] = True
-            now = outputs[best : best + 1]
-            path.append(now)
-            reached = reached or bool(now.top1_C[0])
+            current = outputs[best : best + 1]
+            path.append(current)
+            if current.top1_C[0]:
+                in_phase_b = True
+            elif in_phase_b:
+                break
         details = {
-            "reached": reached,
-            "phase_a": phase_a,
-            "phase_b": len(order) - phase_a,
-            "without_candidate": without_candidate,
+            "reached": in_phase_b,
+            "phase_a": n_phase_a,
+            "phase_b": len(order) - n_phase_a,
+            "without_candidate": n_without_candidate,
         }
-        found = Attribution(
+        attribution = Attribution(
             order=order, evaluations=evaluations, path=Outputs.cat(path), details=details
         )
-        return {"deletion": found}
+        return {"deletion": attribution}
+
+
+def _select_phase_a_removal(current: Outputs, removals: Outputs) -> tuple[int, bool]:
+    """Choose the removal that most reduces the original prediction's lead over the target.
+
+    Returns:
+        The row of `removals`, and whether any removal both lowers the logit of the original
+        prediction and raises the logit of the target.
+    """
+    target_drop_C = current.logits_CT[0, 0] - removals.logits_CT[:, 0]
+    rival_drop_C = current.logits_CT[0, 1] - removals.logits_CT[:, 1]
+    is_candidate_C = (rival_drop_C > 0) & (target_drop_C < 0)
+    has_candidate = bool(is_candidate_C.any())
+    lead_drop_C = rival_drop_C - target_drop_C
+    if has_candidate:
+        lead_drop_C = lead_drop_C.where(is_candidate_C, -torch.inf)
+    return argmax_with_ties(lead_drop_C, TIE_TOLERANCES["log_odds"]), has_candidate

@@ -1,7 +1,7 @@
-"""Controls that know nothing of the model: a good method beats them, a flattering judge does not.
+"""Control methods that ignore the model.
 
-Heat at the centre, where photographs show what they are of; and blurred noise, since smooth orders
-alone are rewarded by judges that retrain or fill in (Song et al., 2023, arXiv:2304.13836).
+A good method must beat these controls. If it does not, either the method is poor or the metric
+rewards something other than faithfulness.
 """
 
 from dataclasses import dataclass
@@ -14,55 +14,68 @@ from torch import Tensor
 
 from pipeline.components.limits import above, setting, up_to
 from pipeline.game import Game
-from pipeline.methods import (
-    HeatMap,
-    HeatmapCoroutine,
-    MethodCoroutine,
-    ScoringMethod,
-    rank_players_by_heatmap,
-    use_for_all_objectives,
-)
+from pipeline.methods.base import MethodCoroutine, ScoringMethod, use_for_all_objectives
+from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
 
 
 @dataclass(frozen=True, kw_only=True)
 class CenterGaussian(HeatMap, place="center_gaussian"):
-    """exp(-d^2 / 2), d the distance from the centre in units of `sigma` sides, for every image."""
+    """A control that gives every image the same Gaussian heatmap around the centre.
+
+    Most images show their object near the centre. The heatmap is exp(-d^2 / 2), where d is the
+    distance from the centre in units of `sigma`.
+
+    Attributes:
+        sigma: The standard deviation, as a fraction of the image's side.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.controls.CenterGaussian"
 
-    sigma: float = setting(0.25, above(0))  # of a side
+    # The standard deviation, as a fraction of the image's side.
+    sigma: float = setting(0.25, above(0))
 
     forwards = 0
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Return the Gaussian without running the model."""
         yield from ()
-        falls = []
+        profiles = []
         for side in image_CHW.shape[1:]:
-            place_S = (torch.arange(side, dtype=torch.float64) + 0.5) / side - 0.5
-            falls.append((-((place_S / self.sigma) ** 2) / 2).exp())
-        return torch.outer(*falls)
+            offsets = (torch.arange(side, dtype=torch.float64) + 0.5) / side - 0.5
+            profiles.append((-((offsets / self.sigma) ** 2) / 2).exp())
+        return torch.outer(*profiles)
 
 
 @dataclass(frozen=True, kw_only=True)
 class BlurredRandom(ScoringMethod, place="blurred_random"):
-    """Gaussian noise, a number a pixel, blurred by `sigma` sides of the image; the same for the
-    same `seed` and sample key. It has no heat of its own: a key is not known to an image alone."""
+    """A control whose heatmap is blurred Gaussian noise.
+
+    Metrics that retrain the model or inpaint the image reward smooth orders, even random orders
+    (Song et al., 2023, arXiv:2304.13836). The class has no `heat` method, because the noise depends
+    on the sample key, which `heat` does not receive.
+
+    Attributes:
+        sigma: The standard deviation of the blur, as a fraction of the image's side.
+        seed: The random seed. The same seed and sample key give the same noise.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.controls.BlurredRandom"
 
-    sigma: float = setting(0.1, up_to(0.25))  # of a side
+    # The standard deviation of the blur, as a fraction of the image's side.
+    sigma: float = setting(0.1, up_to(0.25))
     seed: int = 0
 
     forwards = 0
 
     def explain(self, game: Game) -> MethodCoroutine:
+        """Draw one random number per pixel, blur the noise and rank the players by it."""
         yield from ()
         assert game.regions_HW is not None
         noise_HW = game.rng(self.seed).standard_normal(tuple(game.regions_HW.shape))
-        found = rank_players_by_heatmap(self._blurred(noise_HW), game.regions_HW, 0)
-        return use_for_all_objectives(found, self.objectives)
+        attribution = rank_players_by_heatmap(self._blur(noise_HW), game.regions_HW, 0)
+        return use_for_all_objectives(attribution, self.objectives)
 
-    def _blurred(self, noise_HW: np.ndarray) -> Tensor:
-        """Over three standard deviations each way, reflected at the border."""
+    def _blur(self, noise_HW: np.ndarray) -> Tensor:
+        """Apply a Gaussian blur that ends at three standard deviations and mirrors the border."""
         sigmas = [self.sigma * side for side in noise_HW.shape]
         return torch.from_numpy(gaussian_filter(noise_HW, sigmas, mode="mirror", truncate=3.0))

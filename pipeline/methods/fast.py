@@ -1,7 +1,9 @@
-"""MoXI's and SMDL's orders for a fraction of greedy search's forwards, with one setting.
+"""Approximate the orders of MoXI and SMDL with a fraction of greedy search's forward passes.
 
-For each kind of masking, number of players and objective the cheaper search is used that loses
-least. docs/benchmarks.md has the losses. A test compares the searches with conf/methods."""
+For each kind of masking, number of players and objective, `SEARCHES` holds the cheaper search that
+loses the least AUC. docs/benchmarks.md lists the losses. A test checks that these searches match
+the presets in conf/methods.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,7 +15,7 @@ from pipeline.game import OBJECTIVES, Game, Objective
 from pipeline.masking.black import Black
 from pipeline.masking.mean import Mean
 from pipeline.masking.zero import Zero
-from pipeline.methods import Explanation, MethodCoroutine
+from pipeline.methods.base import Explanation, MethodCoroutine
 from pipeline.methods.subset import Subset
 from pipeline.scores.submodular import Submodular
 from pipeline.scores.target import Target
@@ -30,71 +32,107 @@ from pipeline.searches.rivals import Rivals
 from pipeline.searches.screened import Screened
 
 Quality = Literal["draft", "good", "exact"]
-Kind = Literal["tokens", "flat", "detailed"]
-"""Of masking: a Vision Transformer without the hidden tokens, which probes can look into; hidden
-pixels of one colour; hidden pixels that still show something, such as blurred ones."""
-Size = Literal["some", "many"]
-""""some": about 49 players, "many": about 196."""
+
+MaskingKind = Literal["tokens", "flat", "detailed"]
+"""How players are hidden.
+
+- `tokens`: a Vision Transformer drops the hidden tokens, so probes can look into the model.
+- `flat`: the hidden pixels all have one colour.
+- `detailed`: the hidden pixels still show something, for example a blurred image.
+"""
+
+GameSize = Literal["some", "many"]
+"""The number of players that a search was tuned for: about 49 (`some`) or about 196 (`many`)."""
 
 MAX_PLAYERS_FOR_GREEDY = 16
-"""Up to so many players, greedy search is as cheap as any other."""
-MANY = 98
-"""From so many players on, settings for 196 players fit better than those for 49."""
-ALMOST_SURE = 2.94
-"""Log-odds of a probability of .95."""
+"""Up to this number of players, greedy search is as cheap as any other search."""
+
+MIN_PLAYERS_FOR_LARGE_GAME = 98
+"""From this number of players on, the settings for 196 players fit better than those for 49."""
+
+CONFIDENT_LOG_ODDS = 2.94
+"""The log-odds of a probability of 0.95."""
 
 
 def select_search(game: Game, objective: Objective, quality: Quality) -> Search:
-    """The search for one image's game."""
-    if quality == "exact" or game.n_players <= MAX_PLAYERS_FOR_GREEDY:
+    """Choose the search that suits an image's masking and number of players.
+
+    Args:
+        game: The image's game.
+        objective: The objective of the order.
+        quality: How closely the order must match the result of greedy search.
+
+    Returns:
+        Greedy search for `exact` or for few players, and otherwise an entry of `SEARCHES`.
+    """
+    if _should_use_greedy(game.n_players, quality):
         return Greedy()
-    if game.tokens:
-        kind: Kind = "tokens"
-    elif game.masking is None or isinstance(game.masking, Zero | Black | Mean):
-        kind = "flat"
-    else:
-        kind = "detailed"
-    return SEARCHES[quality][objective][kind, _size(game.n_players)]
+    return SEARCHES[quality][objective][_classify_masking(game), _classify_size(game.n_players)]
 
 
 def count_max_forwards(n_players: int, objective: Objective, quality: Quality) -> int:
-    """Of one order, whatever the masking."""
-    if quality == "exact" or n_players <= MAX_PLAYERS_FOR_GREEDY:
+    """Bound the cost of one order before the masking is known.
+
+    Args:
+        n_players: The number of players of the image.
+        objective: The objective of the order.
+        quality: How closely the order must match the result of greedy search.
+
+    Returns:
+        The largest number of forward passes of any search that `select_search` may choose.
+    """
+    if _should_use_greedy(n_players, quality):
         return Greedy().forwards(n_players, 1, Stop())
-    found = SEARCHES[quality][objective]
     return max(
         search.forwards(n_players, 1, Stop())
-        for (_, size), search in found.items()
-        if size == _size(n_players)
+        for (_, size), search in SEARCHES[quality][objective].items()
+        if size == _classify_size(n_players)
     )
 
 
-def _size(n_players: int) -> Size:
-    return "many" if n_players >= MANY else "some"
+def _should_use_greedy(n_players: int, quality: Quality) -> bool:
+    """Return whether greedy search was requested or costs no more than an approximation."""
+    return quality == "exact" or n_players <= MAX_PLAYERS_FOR_GREEDY
 
 
-def _from_both_ends_some() -> Search:
-    removals = FirstOrder(share=0.33)
+def _classify_masking(game: Game) -> MaskingKind:
+    """Return the kind of the game's masking. A game without an image counts as `flat`."""
+    if game.tokens:
+        return "tokens"
+    if game.masking is None or isinstance(game.masking, Zero | Black | Mean):
+        return "flat"
+    return "detailed"
+
+
+def _classify_size(n_players: int) -> GameSize:
+    """Return which of the two tuned game sizes suits this number of players."""
+    return "many" if n_players >= MIN_PLAYERS_FOR_LARGE_GAME else "some"
+
+
+def _build_vit_insertion_search() -> Search:
+    """Build the insertion search for about 49 players of a Vision Transformer."""
+    removal_probe = FirstOrder(share=0.33)
     front = Screened(
         probe=KvFrozen(first=6, refresh=2, share=0.33), risk=0.0, verify=3, most=3, saturated=None
     )
-    behind = Backward(share=0.3, risk=0.004, probe=removals, asked=5, moved=0.05)
+    behind = Backward(share=0.3, risk=0.004, probe=removal_probe, asked=5, moved=0.05)
     return Revised(
-        search=BothEnds(front=front, steps=9, reach=ALMOST_SURE, behind=behind, pace=0.08),
+        search=BothEnds(front=front, steps=9, reach=CONFIDENT_LOG_ODDS, behind=behind, pace=0.08),
         first=15,
         rise=0.06,
-        again=Backward(share=0.4, risk=0.004, probe=removals, asked=10),
+        again=Backward(share=0.4, risk=0.004, probe=removal_probe, asked=10),
         exchange=0.01,
     )
 
 
-def _from_both_ends_many() -> Search:
+def _build_large_vit_insertion_search() -> Search:
+    """Build the insertion search for about 196 players of a Vision Transformer."""
     front = Screened(
         probe=KvFrozen(first=1, refresh=1, share=0.33), risk=0.0, verify=6, most=6, saturated=None
     )
     behind = Backward(share=0.15, risk=0.0003, probe=FirstOrder(share=0.33), asked=48)
     return Revised(
-        search=BothEnds(front=front, steps=12, reach=ALMOST_SURE, behind=behind),
+        search=BothEnds(front=front, steps=12, reach=CONFIDENT_LOG_ODDS, behind=behind),
         first=40,
         rise=0.01,
         again=behind,
@@ -102,7 +140,8 @@ def _from_both_ends_many() -> Search:
     )
 
 
-def _rivals() -> Search:
+def _build_large_flat_insertion_search() -> Search:
+    """Build the insertion search for about 196 players that are hidden with one colour."""
     return Revised(
         search=Rivals(
             search=Backward(share=0.2, risk=0.001),
@@ -115,78 +154,89 @@ def _rivals() -> Search:
     )
 
 
-def _screened(first: int, refresh: int | None, risk: float, most: int = 16) -> Search:
+def _build_screened_search(first: int, refresh: int | None, risk: float, most: int = 16) -> Search:
+    """Build a screened search that ranks candidates by their earlier gains, for any model."""
     return Screened(probe=Stale(first=first, refresh=refresh), risk=risk, verify=1, most=most)
 
 
-def _drafted(probe: FirstOrder | None = None) -> Search:
+def _build_draft_elimination(probe: FirstOrder | None = None) -> Search:
+    """Build a coarse backward elimination that removes many players per round."""
     return Backward(share=0.6, risk=0.02, probe=probe, asked=5)
 
 
-def _screened_removals() -> Search:
+def _build_vit_deletion_search() -> Search:
+    """Build the deletion search for a Vision Transformer, which screens with gradients."""
     probe = FirstOrder(first=1, refresh=1, share=0.33, whole=1)
     search = Screened(probe=probe, risk=0.0, verify=3, most=3)
     return Revised(search=search, first=0, exchange=0.002)
 
 
-SEARCHES: dict[Quality, dict[Objective, dict[tuple[Kind, Size], Search]]] = {
+_DRAFT_SCREENED_SEARCH = _build_screened_search(first=1, refresh=None, risk=0.02, most=2)
+
+# The keys and the searches are part of the fingerprint of `Fast`.
+SEARCHES: dict[Quality, dict[Objective, dict[tuple[MaskingKind, GameSize], Search]]] = {
     "good": {
         "insertion": {
-            ("tokens", "some"): _from_both_ends_some(),
-            ("tokens", "many"): _from_both_ends_many(),
+            ("tokens", "some"): _build_vit_insertion_search(),
+            ("tokens", "many"): _build_large_vit_insertion_search(),
             ("flat", "some"): Backward(risk=0.002),
-            ("flat", "many"): _rivals(),
-            ("detailed", "some"): _screened(3, 6, 0.01),
-            ("detailed", "many"): _screened(3, 6, 0.01),
+            ("flat", "many"): _build_large_flat_insertion_search(),
+            ("detailed", "some"): _build_screened_search(first=3, refresh=6, risk=0.01),
+            ("detailed", "many"): _build_screened_search(first=3, refresh=6, risk=0.01),
         },
         "deletion": {
-            ("tokens", "some"): _screened_removals(),
-            ("tokens", "many"): _screened_removals(),
-            ("flat", "some"): _screened(2, None, 0.003),
-            ("flat", "many"): _screened(3, 12, 0.003),
-            ("detailed", "some"): _screened(2, None, 0.003),
-            ("detailed", "many"): _screened(3, 12, 0.003),
+            ("tokens", "some"): _build_vit_deletion_search(),
+            ("tokens", "many"): _build_vit_deletion_search(),
+            ("flat", "some"): _build_screened_search(first=2, refresh=None, risk=0.003),
+            ("flat", "many"): _build_screened_search(first=3, refresh=12, risk=0.003),
+            ("detailed", "some"): _build_screened_search(first=2, refresh=None, risk=0.003),
+            ("detailed", "many"): _build_screened_search(first=3, refresh=12, risk=0.003),
         },
     },
     "draft": {
         "insertion": {
-            ("tokens", "some"): _drafted(FirstOrder(share=0.33)),
-            ("tokens", "many"): _drafted(FirstOrder(share=0.33)),
-            ("flat", "some"): _drafted(),
-            ("flat", "many"): _drafted(),
-            ("detailed", "some"): _screened(1, None, 0.02, 2),
-            ("detailed", "many"): _screened(1, None, 0.02, 2),
+            ("tokens", "some"): _build_draft_elimination(FirstOrder(share=0.33)),
+            ("tokens", "many"): _build_draft_elimination(FirstOrder(share=0.33)),
+            ("flat", "some"): _build_draft_elimination(),
+            ("flat", "many"): _build_draft_elimination(),
+            ("detailed", "some"): _DRAFT_SCREENED_SEARCH,
+            ("detailed", "many"): _DRAFT_SCREENED_SEARCH,
         },
         "deletion": {
-            (kind, size): _screened(1, None, 0.02, 2)
-            for kind in get_args(Kind)
-            for size in get_args(Size)
+            (kind, size): _DRAFT_SCREENED_SEARCH
+            for kind in get_args(MaskingKind)
+            for size in get_args(GameSize)
         },
     },
 }
-
 
 SCORES: Mapping[Objective, Target] = {
     "insertion": Target(visible="picked", sign=1),
     "deletion": Target(visible="others", sign=-1),
 }
+"""MoXI's score for each objective."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Fast(Component):
-    """An order for each objective, by the search that suits masking and number of players."""
+    """Finds MoXI's (CVPR 2024) insertion and deletion orders with an automatically chosen search.
+
+    Attributes:
+        quality: `draft` is for a first look. `good` is on average as good as greedy search. `exact`
+            is greedy search itself.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.fast.Fast"
 
     searches = True
     scored = False
     objectives = OBJECTIVES
-    # draft: for a first look | good: on average as good as exact search | exact
+    # draft (for a first look) | good (on average as good as exact search) | exact (greedy search)
     quality: Quality = "good"
 
     @property
     def identity(self) -> Mapping[str, Any]:
-        """The searches themselves: rows are computed anew when one of them changes."""
+        """The fingerprinted content. It includes the searches, so changing one recomputes rows."""
         return {
             "quality": self.quality,
             "few": describe_component(Greedy()),
@@ -194,59 +244,97 @@ class Fast(Component):
         }
 
     def most_forwards(self, n_players: int) -> int:
-        return sum(count_max_forwards(n_players, one, self.quality) for one in self.objectives)
+        """Return the upper bound for both orders together, under any masking."""
+        return sum(
+            count_max_forwards(n_players, objective, self.quality) for objective in self.objectives
+        )
 
     def usual_forwards(self, n_players: int) -> int:
-        """Of both orders on a photograph, as docs/benchmarks.md has them: some 340 for 49 players,
-        1,500 to 3,400 for 196."""
+        """Estimate the typical cost of both orders on a natural image.
+
+        The estimate fits docs/benchmarks.md, which reports about 340 forward passes for 49 players
+        and 1,500 to 3,400 for 196 players.
+
+        Args:
+            n_players: The number of players of the image.
+
+        Returns:
+            The expected number of forward passes.
+        """
         return min(self.most_forwards(n_players), round(n_players**1.5))
 
     def build_method(self, objective: Objective, game: Game) -> Subset:
-        """What finds the order of one objective."""
+        """Combine MoXI's score with the search that suits an image.
+
+        Args:
+            objective: The objective of the order.
+            game: The image's game.
+
+        Returns:
+            The method that finds the order for this objective.
+        """
         return Subset(score=SCORES[objective], search=select_search(game, objective, self.quality))
 
     def explain(self, game: Game) -> MethodCoroutine:
-        found: Explanation = {}
+        """Run a separate search for each objective."""
+        explanation: Explanation = {}
         for objective in self.objectives:
-            found |= yield from self.build_method(objective, game).explain(game)
-        return found
+            explanation |= yield from self.build_method(objective, game).explain(game)
+        return explanation
 
 
 @dataclass(frozen=True, kw_only=True)
 class FastSubmodular(Component):
-    """One order for SMDL's `score`, found from both ends (`searches.core`) or by greedy search."""
+    """Finds SMDL's (ICLR 2024) order with the cheaper `Core` search or with greedy search.
+
+    Attributes:
+        score: SMDL's weighted sum of terms.
+        quality: `good` uses `Core`, which is on average as good as greedy search. `exact` uses
+            greedy search.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.fast.FastSubmodular"
 
     searches = True
     score: Submodular
-    quality: Literal["good", "exact"] = "good"  # good: on average as good as exact search | exact
+    # good (on average as good as exact search) | exact (greedy search)
+    quality: Literal["good", "exact"] = "good"
 
     @property
     def objectives(self) -> tuple[Objective, ...]:
+        """The objectives of the score, which all share one order."""
         return self.score.objectives
 
     @property
     def scored(self) -> bool:
+        """Whether players get scores. Scores need both the insertion and the deletion curve."""
         return len(self.objectives) > 1
 
     @property
     def identity(self) -> Mapping[str, Any]:
-        """The score and the searches."""
-        searches = [describe_component(search) for search in (Greedy(), Core())]
+        """The fingerprinted content, which includes the score and both searches."""
         return {
             "quality": self.quality,
             "score": describe_component(self.score),
-            "searches": searches,
+            "searches": [describe_component(search) for search in (Greedy(), Core())],
         }
 
     def most_forwards(self, n_players: int) -> int:
+        """Return the upper bound of the search that is used for this number of players."""
         return self.build_method(n_players).most_forwards(n_players)
 
     def build_method(self, n_players: int) -> Subset:
-        """What finds the order."""
-        exact = self.quality == "exact" or n_players <= MAX_PLAYERS_FOR_GREEDY
-        return Subset(score=self.score, search=Greedy() if exact else Core())
+        """Combine the score with the search that suits the number of players.
+
+        Args:
+            n_players: The number of players of the image.
+
+        Returns:
+            The method that finds the order.
+        """
+        search = Greedy() if _should_use_greedy(n_players, self.quality) else Core()
+        return Subset(score=self.score, search=search)
 
     def explain(self, game: Game) -> MethodCoroutine:
+        """Run one search for all objectives of the score."""
         return (yield from self.build_method(game.n_players).explain(game))

@@ -1,9 +1,4 @@
-"""FullGrad (Srinivas & Fleuret, NeurIPS 2019): all that adds up to the logit, the image's part and
-those of all biases.
-
-heat = s(|x d z_t / d x|) + sum over layers of s(|b d z_t / d b|), channels added up, each part
-enlarged; s scales a part of an image to 0..1, as the authors do.
-"""
+"""FullGrad (Srinivas & Fleuret, NeurIPS 2019)."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -12,8 +7,9 @@ import torch
 from torch import Tensor
 
 from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, require_gradient
-from pipeline.methods.gradcam import upsample_maps
+from pipeline.methods.feature_layer import upsample_maps
+from pipeline.methods.gradients import require_gradient
+from pipeline.methods.heatmaps import HeatMap
 from pipeline.methods.image_copies import select_target_outputs
 from pipeline.models import Model
 from pipeline.models.relevance import record_bias_contributions
@@ -21,35 +17,59 @@ from pipeline.models.relevance import record_bias_contributions
 
 @dataclass(frozen=True, kw_only=True)
 class FullGrad(HeatMap):
-    """No settings. Needs a network whose layers give maps (B, D, h, w)."""
+    """Adds up the contributions of the image and of all biases to the target's logit.
+
+    FullGrad (Srinivas & Fleuret, NeurIPS 2019) computes
+
+        s(|x * d z_t / d x|) + sum over layers of s(|b * d z_t / d b|),
+
+    where b is a layer's bias. As in the authors' code, s scales each term of an image to the range
+    0 to 1. Each term is then summed over its channels and upsampled to the input's resolution.
+
+    The method has no settings. It needs a network whose layers output feature maps (B, D, h, w).
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.fullgrad.FullGrad"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Maps (B, H, W). Raises UsageError for a network of tokens."""
+        """Accumulate the contributions of all layers during one backward pass.
+
+        Raises:
+            UsageError: If the layers of the model output tokens instead of feature maps.
+        """
         heat_BHW = torch.zeros(len(targets), *model.input_hw, device=images_BCHW.device)
 
-        def add(part_BDhw: Tensor) -> None:
+        def add_contribution(contribution_BDhw: Tensor) -> None:
+            """Add the contribution of one layer, or of the image, to the heatmaps."""
             nonlocal heat_BHW
-            if part_BDhw.ndim == 3:
+            if contribution_BDhw.ndim == 3:
                 raise UsageError(
-                    f"fullgrad reads maps of convolutional networks, and {model.name} computes "
-                    "tokens; choose libragrad or chefer"
+                    "fullgrad: The method reads the feature maps of a convolutional network, but "
+                    f"{model.name} computes tokens. Choose libragrad or chefer."
                 )
-            if part_BDhw.ndim == 4:  # the classifier's say nothing of places
-                heat_BHW = heat_BHW + upsample_maps(model, normalise_magnitudes(part_BDhw).sum(1))
+            # The classifier's contribution (B, K) has no spatial positions, so it is skipped.
+            if contribution_BDhw.ndim == 4:
+                map_Bhw = normalise_magnitudes(contribution_BDhw).sum(1)
+                heat_BHW = heat_BHW + upsample_maps(model, map_Bhw)
 
-        with record_bias_contributions(add):
+        with record_bias_contributions(add_contribution):
             x_BCHW = images_BCHW.detach().requires_grad_(True)
             logits_BK = require_gradient(model.module(x_BCHW))
         select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
         assert x_BCHW.grad is not None
-        add(x_BCHW.detach() * x_BCHW.grad)
+        add_contribution(x_BCHW.detach() * x_BCHW.grad)
         return heat_BHW
 
 
-def normalise_magnitudes(part_BDhw: Tensor) -> Tensor:
-    """Magnitudes, those of each image from 0 to 1."""
-    part_BDhw = part_BDhw.detach().abs().float()
-    part_BDhw = part_BDhw - part_BDhw.amin((1, 2, 3), keepdim=True)
-    return part_BDhw / part_BDhw.amax((1, 2, 3), keepdim=True).clamp_min(1e-30)
+def normalise_magnitudes(contribution_BDhw: Tensor) -> Tensor:
+    """Take absolute values and scale them to the range 0 to 1 within each image.
+
+    Args:
+        contribution_BDhw: The signed contribution of one layer.
+
+    Returns:
+        A detached fp32 tensor of the same shape.
+    """
+    magnitude_BDhw = contribution_BDhw.detach().abs().float()
+    magnitude_BDhw = magnitude_BDhw - magnitude_BDhw.amin((1, 2, 3), keepdim=True)
+    return magnitude_BDhw / magnitude_BDhw.amax((1, 2, 3), keepdim=True).clamp_min(1e-30)

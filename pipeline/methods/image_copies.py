@@ -1,10 +1,11 @@
-"""What the model says of altered copies of an image, for methods that look at many of them.
+"""Evaluate the model on many modified copies of an image.
 
-The rows of a request are places of one image's copies (a mask, a window, a step), so that those of
-many images share batches.
+A request names its copies only by index, such as the index of a mask, a window or a step. The
+program builds the copies on the device, and the copies of many images share a batch.
 """
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
@@ -14,17 +15,24 @@ from torch import Tensor
 from pipeline.engine import ForwardCounter
 from pipeline.engine.device import to_device, to_host
 from pipeline.errors import UsageError
-from pipeline.masking import count_image_tokens
+from pipeline.masking import WholeImageProgram, count_image_tokens
 from pipeline.models import Model
 
 ROWS_PER_REQUEST = 64
-"""Rows of one request: what is in flight stays small, and batches are full all the same."""
+"""Small enough to keep little data in flight, and large enough to fill the batches."""
 
 TargetOutput = Literal["logit", "probability"]
+"""The output of the target class that a heatmap method explains."""
 
 
 class ImageCopies(NamedTuple):
-    """Rows of one image, known by their `places`."""
+    """The rows of a request: modified copies of one image, identified by their indices.
+
+    Attributes:
+        image_CHW: The normalised, unmodified image.
+        target: The class to explain.
+        indices: One index for each copy. The method defines how an index modifies the image.
+    """
 
     image_CHW: Tensor
     target: int
@@ -33,50 +41,140 @@ class ImageCopies(NamedTuple):
     def __len__(self) -> int:
         return len(self.indices)
 
-    def take(self, places: np.ndarray) -> "ImageCopies":
-        return ImageCopies(self.image_CHW, self.target, self.indices[places])
+    @property
+    def places(self) -> np.ndarray:
+        """The earlier name of `indices`, which plugins may use."""
+        return self.indices
+
+    def take(self, indices: np.ndarray) -> "ImageCopies":
+        """Select some of the rows, so that the engine can split a request across batches.
+
+        Args:
+            indices: The positions of the rows within this request.
+
+        Returns:
+            The selected copies of the same image.
+        """
+        return ImageCopies(self.image_CHW, self.target, self.indices[indices])
+
+
+def split_into_requests(image_CHW: Tensor, target: int, n_copies: int) -> Iterator[ImageCopies]:
+    """Split the copies of an image into groups of at most `ROWS_PER_REQUEST` rows.
+
+    Args:
+        image_CHW: The normalised image.
+        target: The class to explain.
+        n_copies: The total number of copies.
+
+    Yields:
+        The rows of each request. Together they hold the indices 0 to `n_copies - 1` in order.
+    """
+    for start in range(0, n_copies, ROWS_PER_REQUEST):
+        stop = min(n_copies, start + ROWS_PER_REQUEST)
+        yield ImageCopies(image_CHW, target, np.arange(start, stop))
+
+
+def move_image_to_device(model: Model, rows: ImageCopies) -> Tensor:
+    """Copy the unmodified image of a request to the model's device.
+
+    Args:
+        model: The model whose device is used.
+        rows: The rows of the request.
+
+    Returns:
+        The image (C, H, W) in fp32.
+    """
+    return to_device(rows.image_CHW, model.device).float()
 
 
 def check_read(setting: str, read: str) -> None:
-    """Raises UsageError for what is none."""
+    """Check the `read` setting of a plugin's heatmap method.
+
+    Args:
+        setting: The name of the setting, for the error message.
+        read: The value of the setting.
+
+    Raises:
+        UsageError: If the value is neither `logit` nor `probability`.
+    """
     if read not in ("logit", "probability"):
-        raise UsageError(f"{setting}={read!r}: use 'logit' or 'probability'")
+        raise UsageError(f"{setting}={read!r}: The value must be 'logit' or 'probability'.")
 
 
 def select_target_outputs(
     model: Model, logits_BK: Tensor, targets: list[int], read: TargetOutput
 ) -> Tensor:
-    """Each row's logit or probability of its own target, fp32 (B,)."""
-    y_BK = logits_BK.float()
-    y_BK = y_BK if read == "logit" else model.probabilities(y_BK)
-    index_B1 = to_device(torch.tensor(targets), logits_BK.device)[:, None]
-    return y_BK.gather(1, index_B1)[:, 0]
+    """Select the output of each row's target class.
+
+    Args:
+        model: The model, which defines how logits become probabilities.
+        logits_BK: The logits of all classes.
+        targets: The target class of each row.
+        read: Whether to return logits or probabilities.
+
+    Returns:
+        One fp32 value for each row (B,).
+    """
+    outputs_BK = logits_BK.float()
+    if read != "logit":
+        outputs_BK = model.probabilities(outputs_BK)
+    targets_B1 = to_device(torch.tensor(targets), logits_BK.device)[:, None]
+    return outputs_BK.gather(1, targets_B1)[:, 0]
 
 
 class TargetOutputProgram(ABC):
-    """A program that answers rows by the target's output; a subclass is a frozen dataclass with a
-    `read` that says what each row shows."""
+    """The base class of engine programs that answer each image copy with the target's output.
+
+    A subclass is a frozen dataclass that implements `build_images`.
+
+    Attributes:
+        read: Whether the answer is the target's logit or its probability.
+    """
 
     read: TargetOutput
 
     @abstractmethod
     def build_images(self, model: Model, piece: Any) -> Tensor:
-        """Normalised images (B, C, H, W) of one image's rows, on the device."""
+        """Build the modified copies of one image.
+
+        Args:
+            model: The model that evaluates the copies.
+            piece: The rows of one image that are in this batch.
+
+        Returns:
+            Normalised images (B, C, H, W) on the model's device, one for each row.
+        """
 
     def lengths(self, model: Model, rows: Any) -> int:
+        """Return the tokens of a whole image, which is the cost of every row."""
         return count_image_tokens(model)
 
-    def launch(self, model: Model, pieces: list[Any], spent: ForwardCounter) -> Tensor:
+    def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Tensor:
+        """Run one forward pass per row, and return the target's output for each row (B,)."""
         targets = [piece.target for piece in pieces for _ in range(len(piece))]
         with torch.inference_mode():
-            x_BCHW = torch.cat([self.build_images(model, piece) for piece in pieces])
-            logits_BK = model.logits(x_BCHW.to(model.dtype))
-            y_B = to_host(select_target_outputs(model, logits_BK, targets, self.read))
-        spent(len(targets))
-        return y_B
+            images_BCHW = torch.cat([self.build_images(model, piece) for piece in pieces])
+            logits_BK = model.logits(images_BCHW.to(model.dtype))
+            outputs_B = to_host(select_target_outputs(model, logits_BK, targets, self.read))
+        count_forwards(len(targets))
+        return outputs_B
 
-    def answer(self, landed: Tensor, pieces: list[Any]) -> list[Tensor]:
-        return list(landed.split([len(piece) for piece in pieces]))
+    def answer(self, outputs: Tensor, pieces: list[Any]) -> list[Tensor]:
+        """Split the outputs of a batch into one tensor per piece."""
+        return list(outputs.split([len(piece) for piece in pieces]))
 
     def join(self, answers: list[Tensor], order: np.ndarray) -> Tensor:
+        """Concatenate the partial answers of a request in the order of its rows."""
         return torch.cat(answers)[torch.from_numpy(order)]
+
+
+class SummingProgram(WholeImageProgram):
+    """The base class of engine programs that answer a request with one sum over all its rows."""
+
+    def answer(self, outputs: list[Tensor], pieces: list[ImageCopies]) -> list[Tensor]:
+        """Return the result of `launch`, which already holds one sum per piece."""
+        return outputs
+
+    def join(self, answers: list[Tensor], order: np.ndarray) -> Tensor:
+        """Add up the partial sums of a request that was split across batches."""
+        return torch.stack(answers).sum(0)

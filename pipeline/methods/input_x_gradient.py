@@ -1,26 +1,32 @@
-"""Input x gradient (Shrikumar et al., 2016, arXiv:1605.01713): a first-order share of the output.
-
-Sum over channels of x d y_t / d x, y the logit or the probability, x after normalisation.
-"""
+"""Input x gradient (Shrikumar et al., 2016, arXiv:1605.01713)."""
 
 from dataclasses import dataclass
 from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.methods import HeatMap, compute_input_gradients
+from pipeline.methods.gradients import compute_input_gradients
+from pipeline.methods.heatmaps import HeatMap
 from pipeline.methods.image_copies import TargetOutput
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class InputXGradient(HeatMap, place="input_x_gradient"):
-    """`read`: `logit` or `probability`."""
+    """Estimates each pixel's contribution to the output to first order.
+
+    The heatmap is the sum over the channels of x * d y_t / d x, where x is the normalised image
+    (Shrikumar et al., 2016, arXiv:1605.01713).
+
+    Attributes:
+        read: The output y_t of the target class that is differentiated.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.input_x_gradient.InputXGradient"
 
-    read: TargetOutput = "logit"  # logit | probability
+    read: TargetOutput = "logit"  # The differentiated output: logit | probability
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
+        """Multiply the images by their gradients and sum over the channels."""
         gradients_BCHW = compute_input_gradients(model, images_BCHW, targets, self.read)
         return (images_BCHW * gradients_BCHW).sum(1)

@@ -1,8 +1,4 @@
-"""Integrated gradients (Sundararajan et al., ICML 2017): gradients on the way from a baseline.
-
-(x - x0) * mean over a of d y_t / d x at x0 + a (x - x0), a at the midpoints of `forwards` steps.
-Pixels add their channels up, so that all of them together are y_t(x) - y_t(x0), but for the steps.
-"""
+"""Integrated gradients (Sundararajan et al., ICML 2017)."""
 
 from dataclasses import dataclass, field
 from typing import ClassVar
@@ -15,42 +11,58 @@ from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
 from pipeline.masking import PixelMasking
 from pipeline.masking.zero import Zero
-from pipeline.methods import HeatmapCoroutine, MultiPointGradientMethod, move_image_to_device
-from pipeline.methods.image_copies import ImageCopies, TargetOutput
+from pipeline.methods.gradients import MultiPointGradientMethod
+from pipeline.methods.heatmaps import HeatmapCoroutine
+from pipeline.methods.image_copies import ImageCopies, TargetOutput, move_image_to_device
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class IntegratedGradients(MultiPointGradientMethod, place="integrated_gradients"):
+    """Integrates the gradient along the straight path from a baseline x0 to the image x.
+
+    The method (Sundararajan et al., ICML 2017) multiplies x - x0 by the mean of d y_t / d x at the
+    points x0 + a (x - x0), where a runs over the midpoints of equal steps. It then sums over the
+    channels. The whole heatmap sums to y_t(x) - y_t(x0), up to the error of the finite steps.
+
+    Attributes:
+        forwards: The number of steps. Each step costs a forward and a backward pass.
+        baseline: A pixel masking. The baseline x0 is the image with all pixels hidden.
+        read: The output y_t of the target class that is differentiated.
+    """
+
     component_id: ClassVar[str] = "pipeline.methods.integrated_gradients.IntegratedGradients"
 
-    forwards: int = setting(80, at_least(1))  # steps from the baseline, each with a backward
-    # a pixel masking, which hides the whole image
+    # The number of steps from the baseline. Each step costs a forward and a backward pass.
+    forwards: int = setting(80, at_least(1))
+    # The pixel masking that hides the whole image to make the baseline.
     baseline: PixelMasking = field(default_factory=Zero)
-    read: TargetOutput = "logit"  # logit | probability
+    read: TargetOutput = "logit"  # The differentiated output: logit | probability
 
     def __post_init__(self):
         super().__post_init__()
         if not isinstance(self.baseline, PixelMasking):
             raise UsageError(
-                f"integrated_gradients.baseline={self.baseline!r}: give a masking of pixels, such "
-                "as {_target_: pipeline.masking.black.Black}"
+                f"integrated_gradients.baseline={self.baseline!r}: The baseline must be a pixel "
+                "masking, such as {_target_: pipeline.masking.black.Black}."
             )
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Average the contributions of all steps."""
         return (yield from self.mean(image_CHW, target))
 
     def points(self, model: Model, rows: ImageCopies) -> Tensor:
-        """Midpoints of steps (B, C, H, W)."""
-        share_B = (torch.from_numpy(rows.indices).float() + 0.5) / self.forwards
-        difference_CHW = self._difference(model, rows)
-        share_B111 = to_device(share_B, model.device).view(-1, 1, 1, 1)
-        return move_image_to_device(model, rows) - (1 - share_B111) * difference_CHW
+        """Return the images at the midpoints of the requested steps."""
+        alpha_B = (torch.from_numpy(rows.indices).float() + 0.5) / self.forwards
+        difference_CHW = self._subtract_baseline(model, rows)
+        alpha_B111 = to_device(alpha_B, model.device).view(-1, 1, 1, 1)
+        return move_image_to_device(model, rows) - (1 - alpha_B111) * difference_CHW
 
     def summed(self, model: Model, rows: ImageCopies, gradients_BCHW: Tensor) -> Tensor:
-        return (self._difference(model, rows) * gradients_BCHW.sum(0)).sum(0)
+        """Return (x - x0) times the gradients, summed over the steps and the channels (H, W)."""
+        return (self._subtract_baseline(model, rows) * gradients_BCHW.sum(0)).sum(0)
 
-    def _difference(self, model: Model, rows: ImageCopies) -> Tensor:
-        """Image less baseline (C, H, W)."""
-        fill_CHW = self.baseline.fill(model, rows.image_CHW)
-        return move_image_to_device(model, rows) - to_device(fill_CHW, model.device)
+    def _subtract_baseline(self, model: Model, rows: ImageCopies) -> Tensor:
+        """Return the image minus the baseline (C, H, W), on the model's device."""
+        baseline_CHW = self.baseline.fill(model, rows.image_CHW)
+        return move_image_to_device(model, rows) - to_device(baseline_CHW, model.device)

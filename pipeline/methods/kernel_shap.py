@@ -1,10 +1,4 @@
-"""KernelSHAP (Lundberg & Lee, NeurIPS 2017): Shapley values as a regression on coalitions.
-
-min over phi of sum_S w(S) [v(S) - v(empty) - sum_{i in S} phi_i]^2, sum_i phi_i = v(N) - v(empty),
-with w(S) = (n - 1) / (C(n, s) s (n - s)). Sizes whose coalitions the budget pays for are evaluated
-whole, smallest and largest first; of the others coalitions are drawn by that weight, each with its
-complement (Covert & Lee, AISTATS 2021). Where the budget holds all 2^n - 2 the values are exact.
-"""
+"""KernelSHAP (Lundberg & Lee, NeurIPS 2017)."""
 
 from dataclasses import dataclass
 from itertools import combinations
@@ -17,99 +11,171 @@ from torch import Tensor
 
 from pipeline.components.limits import at_least, setting
 from pipeline.game import Game, Read
-from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.base import MethodCoroutine, ScoringMethod
 from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
 
-DRAWS = 4
-"""Coalitions drawn for each that is wanted: some come twice."""
+OVERSAMPLING_FACTOR = 4
+"""The number of draws for each coalition that is needed, because some draws are duplicates."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class KernelShap(ScoringMethod, place="kernel_shap"):
+    """Estimates Shapley values by a weighted linear regression on coalitions.
+
+    KernelSHAP (Lundberg & Lee, NeurIPS 2017) finds the values phi that minimise
+
+        sum_S w(S) [v(S) - v(empty) - sum_{i in S} phi_i]^2
+
+    subject to sum_i phi_i = v(N) - v(empty). A coalition of size s has the weight
+    w(S) = (n - 1) / (C(n, s) s (n - s)). See `sample_weighted_coalitions` for the sampling.
+
+    Attributes:
+        forwards: The largest number of coalitions. If it is at least 2^n - 2, the values are exact.
+        read: The output v of the target class that is explained.
+        seed: The seed that, together with the sample key, determines the coalitions.
+    """
+
     component_id: ClassVar[str] = "pipeline.methods.kernel_shap.KernelShap"
 
-    # coalitions at the most; all of them, and so exact, where they are fewer
+    # The largest number of coalitions. If it covers all coalitions, the values are exact.
     forwards: int = setting(1000, at_least(2))
-    read: Read = "probability"  # probability | log_odds | logit
+    read: Read = "probability"  # The explained output: probability | log_odds | logit
     seed: int = 0
 
     def most_forwards(self, n_players: int) -> int:
+        """Return `forwards`, or the number of all coalitions if that number is smaller."""
         return min(self.forwards, 2**n_players - 2)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Ask for all coalitions, or for pairs of them."""
-        n = game.n_players
+        """Evaluate the sampled coalitions and fit the regression."""
         empty, full = game.ends.reading(self.read).tolist()
-        if n == 1:
+        if game.n_players == 1:
             return build_explanation(torch.tensor([full - empty], dtype=torch.float64), 0)
-        coalitions_CN, weight_C = sample_weighted_coalitions(n, self.forwards, game.rng(self.seed))
-        value_C, asked = yield from evaluate_unique_coalitions(coalitions_CN, game, self.read)
-        x_CN = coalitions_CN.double()
-        return build_explanation(
-            fit_constrained_regression(x_CN, value_C - empty, weight_C, full - empty), asked
+        rng = game.rng(self.seed)
+        coalitions_CN, weight_C = sample_weighted_coalitions(game.n_players, self.forwards, rng)
+        value_C, n_forwards = yield from evaluate_unique_coalitions(coalitions_CN, game, self.read)
+        scores_N = fit_constrained_regression(
+            coalitions_CN.double(), value_C - empty, weight_C, full - empty
         )
+        return build_explanation(scores_N, n_forwards)
 
 
 def sample_weighted_coalitions(
     n_players: int, forwards: int, rng: np.random.Generator
 ) -> tuple[Tensor, Tensor]:
-    """At most `forwards` coalitions (C, N), none of them twice, and their weights (C,)."""
-    mass = {
-        s: (1 if 2 * s == n_players else 2) / (s * (n_players - s))
-        for s in list_smaller_sizes(n_players)
+    """Choose the coalitions of the regression and their weights.
+
+    The smallest and the largest sizes are enumerated completely, for as long as the budget allows.
+    Coalitions of the other sizes are sampled in proportion to their weight, each together with its
+    complement (Covert & Lee, AISTATS 2021).
+
+    Args:
+        n_players: The number of players N.
+        forwards: The largest number of coalitions.
+        rng: The source of randomness.
+
+    Returns:
+        Distinct boolean coalitions (C, N), and their float64 regression weights (C,).
+    """
+    # The total weight of the coalitions of a size and of their complements.
+    weight_by_size = {
+        size: (1 if 2 * size == n_players else 2) / (size * (n_players - size))
+        for size in list_smaller_sizes(n_players)
     }
-    blocks, weights, left = [], [], forwards
+    coalitions: list[Tensor] = []
+    weights: list[Tensor] = []
+    budget = forwards
     for size in list_smaller_sizes(n_players):
-        both = [size] if 2 * size == n_players else [size, n_players - size]
-        count = len(both) * comb(n_players, size)
-        if left * mass[size] < count * sum(mass.values()):
+        paired_sizes = [size] if 2 * size == n_players else [size, n_players - size]
+        count = len(paired_sizes) * comb(n_players, size)
+        # Enumerate a size only if its proportional part of the budget covers all its coalitions.
+        if budget * weight_by_size[size] < count * sum(weight_by_size.values()):
             break
-        blocks += [enumerate_coalitions(n_players, s) for s in both]
-        weights.append(torch.full((count,), mass.pop(size) / count, dtype=torch.float64))
-        left -= count
-    if mass and left >= 2:
-        pairs_PN, drawn_P = sample_coalition_pairs(n_players, mass, left // 2, rng)
-        share_P = torch.from_numpy(drawn_P / (2 * drawn_P.sum())) * sum(mass.values())
-        blocks += [pairs_PN, ~pairs_PN]
-        weights += [share_P, share_P]
-    return torch.cat(blocks), torch.cat(weights)
+        coalitions += [enumerate_coalitions(n_players, paired) for paired in paired_sizes]
+        weights.append(torch.full((count,), weight_by_size.pop(size) / count, dtype=torch.float64))
+        budget -= count
+    if weight_by_size and budget >= 2:
+        sampled_PN, draws_P = sample_coalition_pairs(n_players, weight_by_size, budget // 2, rng)
+        weight_P = torch.from_numpy(draws_P / (2 * draws_P.sum())) * sum(weight_by_size.values())
+        coalitions += [sampled_PN, ~sampled_PN]
+        weights += [weight_P, weight_P]
+    return torch.cat(coalitions), torch.cat(weights)
 
 
 def list_smaller_sizes(n_players: int) -> range:
-    """Of the smaller of a coalition and its complement."""
+    """List the possible sizes of the smaller side when the players are split into two coalitions.
+
+    Args:
+        n_players: The number of players.
+
+    Returns:
+        The sizes from 1 to half the number of players.
+    """
     return range(1, n_players // 2 + 1)
 
 
 def enumerate_coalitions(n_players: int, size: int) -> Tensor:
-    """All coalitions of a size, bool (C, N)."""
+    """Build all coalitions of one size.
+
+    Args:
+        n_players: The number of players N.
+        size: The number of visible players.
+
+    Returns:
+        Boolean coalitions (C, N) in lexicographic order.
+    """
     members_CS = torch.tensor(list(combinations(range(n_players), size)))
     return torch.zeros(len(members_CS), n_players, dtype=torch.bool).scatter_(1, members_CS, True)
 
 
 def sample_coalition_pairs(
-    n_players: int, mass: dict[int, float], count: int, rng: np.random.Generator
+    n_players: int, weight_by_size: dict[int, float], count: int, rng: np.random.Generator
 ) -> tuple[Tensor, np.ndarray]:
-    """Coalitions, one of each pair, drawn among sizes by their `mass` until there are `count`
-    different ones: bool (P, N), and how often each was drawn."""
-    chance_S = np.array(list(mass.values()))
-    size_D = rng.choice(list(mass), size=DRAWS * count, p=chance_S / chance_S.sum())
-    place_DN = rng.random((len(size_D), n_players)).argsort(1).argsort(1)
-    drawn_DN = place_DN < size_D[:, None]
-    drawn_DN[2 * size_D == n_players] ^= ~drawn_DN[2 * size_D == n_players][:, :1]  # one of two
-    packed_DB = np.packbits(drawn_DN, axis=1)
-    _, first_U, which_D = np.unique(packed_DB, axis=0, return_index=True, return_inverse=True)
-    firsts = np.sort(first_U)
-    end = firsts[count] if len(firsts) > count else len(size_D)
-    drawn_U = np.bincount(which_D.reshape(-1)[:end], minlength=len(first_U))
-    kept_U = np.flatnonzero(first_U < end)
-    return torch.from_numpy(drawn_DN[first_U[kept_U]]), drawn_U[kept_U].astype(np.float64)
+    """Sample complementary pairs of coalitions until `count` distinct pairs have been drawn.
+
+    Args:
+        n_players: The number of players N.
+        weight_by_size: The relative probability of each size of the smaller coalition of a pair.
+        count: The number of distinct pairs. The result has fewer if too many draws are duplicates.
+        rng: The source of randomness.
+
+    Returns:
+        One boolean coalition of each pair (P, N), and how often each pair was drawn (P,).
+    """
+    # In this function, the suffix D stands for the draws and U for the distinct draws.
+    weights = np.array(list(weight_by_size.values()))
+    n_draws = OVERSAMPLING_FACTOR * count
+    size_D = rng.choice(list(weight_by_size), size=n_draws, p=weights / weights.sum())
+    random_rank_DN = rng.random((n_draws, n_players)).argsort(1).argsort(1)
+    drawn_DN = random_rank_DN < size_D[:, None]
+    # If both coalitions of a pair have the same size, the coalition with player 0 stands for it.
+    is_half_D = 2 * size_D == n_players
+    drawn_DN[is_half_D] ^= ~drawn_DN[is_half_D][:, :1]
+
+    _, first_draw_U, unique_index_D = np.unique(
+        np.packbits(drawn_DN, axis=1), axis=0, return_index=True, return_inverse=True
+    )
+    # Ignore the draws from the first surplus pair on.
+    n_used = np.sort(first_draw_U)[count] if len(first_draw_U) > count else n_draws
+    draws_U = np.bincount(unique_index_D.reshape(-1)[:n_used], minlength=len(first_draw_U))
+    used_P = np.flatnonzero(first_draw_U < n_used)
+    return torch.from_numpy(drawn_DN[first_draw_U[used_P]]), draws_U[used_P].astype(np.float64)
 
 
 def fit_constrained_regression(x_CN: Tensor, y_C: Tensor, weight_C: Tensor, total: float) -> Tensor:
-    """Weighted least squares without intercept whose slopes (N,) sum to `total`; the shortest
-    solution where there are several."""
-    scaled_NC = x_CN.T * (weight_C / weight_C.sum())
-    inverse_NN = torch.linalg.pinv(scaled_NC @ x_CN, hermitian=True)
-    free_N = inverse_NN @ (scaled_NC @ y_C)
-    toward_N = inverse_NN.sum(1)
-    return free_N + toward_N * (total - free_N.sum()) / toward_N.sum()
+    """Fit weighted least squares without an intercept, with a constraint on the coefficients' sum.
+
+    Args:
+        x_CN: The coalitions as float64 zeros and ones.
+        y_C: The value of each coalition minus the value of the empty coalition.
+        weight_C: The weight of each coalition.
+        total: The required sum of the coefficients.
+
+    Returns:
+        The coefficients (N,). If there are several solutions, the shortest is returned.
+    """
+    weighted_NC = x_CN.T * (weight_C / weight_C.sum())
+    inverse_NN = torch.linalg.pinv(weighted_NC @ x_CN, hermitian=True)
+    unconstrained_N = inverse_NN @ (weighted_NC @ y_C)
+    correction_N = inverse_NN.sum(1)
+    return unconstrained_N + correction_N * (total - unconstrained_N.sum()) / correction_N.sum()

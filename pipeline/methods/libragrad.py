@@ -1,11 +1,12 @@
-"""Any method of gradients, on a backward pass that keeps the balance of a transformer's layers:
-LibraGrad and AttnLRP (see `pipeline.models.balanced_gradients`)."""
+"""LibraGrad and AttnLRP, which change the backward pass of any gradient method."""
 
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from torch import Tensor
+
 from pipeline.engine import ForwardCounter, ProgramWrapper, Request, map_requests
-from pipeline.methods import HeatMap, HeatmapCoroutine
+from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine
 from pipeline.methods.input_x_gradient import InputXGradient
 from pipeline.models import Model
 from pipeline.models.balanced_gradients import BalanceRule, balance_gradients
@@ -13,36 +14,56 @@ from pipeline.models.balanced_gradients import BalanceRule, balance_gradients
 
 @dataclass(frozen=True, kw_only=True)
 class LibraGrad(HeatMap, place="libragrad"):
-    """`method`: whose gradients these are; `rule`: `libragrad` or `attnlrp`."""
+    """Runs a gradient method with a backward pass that balances a transformer's layers.
+
+    The forward pass does not change. `pipeline.models.balanced_gradients` describes the rules of
+    LibraGrad and AttnLRP and cites their papers.
+
+    Attributes:
+        method: The heatmap method that uses the balanced gradients.
+        rule: The rules of the backward pass, `libragrad` or `attnlrp`.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.libragrad.LibraGrad"
 
-    method: HeatMap = field(default_factory=InputXGradient)  # any method of gradients
-    rule: BalanceRule = "libragrad"  # libragrad | attnlrp
+    method: HeatMap = field(default_factory=InputXGradient)  # Any method that uses gradients.
+    rule: BalanceRule = "libragrad"  # The rules of the backward pass: libragrad | attnlrp
 
     version: ClassVar[int] = 2
 
     def most_forwards(self, n_players: int) -> int:
+        """Return the cost of the wrapped method."""
         return self.method.most_forwards(n_players)
 
     def of_model(self, model: Model) -> Any:
-        own = getattr(self.method, "of_model", None)
-        return {} if own is None else own(model)
+        """Describe how the wrapped method depends on the model, for the fingerprint.
 
-    def heat(self, image_CHW: Any, target: int) -> HeatmapCoroutine:
-        heat = self.method.heat(image_CHW, target)
-        return (yield from map_requests(heat, self._balanced))
+        Args:
+            model: The model to explain.
 
-    def _balanced(self, one: Request) -> Request:
-        return Request(_Balanced(one.program, self.rule), one.rows)
+        Returns:
+            The result of the wrapped method's `of_model`, or an empty dictionary if it has none.
+        """
+        describe = getattr(self.method, "of_model", None)
+        return {} if describe is None else describe(model)
+
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Run the wrapped method, with balanced gradients in each of its requests."""
+        coroutine = self.method.heat(image_CHW, target)
+        return (yield from map_requests(coroutine, self._balance_request))
+
+    def _balance_request(self, request: Request) -> Request:
+        """Return the same request with a program that uses balanced gradients."""
+        return Request(_BalancedProgram(request.program, self.rule), request.rows)
 
 
 @dataclass(frozen=True)
-class _Balanced(ProgramWrapper):
-    """A program whose gradients keep balance."""
+class _BalancedProgram(ProgramWrapper):
+    """Runs another engine program while the model's gradients follow `rule`."""
 
     rule: BalanceRule
 
-    def launch(self, model: Model, pieces: list[Any], spent: ForwardCounter) -> Any:
+    def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Any:
+        """Launch the wrapped program with the modified backward pass."""
         with balance_gradients(model.module, self.rule):
-            return self.program.launch(model, pieces, spent)
+            return self.program.launch(model, pieces, count_forwards)

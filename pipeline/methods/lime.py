@@ -1,9 +1,4 @@
-"""LIME (Ribeiro, Singh & Guestrin, KDD 2016): a linear model of coalitions near the whole image.
-
-Weighted ridge regression of f(S) on which players are visible. Coalitions are uniform; their weight
-is sqrt(exp(-d^2 / width^2)) with d = 1 - sqrt(|S| / n), the cosine distance to the whole, as for
-images in the authors' package. The scores are the slopes.
-"""
+"""LIME (Ribeiro, Singh & Guestrin, KDD 2016)."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -13,38 +8,63 @@ from torch import Tensor
 
 from pipeline.components.limits import above, at_least, setting
 from pipeline.game import Game, Read
-from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.base import MethodCoroutine, ScoringMethod
 from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
 
 
 @dataclass(frozen=True, kw_only=True)
 class Lime(ScoringMethod, place="lime"):
+    """Fits a linear model to the outputs of coalitions near the whole image.
+
+    LIME (Ribeiro, Singh & Guestrin, KDD 2016) is a weighted ridge regression of the output on the
+    visibility of the players. The scores are the coefficients. Coalitions are sampled uniformly.
+    As in the authors' package for images, a coalition S has the weight sqrt(exp(-d^2 / width^2)),
+    where d = 1 - sqrt(|S| / n) is its cosine distance to the full coalition.
+
+    Attributes:
+        forwards: The number of coalitions to sample. Duplicates are evaluated once.
+        width: The width of the weighting kernel, in cosine distance.
+        ridge: The L2 penalty on the coefficients.
+        read: The output of the target class that is explained.
+        seed: The seed that, together with the sample key, determines the coalitions.
+    """
+
     component_id: ClassVar[str] = "pipeline.methods.lime.Lime"
 
-    forwards: int = setting(1000, at_least(1))  # coalitions at the most
-    width: float = setting(0.25, above(0))  # of the kernel, in cosine distance
-    ridge: float = setting(1.0, above(0))  # penalty of the slopes
-    read: Read = "probability"  # probability | log_odds | logit
+    forwards: int = setting(1000, at_least(1))  # The number of coalitions to sample.
+    width: float = setting(0.25, above(0))  # The width of the kernel, in cosine distance.
+    ridge: float = setting(1.0, above(0))  # The L2 penalty on the coefficients.
+    read: Read = "probability"  # The explained output: probability | log_odds | logit
     seed: int = 0
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Ask for random coalitions; the whole image, which is known, is one more."""
-        n, rng = game.n_players, game.rng(self.seed)
-        drawn_CN = torch.from_numpy(rng.random((self.forwards, n)) < 0.5)
-        every_CN = torch.cat([torch.ones(1, n, dtype=torch.bool), drawn_CN])
-        value_C, asked = yield from evaluate_unique_coalitions(every_CN, game, self.read)
-        distance_C = 1 - (every_CN.double().mean(1)).sqrt()
+        """Fit the regression to random coalitions and the full coalition, which costs nothing."""
+        rng = game.rng(self.seed)
+        sampled_CN = torch.from_numpy(rng.random((self.forwards, game.n_players)) < 0.5)
+        coalitions_CN = torch.cat([torch.ones(1, game.n_players, dtype=torch.bool), sampled_CN])
+        value_C, n_forwards = yield from evaluate_unique_coalitions(coalitions_CN, game, self.read)
+        x_CN = coalitions_CN.double()
+        distance_C = 1 - x_CN.mean(1).sqrt()
         weight_C = (-((distance_C / self.width) ** 2) / 2).exp()
-        return build_explanation(
-            fit_ridge_regression(every_CN.double(), value_C, weight_C, self.ridge), asked
-        )
+        scores_N = fit_ridge_regression(x_CN, value_C, weight_C, self.ridge)
+        return build_explanation(scores_N, n_forwards)
 
 
 def fit_ridge_regression(x_CN: Tensor, y_C: Tensor, weight_C: Tensor, ridge: float) -> Tensor:
-    """Weighted ridge regression with an intercept that is not penalised: slopes (N,)."""
-    share_C = weight_C / weight_C.sum()
-    x_CN, y_C = x_CN - share_C @ x_CN, y_C - share_C @ y_C
-    xw_NC = x_CN.T * weight_C
-    return torch.linalg.solve(
-        xw_NC @ x_CN + ridge * torch.eye(x_CN.shape[1], dtype=x_CN.dtype), xw_NC @ y_C
-    )
+    """Fit a weighted ridge regression whose intercept is not penalised.
+
+    Args:
+        x_CN: The coalitions as float64 zeros and ones.
+        y_C: The output of each coalition.
+        weight_C: The weight of each coalition.
+        ridge: The L2 penalty on the coefficients.
+
+    Returns:
+        The coefficients (N,), without the intercept.
+    """
+    normalised_weight_C = weight_C / weight_C.sum()
+    x_CN = x_CN - normalised_weight_C @ x_CN
+    y_C = y_C - normalised_weight_C @ y_C
+    weighted_NC = x_CN.T * weight_C
+    penalty_NN = ridge * torch.eye(x_CN.shape[1], dtype=x_CN.dtype)
+    return torch.linalg.solve(weighted_NC @ x_CN + penalty_NN, weighted_NC @ y_C)

@@ -1,14 +1,6 @@
-"""Metric-driven attribution (Walker, Jha & Ewetz, ICLR 2025): an order found by insertion, then by
-deletion, and magnitudes that follow its curves.
+"""Metric-driven attribution (Walker, Jha & Ewetz, ICLR 2025)."""
 
-A prior order is trusted but for a window of its first players left. Into a blurred image players
-are inserted, the best of the window first, until the response (p - p_blurred) / |p_full -
-p_blurred| is `threshold`. The others are ranked from the end: into a black image goes the player of
-the reversed prior's window that raises p least. Scores are the steps of the concave curve from 0 to
-1 that is nearest to the mean of both curves, these rescaled to their ends and made monotone.
-"""
-
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from math import inf, isqrt
 from typing import Any, ClassVar
@@ -19,9 +11,17 @@ from scipy.optimize import nnls
 from torch import Tensor
 
 from pipeline.components.limits import at_least, setting, up_to
-from pipeline.game import Coalitions, Game, Objective, Query, VariantGameQuery, count_coalitions
+from pipeline.game import (
+    Coalitions,
+    Game,
+    GameCoroutine,
+    Objective,
+    Query,
+    VariantGameQuery,
+    count_coalitions,
+)
 from pipeline.masking import Masking
-from pipeline.methods import (
+from pipeline.methods.base import (
     Attribution,
     Method,
     MethodCoroutine,
@@ -31,97 +31,163 @@ from pipeline.methods import (
 from pipeline.players import build_prefix_coalitions
 from pipeline.searches import argsort_descending, build_candidate_sets
 
-WIDEST = 28
+MAX_DEFAULT_WINDOW = 28
+"""The largest number of players in the window if the `window` setting is null."""
+
+SUM_CONSTRAINT_WEIGHT = 1e4
+"""The weight of the least-squares row that forces the mixture weights to sum to 1."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Mda(ScoringMethod, place="mda"):
+    """Orders the players by insertion and then by deletion, and derives scores from both curves.
+
+    Metric-driven attribution (Walker, Jha & Ewetz, ICLR 2025) follows a prior order. Each step
+    evaluates only a window of the next players of that order. The method has three stages:
+
+    1. It inserts the best player of the window into a blurred image, until the response
+       (p - p_blurred) / |p_full - p_blurred| reaches `threshold`.
+    2. It ranks the other players from the end. The window now follows the reversed prior order, and
+       the player that raises p least is inserted into a black image.
+    3. It averages the insertion and the deletion curve, each rescaled and made monotone. The scores
+       are the increments of the nearest concave curve from 0 to 1.
+
+    Attributes:
+        insertion_masking: The masking of stage 1 and of the insertion curve. The paper blurs.
+        deletion_masking: The masking of stage 2 and of the deletion curve. The paper uses black.
+        prior: The method whose order, for its first objective, is the prior order. None ranks the
+            players by the target's probability when each player is visible alone.
+        window: The number of candidates per step. None means min(28, 2 * floor(sqrt(n))).
+        threshold: The response at which stage 1 ends.
+    """
+
     component_id: ClassVar[str] = "pipeline.methods.mda.Mda"
 
     insertion_masking: Masking
     deletion_masking: Masking
-    # a method, whose order for its first objective is trusted; null: the probability of each player
-    # alone
+    # The method that gives the prior order. With null, the players are ranked by the probability of
+    # each player alone.
     prior: Method | None = None
-    window: int | None = setting(None, at_least(1))  # players; null: min(28, 2 * floor(sqrt(n)))
-    threshold: float = setting(0.9, up_to(1))  # of the response, up to which players are inserted
+    # The number of candidates per step. null means min(28, 2 * floor(sqrt(n))).
+    window: int | None = setting(None, at_least(1))
+    # Players are inserted until this fraction of the whole image's response is reached.
+    threshold: float = setting(0.9, up_to(1))
 
-    searches = False  # under maskings of its own
+    searches = False  # The method evaluates its curves under its own maskings, not the run's.
 
     def most_forwards(self, n_players: int) -> int:
-        """The prior, a window a step, both curves and an empty image each."""
+        """Add up the prior, one window per step, and both curves with their empty images."""
         prior = n_players if self.prior is None else self.prior.most_forwards(n_players)
-        steps = sum(min(self._window(n_players), left) for left in range(1, n_players + 1))
+        window = self._get_window_size(n_players)
+        steps = sum(min(window, n_remaining) for n_remaining in range(1, n_players + 1))
         return prior + steps + 2 * n_players
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """One order for every objective; the scores are of players, largest first."""
-        n, spent = game.n_players, 2
-        blurred, black = self.insertion_masking, self.deletion_masking
+        """Run the three stages. All objectives share the order, and the scores fall along it."""
+        n_players = game.n_players
+        prior_order, prior_forwards = yield from self._compute_prior_order(game)
+        head, head_forwards = yield _build_counting_query(
+            lambda variant: self._pick_sufficient_players(variant, prior_order),
+            self.insertion_masking,
+        )
+        remaining = [player for player in reversed(prior_order) if player not in head]
+        reversed_tail, tail_forwards = yield _build_counting_query(
+            lambda _: self._insert_players(n_players, remaining, sign=-1), self.deletion_masking
+        )
+        order = [*head, *reversed_tail[::-1]]
+        scores_N = yield from self._compute_scores(order)
+        curve_forwards = 2 * n_players  # Each curve has n - 1 inner points and an empty image.
+        evaluations = prior_forwards + head_forwards + tail_forwards + curve_forwards
+        attribution = Attribution(order=order, scores_N=scores_N, evaluations=evaluations)
+        return use_for_all_objectives(attribution, self.objectives)
+
+    def _compute_prior_order(self, game: Game) -> Generator[Query, Any, tuple[list[int], int]]:
+        """Return a prior order of all players, and the number of forward passes that it cost."""
         if self.prior is None:
-            singles = torch.eye(n, dtype=torch.bool)
-            alone_N, asked = yield VariantGameQuery(
-                lambda _: count_coalitions(evaluate_probabilities(singles)), None, blurred
+            singles_NN = torch.eye(game.n_players, dtype=torch.bool)
+            probability_N, n_forwards = yield _build_counting_query(
+                lambda _: evaluate_probabilities(singles_NN), self.insertion_masking
             )
-            trusted = argsort_descending(torch.from_numpy(alone_N)).tolist()
-        else:
-            explanation = yield from self.prior.explain(game)
-            seen = next(iter(explanation.values()))
-            trusted, asked = (
-                [*seen.order, *sorted(set(range(n)) - set(seen.order))],
-                seen.evaluations,
-            )
-        spent += asked
-        best, asked = yield VariantGameQuery(
-            lambda there: count_coalitions(self._best(there, trusted)), None, blurred
-        )
-        spent += asked
-        others = [player for player in reversed(trusted) if player not in set(best)]
-        worst, asked = yield VariantGameQuery(
-            lambda _: count_coalitions(self._picked(n, others, -1)), None, black
-        )
-        order, spent = [*best, *worst[::-1]], spent + asked
-        rise_G = yield VariantGameQuery(
-            lambda there: compute_response_curve(there, order, "insertion"), None, blurred
-        )
-        fall_G = yield VariantGameQuery(
-            lambda there: compute_response_curve(there, order, "deletion"), None, black
-        )
-        scores_N = torch.zeros(n, dtype=torch.float64)
-        scores_N[order] = torch.from_numpy(np.diff(fit_concave_curve((rise_G + 1 - fall_G) / 2)))
-        spent += 2 * (n - 1)
-        found = Attribution(order=order, scores_N=scores_N, evaluations=spent)
-        return use_for_all_objectives(found, self.objectives)
+            return argsort_descending(torch.from_numpy(probability_N)).tolist(), n_forwards
+        explanation = yield from self.prior.explain(game)
+        attribution = next(iter(explanation.values()))
+        unranked = sorted(set(range(game.n_players)) - set(attribution.order))
+        return [*attribution.order, *unranked], attribution.evaluations
 
-    def _best(self, game: Game, trusted: list[int]) -> Generator[Query, Any, list[int]]:
-        """Players that suffice, the best first."""
-        empty, full = game.ends.probability_C.numpy()
-        enough = empty + self.threshold * abs(full - empty)
-        return (yield from self._picked(game.n_players, trusted, +1, enough))
-
-    def _picked(
-        self, n: int, trusted: Sequence[int], sign: int, enough: float = inf
+    def _pick_sufficient_players(
+        self, game: Game, prior_order: list[int]
     ) -> Generator[Query, Any, list[int]]:
-        """Players inserted one by one, the one whose p is the largest times `sign`, until p is
-        `enough`; the lowest index wins ties."""
-        visible_N, order, left = np.zeros(n, dtype=bool), [], list(trusted)
-        p = -inf
-        while left and p < enough:
-            window = np.sort(left[: self._window(n)])
-            p_C = yield from evaluate_probabilities(build_candidate_sets(visible_N, window))
-            place = int((sign * p_C).argmax())
-            p = float(p_C[place])
-            order.append(int(window[place]))
-            visible_N[order[-1]] = True
-            left.remove(order[-1])
+        """Return the players that reach the threshold together, the best player first."""
+        empty, full = game.ends.probability_C.numpy()
+        goal = empty + self.threshold * abs(full - empty)
+        return (yield from self._insert_players(game.n_players, prior_order, sign=1, goal=goal))
+
+    def _insert_players(
+        self, n_players: int, candidates: Sequence[int], sign: int, goal: float = inf
+    ) -> Generator[Query, Any, list[int]]:
+        """Insert candidates until the probability reaches `goal`, and return them in that order.
+
+        Each step picks the player of the window with the highest (`sign=1`) or the lowest
+        (`sign=-1`) probability. The lowest player index wins a tie.
+        """
+        visible_N = np.zeros(n_players, dtype=bool)
+        order: list[int] = []
+        remaining = list(candidates)
+        probability = -inf
+        while remaining and probability < goal:
+            window = np.sort(remaining[: self._get_window_size(n_players)])
+            sets_CN = build_candidate_sets(visible_N, window)
+            probability_C = yield from evaluate_probabilities(sets_CN)
+            best = int((sign * probability_C).argmax())
+            probability = float(probability_C[best])
+            player = int(window[best])
+            order.append(player)
+            visible_N[player] = True
+            remaining.remove(player)
         return order
 
-    def _window(self, n_players: int) -> int:
-        return self.window or max(1, min(WIDEST, 2 * isqrt(n_players)))
+    def _compute_scores(self, order: list[int]) -> Generator[Query, Any, Tensor]:
+        """Evaluate both curves of a complete order, and return the score of each player (N,)."""
+        insertion_G = yield VariantGameQuery(
+            lambda variant: compute_response_curve(variant, order, "insertion"),
+            masking=self.insertion_masking,
+        )
+        deletion_G = yield VariantGameQuery(
+            lambda variant: compute_response_curve(variant, order, "deletion"),
+            masking=self.deletion_masking,
+        )
+        concave_G = fit_concave_curve((insertion_G + 1 - deletion_G) / 2)
+        scores_N = torch.zeros(len(order), dtype=torch.float64)
+        scores_N[order] = torch.from_numpy(np.diff(concave_G))
+        return scores_N
+
+    def _get_window_size(self, n_players: int) -> int:
+        """Return the `window` setting, or the default for this number of players."""
+        return self.window or max(1, min(MAX_DEFAULT_WINDOW, 2 * isqrt(n_players)))
+
+
+def _build_counting_query(
+    start_coroutine: Callable[[Game], GameCoroutine], masking: Masking
+) -> VariantGameQuery:
+    """Build a query that runs a coroutine under another masking.
+
+    The answer is the coroutine's result and the number of coalitions that it evaluated.
+    """
+    return VariantGameQuery(lambda game: count_coalitions(start_coroutine(game)), masking=masking)
 
 
 def evaluate_probabilities(coalitions_CN: Tensor) -> Generator[Query, Any, np.ndarray]:
-    """Coroutine: of the target, for each coalition (C,)."""
+    """Evaluate the target's probability for some coalitions.
+
+    Args:
+        coalitions_CN: The coalitions to evaluate.
+
+    Yields:
+        One query with all coalitions.
+
+    Returns:
+        The float64 probabilities (C,).
+    """
     outputs = yield Coalitions(coalitions_CN)
     return outputs.probability_C.numpy()
 
@@ -129,32 +195,55 @@ def evaluate_probabilities(coalitions_CN: Tensor) -> Generator[Query, Any, np.nd
 def compute_response_curve(
     game: Game, order: list[int], objective: Objective
 ) -> Generator[Query, Any, np.ndarray]:
-    """Coroutine: responses 0..1 along an order (N + 1,), rescaled to the ends and made monotone.
+    """Evaluate the probability along an order, rescale it to 0 to 1, and make it monotone.
 
-    Raises ValueError where the ends are alike.
+    Args:
+        game: The image's game under the masking of this curve.
+        order: An order of all N players.
+        objective: Whether the players are inserted or deleted.
+
+    Yields:
+        One query with the coalitions between the two end points.
+
+    Returns:
+        The responses (N + 1,). The fully hidden image has the response 0.
+
+    Raises:
+        ValueError: If the whole image and the fully hidden image have the same probability.
     """
     empty, full = game.ends.probability_C.numpy()
     if empty == full:
-        raise ValueError("MDA: the image is as probable with everything hidden as with nothing")
-    picked_CN = build_prefix_coalitions(order, game.n_players)[:-1]
-    inserts = objective == "insertion"
+        raise ValueError(
+            "MDA cannot rescale its curves, because the target has the same probability for the "
+            "whole image and for the fully hidden image. Use other maskings or another method."
+        )
+    prefixes_CN = build_prefix_coalitions(order, game.n_players)[:-1]
+    is_insertion = objective == "insertion"
     inner_C = np.zeros(0)
-    if len(picked_CN):
-        inner_C = yield from evaluate_probabilities(picked_CN if inserts else ~picked_CN)
-    first, last = (empty, full) if inserts else (full, empty)
+    if len(prefixes_CN):
+        inner_C = yield from evaluate_probabilities(prefixes_CN if is_insertion else ~prefixes_CN)
+    first, last = (empty, full) if is_insertion else (full, empty)
     response_G = np.clip((np.array([first, *inner_C, last]) - empty) / abs(full - empty), 0, 1)
-    return (np.maximum if inserts else np.minimum).accumulate(response_G)
+    if is_insertion:
+        return np.maximum.accumulate(response_G)
+    return np.minimum.accumulate(response_G)
 
 
 def fit_concave_curve(curve_G: np.ndarray) -> np.ndarray:
-    """The nearest curve (least squares) from 0 to 1 that rises, ever slower.
+    """Find the rising, concave curve from 0 to 1 with the least squared distance to a curve.
 
-    Such curves are means of ramps min(i, k) / k, k = 1..n: a least squares problem of weights that
-    are not negative and sum to 1, which a heavy last row asks for.
+    Every such curve is a weighted mean of the ramps min(i, k) / k for k = 1..n, so the fit is a
+    non-negative least-squares problem. An extra, heavily weighted row makes the weights sum to 1.
+
+    Args:
+        curve_G: The n + 1 points of the curve to approximate.
+
+    Returns:
+        The n + 1 points of the concave curve.
     """
-    n = len(curve_G) - 1
-    steps = np.arange(1, n + 1)
+    n_steps = len(curve_G) - 1
+    steps = np.arange(1, n_steps + 1)
     ramps_GK = np.minimum(steps[:, None], steps) / steps
-    heavy = 1e4
-    weight_K, _ = nnls(np.vstack([ramps_GK, np.full(n, heavy)]), np.append(curve_G[1:], heavy))
+    matrix = np.vstack([ramps_GK, np.full(n_steps, SUM_CONSTRAINT_WEIGHT)])
+    weight_K, _ = nnls(matrix, np.append(curve_G[1:], SUM_CONSTRAINT_WEIGHT))
     return np.append(0, ramps_GK @ (weight_K / weight_K.sum()))

@@ -1,7 +1,4 @@
-"""MoXI(-), without interactions: rank once by self-context (insertion) or leave-one-out (deletion).
-
-The ablation of MoXI (CVPR 2024): v({i}) - v(empty), or v(N) - v(N \\ i). n forwards an objective.
-"""
+"""MoXI(-), the ablation of MoXI (CVPR 2024) that ignores interactions."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -9,30 +6,43 @@ from typing import ClassVar
 import torch
 
 from pipeline.game import Coalitions, Game
-from pipeline.methods import Attribution, Explanation, MethodCoroutine, ScoringMethod, rank_players
+from pipeline.methods.base import (
+    Attribution,
+    Explanation,
+    MethodCoroutine,
+    ScoringMethod,
+    rank_players,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
 class MoxiMinus(ScoringMethod):
-    """No settings; an order for each objective."""
+    """Ranks the players once, by the effect of each player alone (MoXI, CVPR 2024).
+
+    The insertion score is the self-context v({i}) - v(empty). The deletion score is the
+    leave-one-out effect v(N) - v(N - i). The method has no settings.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.moxi_minus.MoxiMinus"
 
     def most_forwards(self, n_players: int) -> int:
+        """Return one forward pass per player and objective."""
         return 2 * n_players
 
     def explain(self, game: Game) -> MethodCoroutine:
-        found: Explanation = {}
+        """Show each player alone for insertion, and hide each player alone for deletion."""
+        explanation: Explanation = {}
         empty, full = game.ends.value_C
         for objective in self.objectives:
-            one_NN = torch.eye(game.n_players, dtype=torch.bool)
-            asked = Coalitions(one_NN if objective == "insertion" else ~one_NN)
-            single_N = (yield asked).value_C
-            scores_N = single_N - empty if objective == "insertion" else full - single_N
-            found[objective] = Attribution(
+            is_insertion = objective == "insertion"
+            singles_NN = torch.eye(game.n_players, dtype=torch.bool)
+            outputs = yield Coalitions(singles_NN if is_insertion else ~singles_NN)
+            singles_N = outputs.value_C
+            scores_N = singles_N - empty if is_insertion else full - singles_N
+            explanation[objective] = Attribution(
                 order=rank_players(scores_N),
                 evaluations=game.n_players,
                 scores_N=scores_N,
-                singles_N=single_N,
+                singles_N=singles_N,
             )
-        return found
+        return explanation

@@ -1,13 +1,12 @@
-"""Occlusion (Zeiler & Fergus, ECCV 2014): how far the target falls when a window is hidden.
+"""Occlusion (Zeiler & Fergus, ECCV 2014).
 
-heat of a pixel = mean, over the windows that cover it, of y_t(x) - y_t(x with the window hidden).
+In tensor names, S counts the vertical and T the horizontal positions of the window.
 """
 
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-import numpy as np
 import torch
 from torch import Tensor
 
@@ -18,127 +17,145 @@ from pipeline.errors import UsageError
 from pipeline.game import Game
 from pipeline.masking import PixelMasking
 from pipeline.masking.zero import Zero
-from pipeline.methods import (
-    HeatMap,
-    HeatmapCoroutine,
-    MethodCoroutine,
-    rank_players_by_heatmap,
-    use_for_all_objectives,
-)
+from pipeline.methods.base import MethodCoroutine, use_for_all_objectives
+from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
 from pipeline.methods.image_copies import (
-    ROWS_PER_REQUEST,
     ImageCopies,
     TargetOutput,
     TargetOutputProgram,
+    split_into_requests,
 )
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class Occlusion(HeatMap, place="occlusion"):
-    """Windows are cut off at the border. The defaults are Xplique's for SMDL's tables."""
+    """Slides a window over the image and measures how far hiding the window lowers the target.
+
+    The importance of a pixel is the mean of y_t(x) - y_t(x with the window hidden) over the windows
+    that cover the pixel (Zeiler & Fergus, ECCV 2014). Windows are cut off at the border. The
+    defaults are the Xplique settings that were used for SMDL's tables.
+
+    Attributes:
+        patch: The side of the square window, in pixels.
+        stride: The distance between neighbouring windows, in pixels. It must not exceed `patch`.
+        fill: The pixel masking that fills the window.
+        read: The output y_t of the target class that is explained.
+        forwards: The largest allowed number of forward passes per image.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.occlusion.Occlusion"
 
-    patch: int = setting(10, at_least(1))  # pixels a side
-    stride: int = setting(5, at_least(1))  # pixels between windows
-    fill: PixelMasking = field(default_factory=Zero)  # a pixel masking
-    read: TargetOutput = "probability"  # probability | logit
-    forwards: int = setting(2048, at_least(1))  # at the most; 224 x 224 pixels take 1,937
+    patch: int = setting(10, at_least(1))  # The side of the window, in pixels.
+    stride: int = setting(5, at_least(1))  # The distance between windows, in pixels.
+    fill: PixelMasking = field(default_factory=Zero)  # The pixel masking that fills the window.
+    read: TargetOutput = "probability"  # The explained output: probability | logit
+    # The largest allowed number of forward passes. An image of 224 x 224 pixels needs 1,937.
+    forwards: int = setting(2048, at_least(1))
 
     def __post_init__(self):
         super().__post_init__()
         if self.stride > self.patch:
             raise UsageError(
-                f"occlusion.stride={self.stride}: with occlusion.patch={self.patch} it leaves "
-                "pixels out"
+                f"occlusion.stride={self.stride}: The windows would skip pixels. The stride must "
+                f"be at most occlusion.patch={self.patch}."
             )
         if not isinstance(self.fill, PixelMasking):
             raise UsageError(
-                f"occlusion.fill={self.fill!r}: give a masking of pixels, such as "
-                "{_target_: pipeline.masking.zero.Zero}"
+                f"occlusion.fill={self.fill!r}: The fill must be a pixel masking, such as "
+                "{_target_: pipeline.masking.zero.Zero}."
             )
 
     def most_forwards(self, n_players: int) -> int:
-        """One a window, one for the whole image."""
+        """Return the limit `forwards`, because the real cost depends on the image's size."""
         return self.forwards
 
     def explain(self, game: Game) -> MethodCoroutine:
+        """Rank the players by the heatmap, and report the real number of forward passes."""
         assert game.view is not None and game.regions_HW is not None
         image_CHW = game.view.image_CHW
         heat_HW = yield from self.heat(image_CHW, game.target)
-        spent = self._taken(image_CHW)
-        return use_for_all_objectives(
-            rank_players_by_heatmap(heat_HW, game.regions_HW, spent), self.objectives
-        )
+        n_forwards = self._count_forwards(image_CHW)
+        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+        return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Windows of several images share batches. Raises UsageError for too large an input."""
+        """Evaluate all windows, and average the drops of the windows that cover each pixel.
+
+        Raises:
+            UsageError: If the image needs more forward passes than `forwards` allows.
+        """
         _, height, width = image_CHW.shape
-        taken = self._taken(image_CHW)
-        if taken > self.forwards:
+        n_forwards = self._count_forwards(image_CHW)
+        if n_forwards > self.forwards:
             raise UsageError(
-                f"occlusion.forwards={self.forwards}: {height}x{width} pixels take {taken}; give "
-                "as many, or a larger occlusion.stride"
+                f"occlusion.forwards={self.forwards}: An image of {height}x{width} pixels needs "
+                f"{n_forwards} forward passes. Raise this limit, or use a larger occlusion.stride."
             )
-        rows_SH, columns_TW = (
-            self.build_window_masks(height).double(),
-            self.build_window_masks(width).double(),
-        )
-        outputs_N = (yield from self._outputs(image_CHW, target, taken)).double()
-        drop_ST = (outputs_N[0] - outputs_N[1:]).view(len(rows_SH), len(columns_TW))
-        windows_HW = rows_SH.sum(0)[:, None] * columns_TW.sum(0)
-        return (rows_SH.T @ drop_ST @ columns_TW / windows_HW).float()
+        rows_SH = self.build_window_masks(height).double()
+        columns_TW = self.build_window_masks(width).double()
+        outputs = yield from self._evaluate_copies(image_CHW, target, n_forwards)
+        drop_ST = (outputs[0] - outputs[1:]).view(len(rows_SH), len(columns_TW))
+        n_windows_HW = rows_SH.sum(0)[:, None] * columns_TW.sum(0)
+        return (rows_SH.T @ drop_ST @ columns_TW / n_windows_HW).float()
 
     def build_window_masks(self, side: int) -> Tensor:
-        """What windows cover along one side, bool (S, side)."""
-        starts_S = torch.arange(0, max(1, side - self.patch + self.stride), self.stride)
-        offset_SX = torch.arange(side) - starts_S[:, None]
-        return (offset_SX >= 0) & (offset_SX < self.patch)
+        """Mark the pixels that each window position covers along one axis.
 
-    def _taken(self, image_CHW: Tensor) -> int:
-        """Forwards: place 0 is the whole image, window (s, t) of S x T is place 1 + s T + t."""
+        Args:
+            side: The image's height or width, in pixels.
+
+        Returns:
+            A boolean tensor (positions, side).
+        """
+        starts_S = torch.arange(0, max(1, side - self.patch + self.stride), self.stride)
+        offsets = torch.arange(side) - starts_S[:, None]
+        return (offsets >= 0) & (offsets < self.patch)
+
+    def _count_forwards(self, image_CHW: Tensor) -> int:
+        """Count one forward pass for the whole image and one for each window."""
         _, height, width = image_CHW.shape
         return 1 + len(self.build_window_masks(height)) * len(self.build_window_masks(width))
 
-    def _outputs(
-        self, image_CHW: Tensor, target: int, count: int
+    def _evaluate_copies(
+        self, image_CHW: Tensor, target: int, n_copies: int
     ) -> Generator[Request, Any, Tensor]:
-        """The target's at every place."""
+        """Return the target's float64 output for the whole image and then for each window."""
         outputs = []
-        for first in range(0, count, ROWS_PER_REQUEST):
-            places = np.arange(first, min(count, first + ROWS_PER_REQUEST))
-            outputs.append(
-                (yield Request(OcclusionProgram(self), ImageCopies(image_CHW, target, places)))
-            )
-        return torch.cat(outputs)
+        for copies in split_into_requests(image_CHW, target, n_copies):
+            outputs.append((yield Request(OcclusionProgram(self), copies)))
+        return torch.cat(outputs).double()
 
 
 @dataclass(frozen=True)
 class OcclusionProgram(TargetOutputProgram):
-    """The target's output where windows are hidden."""
+    """An engine program that returns the target's output for images with a hidden window.
+
+    Copy 0 is the whole image. Copy 1 + s * T + t hides the window at position (s, t).
+
+    Attributes:
+        method: The method that defines the windows and their fill.
+    """
 
     method: Occlusion
 
     @property
     def read(self) -> TargetOutput:
+        """The output that the method explains."""
         return self.method.read
 
     def build_images(self, model: Model, piece: ImageCopies) -> Tensor:
+        """Replace the window of each copy with the fill."""
         _, height, width = piece.image_CHW.shape
-        rows_SH, columns_TW = (
-            self.method.build_window_masks(height),
-            self.method.build_window_masks(width),
-        )
+        rows_SH = self.method.build_window_masks(height)
+        columns_TW = self.method.build_window_masks(width)
         window_B = torch.from_numpy(piece.indices) - 1
         rows_BH = rows_SH[window_B // len(columns_TW)] & (window_B >= 0)[:, None]
         columns_BW = columns_TW[window_B % len(columns_TW)]
+        fill_CHW = self.method.fill.fill(model, piece.image_CHW)
         rows_BH, columns_BW, fill_CHW, image_CHW = (
             to_device(tensor, model.device)
-            for tensor in (
-                *(rows_BH, columns_BW),
-                *(self.method.fill.fill(model, piece.image_CHW), piece.image_CHW),
-            )
+            for tensor in (rows_BH, columns_BW, fill_CHW, piece.image_CHW)
         )
         hidden_B1HW = (rows_BH[:, :, None] & columns_BW[:, None])[:, None]
         return torch.where(hidden_B1HW, fill_CHW, image_CHW)

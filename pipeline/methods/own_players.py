@@ -1,8 +1,4 @@
-"""A method that plays on players of its own, whatever those of the run: its scores become heat.
-
-So LIME cuts superpixels, HSIC a coarse grid, and a subset search the groups of another method's
-heat; all are then judged alike, and may cut players in turn.
-"""
+"""Run a method on its own players, independently of the players of the run."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -16,95 +12,123 @@ from pipeline.components.limits import Component
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective, Query, VariantGameQuery
 from pipeline.masking import Masking
-from pipeline.methods import (
-    Attribution,
-    Explanation,
-    Method,
-    MethodCoroutine,
-    rank_players_by_heatmap,
-)
+from pipeline.methods.base import Attribution, Explanation, Method, MethodCoroutine
+from pipeline.methods.heatmaps import rank_players_by_heatmap
 from pipeline.players import Players, View, build_blank_view, compute_rank_scores
 from pipeline.players.patch_grid import PatchGrid
 
-NOMINAL = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
-"""Of the image on which own players are counted before there is one."""
+NOMINAL_PREPROCESSING = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
+"""Describes the blank image on which the players are counted before a real image is available."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class OwnPlayers(Component):
-    """`method` on `players`, hidden by `masking`. A pixel has its player's score, or where the
-    method gives none the rank along its order; `smooth`: bilinear between patches of a grid."""
+    """Runs a method with its own players and masking, and turns its scores into a heatmap.
+
+    For example, LIME can use superpixels, HSIC a coarse grid, and a subset search the groups of
+    another method's heatmap. All these methods are then evaluated on the run's players, and their
+    heatmaps can define players in turn. Each pixel gets the score of its player. If the method
+    returns no scores, the pixel gets a score from the player's rank.
+
+    Attributes:
+        method: The method to run.
+        players: The players that the method ranks.
+        masking: The masking that hides these players.
+        smooth: Whether to interpolate bilinearly between the scores. This needs a patch grid.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.own_players.OwnPlayers"
 
     method: Method
     players: Players
     masking: Masking
-    smooth: bool = False
+    smooth: bool = False  # Interpolate bilinearly between the patches of a grid.
 
     searches = False
 
     def __post_init__(self):
         if self.smooth and not isinstance(self.players, PatchGrid):
-            raise UsageError("smooth=true: only patches of a grid have values to go between")
+            raise UsageError(
+                "smooth=true: Scores can be interpolated only between the patches of a grid. Set "
+                "smooth=false, or use a PatchGrid as the method's players."
+            )
 
     @property
     def objectives(self) -> tuple[Objective, ...]:
+        """The objectives of the wrapped method."""
         return self.method.objectives
 
     def most_forwards(self, n_players: int) -> int:
-        """Those of the method, of the prior that cuts its players, and of its end points."""
-        height, width = NOMINAL["input_size"][1:]
+        """Return the cost of the method on its own players, plus the cost of the players' prior."""
+        height, width = NOMINAL_PREPROCESSING["input_size"][1:]
         heat_HW = torch.arange(float(height * width)).view(height, width) if self._prior else None
-        regions_HW = self.players(build_blank_view(NOMINAL), heat_HW)
-        return self._cutting + self.method.most_forwards(int(regions_HW.max()) + 1)
+        regions_HW = self.players(build_blank_view(NOMINAL_PREPROCESSING), heat_HW)
+        return self._prior_forwards + self.method.most_forwards(int(regions_HW.max()) + 1)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """The run's players by their mean heat, for each objective."""
+        """Rank the run's players by the method's heatmap for each objective."""
         assert game.view is not None and game.regions_HW is not None
-        found, regions_HW = yield from self._found(game.view.image_CHW, game.target)
-        return {
-            objective: rank_players_by_heatmap(
-                self._heat(one, regions_HW), game.regions_HW, one.evaluations + self._cutting
-            )
-            for objective, one in found.items()
-        }
+        attributions, regions_HW = yield from self._run_method(game.view.image_CHW, game.target)
+        explanation: Explanation = {}
+        for objective, attribution in attributions.items():
+            heat_HW = self._build_heatmap(attribution, regions_HW)
+            n_forwards = attribution.evaluations + self._prior_forwards
+            explanation[objective] = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+        return explanation
 
     def heat(self, image_CHW: Tensor, target: int) -> Generator[Query, Any, Tensor]:
-        """Importance per pixel (H, W), of the first objective."""
-        found, regions_HW = yield from self._found(image_CHW, target)
-        return self._heat(next(iter(found.values())), regions_HW)
+        """Compute the heatmap for the method's first objective.
+
+        Args:
+            image_CHW: The normalised image.
+            target: The class to explain.
+
+        Yields:
+            The queries of the players' prior and of the method.
+
+        Returns:
+            The importance of each pixel (H, W).
+        """
+        explanation, regions_HW = yield from self._run_method(image_CHW, target)
+        return self._build_heatmap(next(iter(explanation.values())), regions_HW)
 
     @property
     def _prior(self) -> Any:
+        """The heatmap method from which the players are built, or None if they need no heatmap."""
         return getattr(self.players, "prior", None)
 
     @property
-    def _cutting(self) -> int:
+    def _prior_forwards(self) -> int:
+        """The number of forward passes that building the players costs."""
         return self._prior.most_forwards(1) if self._prior else 0
 
-    def _found(
+    def _run_method(
         self, image_CHW: Tensor, target: int
     ) -> Generator[Query, Any, tuple[Explanation, Tensor]]:
-        """What the method finds, and the players (H, W) that it was asked about."""
-        heat_HW, cuts = None, []
+        """Run the method on its own players, and return its result and their regions (H, W)."""
+        prior_heat_HW = None
         if self._prior is not None:
-            heat_HW = yield from self._prior.heat(image_CHW, target)
+            prior_heat_HW = yield from self._prior.heat(image_CHW, target)
+        recorded_regions: list[Tensor] = []
 
-        def cut(view: View) -> Tensor:
-            cuts.append(self.players(view, heat_HW))
-            return cuts[-1]
+        def build_regions(view: View) -> Tensor:
+            """Split the image into the method's players, and keep the regions for the heatmap."""
+            recorded_regions.append(self.players(view, prior_heat_HW))
+            return recorded_regions[-1]
 
-        found = yield VariantGameQuery(self.method.explain, cut=cut, masking=self.masking)
-        return found, cuts[-1]
+        explanation = yield VariantGameQuery(
+            self.method.explain, cut=build_regions, masking=self.masking
+        )
+        return explanation, recorded_regions[-1]
 
-    def _heat(self, found: Attribution, regions_HW: Tensor) -> Tensor:
-        n = int(regions_HW.max()) + 1
-        scores_N = found.scores_N
+    def _build_heatmap(self, attribution: Attribution, regions_HW: Tensor) -> Tensor:
+        """Give each pixel the score of its player, or interpolate the scores if `smooth` is set."""
+        n_players = int(regions_HW.max()) + 1
+        scores_N = attribution.scores_N
         if scores_N is None:
-            scores_N = torch.from_numpy(compute_rank_scores(found.order, n))
+            scores_N = torch.from_numpy(compute_rank_scores(attribution.order, n_players))
         if not self.smooth:
             return scores_N.float()[regions_HW]
-        grid = round(n**0.5)
-        cells_gg = scores_N.float().view(1, 1, grid, grid)
-        return interpolate(cells_gg, regions_HW.shape, mode="bilinear", align_corners=False)[0, 0]
+        side = round(n_players**0.5)
+        grid_11hw = scores_N.float().view(1, 1, side, side)
+        return interpolate(grid_11hw, regions_HW.shape, mode="bilinear", align_corners=False)[0, 0]

@@ -1,61 +1,83 @@
-"""Interactions of all pairs of players, and the order that a second-order game gives.
+"""Compute the interactions of all pairs of players (MoXI, CVPR 2024, Sec. 3)."""
 
-Self-context (insertion): I0(i, j) = v(ij) - v(i) - v(j) + v(empty). Full context (deletion):
-I_d(i, j) = [v(N) - v(N-i) - v(N-j) + v(N-ij)] / (n - 1) (MoXI, Sec. 3). n(n-1)/2 + n forwards for
-each objective, beside the two end points.
-"""
-
+from collections.abc import Generator
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
+from torch import Tensor
 
-from pipeline.game import Coalitions, Game
-from pipeline.methods import Attribution, Explanation, MethodCoroutine, ScoringMethod, rank_players
+from pipeline.game import Coalitions, Game, Objective, Query
+from pipeline.methods.base import (
+    Attribution,
+    Explanation,
+    MethodCoroutine,
+    ScoringMethod,
+    rank_players,
+)
 
-ROWS_PER_QUERY = 4096
+PAIRS_PER_QUERY = 4096
 
 
 @dataclass(frozen=True, kw_only=True)
 class Pairwise(ScoringMethod):
-    """`Attribution.pairs` holds I(i, j) for i < j, row by row: `torch.triu_indices(n, n, 1)`.
+    """Evaluates all pairs of players, and ranks the players by a second-order model of the game.
 
-    Players are ranked by their share of the game truncated after pairs: what a player does alone
-    and half of each of its joint effects (the Shapley value of that game).
+    The interactions follow MoXI (CVPR 2024, Sec. 3):
+
+    - Insertion uses the self-context: I0(i, j) = v(ij) - v(i) - v(j) + v(empty).
+    - Deletion uses the full context: I_d(i, j) = [v(N) - v(N-i) - v(N-j) + v(N-ij)] / (n - 1).
+
+    `Attribution.pairs` holds I(i, j) for i < j, in the order of `torch.triu_indices(n, n, 1)`. A
+    player's score is its effect alone plus half of each of its joint effects. This is the Shapley
+    value of the game truncated after pairs. The method has no settings.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.pairwise.Pairwise"
 
     def most_forwards(self, n_players: int) -> int:
-        """n singles and n(n-1)/2 pairs for each objective."""
+        """Count n single players and n(n-1)/2 pairs for each objective."""
         return 2 * (n_players + n_players * (n_players - 1) // 2)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Singles first, then all pairs, in queries of bounded size."""
-        n = game.n_players
-        empty, full = game.ends.value_C.double()
-        one, other = torch.triu_indices(n, n, 1)
-        found: Explanation = {}
+        """Evaluate the single players and the pairs separately for each objective."""
+        explanation: Explanation = {}
         for objective in self.objectives:
-            one_NN = torch.eye(n, dtype=torch.bool)
-            outputs = yield Coalitions(one_NN if objective == "insertion" else ~one_NN)
-            single_N = outputs.value_C.double()
-            parts = []
-            for i, j in zip(one.split(ROWS_PER_QUERY), other.split(ROWS_PER_QUERY), strict=True):
-                both_CN = torch.zeros(len(i), n, dtype=torch.bool)
-                both_CN[torch.arange(len(i)), i] = True
-                both_CN[torch.arange(len(i)), j] = True
-                outputs = yield Coalitions(both_CN if objective == "insertion" else ~both_CN)
-                parts.append(outputs.value_C.double())
-            start = empty if objective == "insertion" else full
-            joint_P = torch.cat(parts) - single_N[one] - single_N[other] + start
-            gain_N = single_N - start  # of toggling one player
-            effect_N = gain_N.index_add(0, one, joint_P / 2).index_add(0, other, joint_P / 2)
-            found[objective] = Attribution(
-                order=rank_players(effect_N if objective == "insertion" else -effect_N),
-                scores_N=effect_N if objective == "insertion" else -effect_N,
-                singles_N=single_N.float(),
-                pairs=(joint_P if objective == "insertion" else joint_P / (n - 1)).float(),
-                evaluations=n + len(joint_P),
-            )
-        return found
+            explanation[objective] = yield from _explain_objective(game, objective)
+        return explanation
+
+
+def _explain_objective(game: Game, objective: Objective) -> Generator[Query, Any, Attribution]:
+    """Compute the interactions, the scores and the order for one objective."""
+    n_players = game.n_players
+    first_P, second_P = torch.triu_indices(n_players, n_players, 1)
+    singles_N = yield from _evaluate_sets(torch.eye(n_players, dtype=torch.bool), objective)
+    pair_values = []
+    chunks = zip(first_P.split(PAIRS_PER_QUERY), second_P.split(PAIRS_PER_QUERY), strict=True)
+    for first_C, second_C in chunks:
+        pairs_CN = torch.zeros(len(first_C), n_players, dtype=torch.bool)
+        pairs_CN[torch.arange(len(first_C)), first_C] = True
+        pairs_CN[torch.arange(len(first_C)), second_C] = True
+        pair_values.append((yield from _evaluate_sets(pairs_CN, objective)))
+
+    is_insertion = objective == "insertion"
+    empty, full = game.ends.value_C.double()
+    start = empty if is_insertion else full
+    joint_P = torch.cat(pair_values) - singles_N[first_P] - singles_N[second_P] + start
+    effect_N = singles_N - start
+    effect_N = effect_N.index_add(0, first_P, joint_P / 2).index_add(0, second_P, joint_P / 2)
+    scores_N = effect_N if is_insertion else -effect_N
+    interactions_P = joint_P if is_insertion else joint_P / (n_players - 1)
+    return Attribution(
+        order=rank_players(scores_N),
+        scores_N=scores_N,
+        singles_N=singles_N.float(),
+        pairs=interactions_P.float(),
+        evaluations=n_players + len(joint_P),
+    )
+
+
+def _evaluate_sets(sets_CN: Tensor, objective: Objective) -> Generator[Query, Any, Tensor]:
+    """Return the float64 value v when only each set is visible (insertion) or hidden (deletion)."""
+    outputs = yield Coalitions(sets_CN if objective == "insertion" else ~sets_CN)
+    return outputs.value_C.double()

@@ -1,6 +1,8 @@
-"""Do a method's heat maps find what a model sees? Photographs are planted in images that are grey
-elsewhere: only there is anything that can speak for a class, and of two, only one speaks for its
-own."""
+"""Check whether a method's heatmaps locate the evidence that the model uses.
+
+The check plants a downscaled image in one quarter of a grey canvas. Only that quarter can hold
+evidence for a class. If two images are planted, only one of them holds evidence for its class.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -17,49 +19,85 @@ from pipeline.masking.zero import Zero
 from pipeline.models import Model
 from pipeline.players import View
 
-FORWARDS = 64
-"""Of a map, at most: what costs more is not tried."""
+MAX_FORWARDS_PER_HEATMAP = 64
+"""The check skips methods that need more forward passes for one heatmap."""
 
 
 class PlantedScenes(NamedTuple):
-    """Images (B, C, H, W), the pixels of the photograph that is explained, and those that it is
-    held against (B, H, W)."""
+    """Grey canvases with planted images, and the two regions that the check compares.
+
+    Attributes:
+        image_BCHW: The normalised canvases.
+        target_region_BHW: True for the pixels of the planted image that is explained.
+        reference_region_BHW: True for the pixels that should be less important.
+    """
 
     image_BCHW: Tensor
     target_region_BHW: Tensor
     reference_region_BHW: Tensor
 
 
-def plant_images(x_BCHW: Tensor, beside_BCHW: Tensor | None = None) -> PlantedScenes:
-    """Each image half as high and wide in a quarter of a grey one, held against all that is grey,
-    or against another image, `beside_BCHW`, in the opposite quarter."""
-    height, width = x_BCHW.shape[2] // 2, x_BCHW.shape[3] // 2
-    found_BCHW = torch.zeros_like(x_BCHW)
-    own_BHW, other_BHW = (torch.zeros_like(x_BCHW[:, 0], dtype=torch.bool) for _ in range(2))
-    ends = ((slice(height), slice(-height, None)), (slice(width), slice(-width, None)))
-    for i, small_Chw in enumerate(_halved(x_BCHW, height, width)):
-        place = ends[0][i // 2 % 2], ends[1][i % 2]
-        found_BCHW[i, :, *place] = small_Chw
-        own_BHW[i, *place] = True
-    if beside_BCHW is None:
-        return PlantedScenes(found_BCHW, own_BHW, ~own_BHW)
-    for i, small_Chw in enumerate(_halved(beside_BCHW, height, width)):
-        place = ends[0][1 - i // 2 % 2], ends[1][1 - i % 2]
-        found_BCHW[i, :, *place] = small_Chw
-        other_BHW[i, *place] = True
-    return PlantedScenes(found_BCHW, own_BHW, other_BHW)
+def plant_images(x_BCHW: Tensor, distractors_BCHW: Tensor | None = None) -> PlantedScenes:
+    """Put each image, at half its height and width, into one quarter of a grey canvas.
+
+    The quarter changes from image to image.
+
+    Args:
+        x_BCHW: The normalised images to explain.
+        distractors_BCHW: A second image for the opposite quarter of each canvas.
+
+    Returns:
+        The scenes. The reference region is the distractor, or the grey area if there is none.
+    """
+    canvas_BCHW = torch.zeros_like(x_BCHW)
+    target_region_BHW = _paste_into_quarters(canvas_BCHW, x_BCHW, opposite=False)
+    if distractors_BCHW is None:
+        return PlantedScenes(canvas_BCHW, target_region_BHW, ~target_region_BHW)
+    reference_region_BHW = _paste_into_quarters(canvas_BCHW, distractors_BCHW, opposite=True)
+    return PlantedScenes(canvas_BCHW, target_region_BHW, reference_region_BHW)
 
 
-def _halved(x_BCHW: Tensor, height: int, width: int) -> Tensor:
-    return interpolate(x_BCHW, (height, width), mode="bilinear", antialias=True)
+def _paste_into_quarters(canvas_BCHW: Tensor, images_BCHW: Tensor, *, opposite: bool) -> Tensor:
+    """Paste downscaled image i into quarter i % 4 of canvas i, or into the opposite quarter.
+
+    Returns:
+        A boolean mask (B, H, W) of the pasted pixels.
+    """
+    height, width = canvas_BCHW.shape[2] // 2, canvas_BCHW.shape[3] // 2
+    row_halves = [slice(height), slice(-height, None)]
+    column_halves = [slice(width), slice(-width, None)]
+    if opposite:
+        row_halves.reverse()
+        column_halves.reverse()
+    region_BHW = torch.zeros_like(canvas_BCHW[:, 0], dtype=torch.bool)
+    small_BChw = interpolate(images_BCHW, (height, width), mode="bilinear", antialias=True)
+    for index, small_Chw in enumerate(small_BChw):
+        rows = row_halves[index // 2 % 2]
+        columns = column_halves[index % 2]
+        canvas_BCHW[index, :, rows, columns] = small_Chw
+        region_BHW[index, rows, columns] = True
+    return region_BHW
 
 
-def compute_localisation_auc(heat_HW: Tensor, own_HW: Tensor, other_HW: Tensor) -> float:
-    """How often a pixel of the photograph is hotter than one that it is held against; 0.5 by
-    chance."""
-    own_P, other_Q = heat_HW[own_HW], heat_HW[other_HW].sort().values
-    below_P = torch.searchsorted(other_Q, own_P) + torch.searchsorted(other_Q, own_P, right=True)
-    return float(below_P.double().mean() / 2 / len(other_Q))  # ties are half below
+def compute_localisation_auc(
+    heat_HW: Tensor, target_region_HW: Tensor, reference_region_HW: Tensor
+) -> float:
+    """Compute how often a pixel of the target region is more important than a reference pixel.
+
+    Args:
+        heat_HW: The heatmap.
+        target_region_HW: True for the pixels that should be important.
+        reference_region_HW: True for the pixels that should be unimportant.
+
+    Returns:
+        The fraction of pixel pairs that are ordered correctly. A tie counts as half a pair, so the
+        chance level is 0.5.
+    """
+    target_values = heat_HW[target_region_HW]
+    reference_values = heat_HW[reference_region_HW].sort().values
+    n_below = torch.searchsorted(reference_values, target_values)
+    n_below_or_equal = torch.searchsorted(reference_values, target_values, right=True)
+    return float((n_below + n_below_or_equal).double().mean() / 2 / len(reference_values))
 
 
 def measure_localisation(
@@ -69,29 +107,43 @@ def measure_localisation(
     targets: list[int],
     questions: Sequence[Any] = (),
 ) -> Iterator[tuple[str, Tensor | str]]:
-    """Of each method that draws maps, by its name: that share for every image with its target (B,),
-    or why the model cannot be explained by it. `asked`: questions about them, where no class is
-    explained."""
+    """Measure how well each cheap heatmap method finds the planted images.
+
+    Args:
+        model: The model to explain.
+        methods: The methods by name. Methods without heatmaps and expensive methods are skipped.
+        scene: The planted images.
+        targets: The class to explain in each image.
+        questions: The question about each image, for a model that is not a classifier.
+
+    Yields:
+        A method's name and its `compute_localisation_auc` for each image (B,). If the method cannot
+        explain this model, the error message takes the position of the AUCs.
+    """
     for name, method in methods.items():
-        if not hasattr(method, "heat") or method.most_forwards(1) > FORWARDS:
+        if not hasattr(method, "heat") or method.most_forwards(1) > MAX_FORWARDS_PER_HEATMAP:
             continue
-        tasks = [
-            _share(model, method, PlantedScenes(image_CHW, own_HW, other_HW), target)
-            for image_CHW, own_HW, other_HW, target in zip(*scene, targets, strict=True)
-        ]
+        tasks = [_measure_scene(model, method, *row) for row in zip(*scene, targets, strict=True)]
         if questions:
-            tasks = [attach_question(*one) for one in zip(questions, tasks, strict=True)]
+            pairs = zip(questions, tasks, strict=True)
+            tasks = [attach_question(question, task) for question, task in pairs]
         try:
             yield name, torch.tensor(list(Engine(model).run(tasks, in_flight=len(targets))))
         except UsageError as error:
             yield name, str(error)
 
 
-def _share(model: Model, method: Any, one: PlantedScenes, target: int) -> EngineCoroutine[float]:
-    """Of one image."""
-    image_CHW, own_HW, other_HW = one
-    whole_HW = torch.zeros(model.input_hw, dtype=torch.long)
-    session = ImageSession(model, View(image_CHW, model.preprocessing), whole_HW, "")
+def _measure_scene(
+    model: Model,
+    method: Any,
+    image_CHW: Tensor,
+    target_region_HW: Tensor,
+    reference_region_HW: Tensor,
+    target: int,
+) -> EngineCoroutine[float]:
+    """Compute the method's heatmap of one scene, and return its localisation AUC."""
+    single_player_HW = torch.zeros(model.input_hw, dtype=torch.long)
+    session = ImageSession(model, View(image_CHW, model.preprocessing), single_player_HW, "")
     yield from session.prepare(Zero())
     heat_HW, _ = yield from session.play(method.heat(image_CHW, target), Zero())
-    return compute_localisation_auc(heat_HW.float(), own_HW, other_HW)
+    return compute_localisation_auc(heat_HW.float(), target_region_HW, reference_region_HW)

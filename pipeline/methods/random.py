@@ -1,15 +1,24 @@
-"""A random order: the control that every method must beat."""
+"""A random order, which is the control that every method must beat."""
 
 from dataclasses import dataclass
 from typing import ClassVar
 
 from pipeline.game import Game
-from pipeline.methods import Attribution, MethodCoroutine, ScoringMethod, use_for_all_objectives
+from pipeline.methods.base import (
+    Attribution,
+    MethodCoroutine,
+    ScoringMethod,
+    use_for_all_objectives,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Random(ScoringMethod):
-    """Uniform over orders; the same for the same `seed` and sample key."""
+    """A control that draws an order uniformly at random.
+
+    Attributes:
+        seed: The random seed. The same seed and sample key give the same order.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.random.Random"
 
@@ -19,6 +28,7 @@ class Random(ScoringMethod):
     forwards = 0
 
     def explain(self, game: Game) -> MethodCoroutine:
+        """Shuffle the players without running the model."""
         order = game.rng(self.seed).permutation(game.n_players).tolist()
         yield from ()
         return use_for_all_objectives(Attribution(order=order, evaluations=0), self.objectives)

@@ -1,13 +1,9 @@
-"""RISE (Petsiuk et al., BMVC 2018): how likely the target is where random masks keep a pixel.
-
-heat = sum_m p_t(x * m) m / (forwards * p): masks are grids of cells, each kept with probability p,
-made larger than the image by bilinear interpolation and shifted at random. What is masked goes
-towards 0 after normalisation.
-"""
+"""RISE (Petsiuk et al., BMVC 2018)."""
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, ClassVar
+from math import ceil
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -17,74 +13,95 @@ from torch.nn.functional import interpolate
 from pipeline.components.limits import at_least, inside, setting
 from pipeline.engine import ForwardCounter, Request
 from pipeline.engine.device import to_device, to_host
-from pipeline.methods import HeatMap, HeatmapCoroutine, SummingProgram
-from pipeline.methods.image_copies import ROWS_PER_REQUEST, ImageCopies
+from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine
+from pipeline.methods.image_copies import ImageCopies, SummingProgram, split_into_requests
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class Rise(HeatMap, place="rise"):
-    """The same masks for every image."""
+    """Scores a pixel by the target's mean probability under random masks that keep the pixel.
+
+    RISE (Petsiuk et al., BMVC 2018) computes sum_m p_t(x * m) m / (forwards * keep). Each mask m is
+    a random binary grid that is upsampled bilinearly to more than the image's size and shifted at
+    random. Masked pixels move towards 0 in the normalised image.
+
+    Attributes:
+        forwards: The number of masks. Each mask costs one forward pass per image.
+        grid: The number of cells along each side of a mask.
+        keep: The probability that a cell is kept.
+        seed: The seed of the masks. All images use the same masks.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.rise.Rise"
 
-    forwards: int = setting(4000, at_least(1))  # an image, each of a mask
-    grid: int = setting(7, at_least(1))  # cells of a mask a side
-    keep: float = setting(0.5, inside(0, 1))  # chance of each cell to be kept
+    forwards: int = setting(4000, at_least(1))  # The number of masks per image.
+    grid: int = setting(7, at_least(1))  # The number of cells along each side of a mask.
+    keep: float = setting(0.5, inside(0, 1))  # The probability that a cell is kept.
     seed: int = 0
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Average all masks, each weighted by the target's probability under the mask."""
         heat_HW = torch.zeros(image_CHW.shape[1:])
-        for first in range(0, self.forwards, ROWS_PER_REQUEST):
-            places = np.arange(first, min(self.forwards, first + ROWS_PER_REQUEST))
-            heat_HW = heat_HW + (
-                yield Request(RiseProgram(self), ImageCopies(image_CHW, target, places))
-            )
+        for copies in split_into_requests(image_CHW, target, self.forwards):
+            partial_sum_HW = yield Request(RiseProgram(self), copies)
+            heat_HW = heat_HW + partial_sum_HW
         return heat_HW / (self.forwards * self.keep)
 
 
 @dataclass(frozen=True)
 class RiseProgram(SummingProgram):
-    """For each piece the sum of its masks (H, W), each times the target's probability under it."""
+    """An engine program that sums masks (H, W), each weighted by the target's probability.
+
+    Attributes:
+        rise: The method that defines the masks.
+    """
 
     rise: Rise
 
     def launch(
-        self, model: Model, pieces: list[ImageCopies], spent: ForwardCounter
+        self, model: Model, pieces: list[ImageCopies], count_forwards: ForwardCounter
     ) -> list[Tensor]:
-        masks = [self._masks(model, piece.indices) for piece in pieces]
+        """Run one forward pass per mask, and return one weighted sum of masks per piece."""
+        masks = [self._build_masks(model, piece.indices) for piece in pieces]
         with torch.inference_mode():
-            x_BCHW = torch.cat(
+            masked_BCHW = torch.cat(
                 [
-                    to_device(piece.image_CHW, model.device).to(model.dtype) * mask_BHW[:, None]
-                    for piece, mask_BHW in zip(pieces, masks, strict=True)
+                    to_device(piece.image_CHW, model.device).to(model.dtype) * masks_BHW[:, None]
+                    for piece, masks_BHW in zip(pieces, masks, strict=True)
                 ]
             )
-            p_BK = model.probabilities(model.logits(x_BCHW).float())
-            sums, start = [], 0
-            for piece, mask_BHW in zip(pieces, masks, strict=True):
-                p_B = p_BK[start : start + len(piece), piece.target]
-                sums.append(to_host(torch.einsum("b,bhw->hw", p_B, mask_BHW.float())))
+            probabilities_BK = model.probabilities(model.logits(masked_BCHW).float())
+            sums = []
+            start = 0
+            for piece, masks_BHW in zip(pieces, masks, strict=True):
+                probability_B = probabilities_BK[start : start + len(piece), piece.target]
+                sums.append(to_host(torch.einsum("b,bhw->hw", probability_B, masks_BHW.float())))
                 start += len(piece)
-        spent(start)
+        count_forwards(len(masked_BCHW))
         return sums
 
-    def _masks(self, model: Model, places: np.ndarray) -> Tensor:
-        """Masks (B, H, W) of these places, on the device."""
-        kept_MGG, shift_M2 = _drawn(self.rise)
+    def _build_masks(self, model: Model, indices: np.ndarray) -> Tensor:
+        """Upsample and crop the grids with these indices to masks (B, H, W) on the device."""
+        grids, shifts = _sample_grids_and_shifts(self.rise)
         height, width = model.input_hw
-        cell = (-(-height // self.rise.grid), -(-width // self.rise.grid))
-        size = [(self.rise.grid + 1) * side for side in cell]
-        grids = to_device(kept_MGG[places][:, None], model.device).to(model.dtype)
-        large_BHW = interpolate(grids, size=size, mode="bilinear", align_corners=False)[:, 0]
-        tops, lefts = (shift_M2[places] * cell).astype(int).T.tolist()
-        corners = zip(large_BHW, tops, lefts, strict=True)
-        return torch.stack([m[t : t + height, left : left + width] for m, t, left in corners])
+        cell_hw = (ceil(height / self.rise.grid), ceil(width / self.rise.grid))
+        padded_hw = [(self.rise.grid + 1) * side for side in cell_hw]
+        grids_B1hw = to_device(grids[indices][:, None], model.device).to(model.dtype)
+        padded_B1HW = interpolate(grids_B1hw, size=padded_hw, mode="bilinear", align_corners=False)
+        corners = (shifts[indices] * cell_hw).astype(int).tolist()
+        return torch.stack(
+            [
+                padded_HW[top : top + height, left : left + width]
+                for padded_HW, (top, left) in zip(padded_B1HW[:, 0], corners, strict=True)
+            ]
+        )
 
 
 @lru_cache(maxsize=2)
-def _drawn(rise: Rise) -> tuple[Tensor, Any]:
-    """Cells of every mask, and how far it is shifted, in cells."""
+def _sample_grids_and_shifts(rise: Rise) -> tuple[Tensor, np.ndarray]:
+    """Draw each mask's binary grid, and its vertical and horizontal shift in units of a cell."""
     rng = np.random.default_rng(rise.seed)
-    kept_MGG = rng.random((rise.forwards, rise.grid, rise.grid)) < rise.keep
-    return torch.from_numpy(kept_MGG).float(), rng.random((rise.forwards, 2))
+    grids = rng.random((rise.forwards, rise.grid, rise.grid)) < rise.keep
+    shifts = rng.random((rise.forwards, 2))
+    return torch.from_numpy(grids).float(), shifts

@@ -1,7 +1,4 @@
-"""RISE (Petsiuk et al., BMVC 2018) on the image's own players, under the run's masking.
-
-score_i = mean of f(S) over random coalitions S that keep player i.
-"""
+"""RISE (Petsiuk et al., BMVC 2018) on the run's players, under the run's masking."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -10,24 +7,36 @@ import torch
 
 from pipeline.components.limits import at_least, inside, setting
 from pipeline.game import Game, Read
-from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.base import MethodCoroutine, ScoringMethod
 from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
 
 
 @dataclass(frozen=True, kw_only=True)
 class RisePlayers(ScoringMethod, place="rise_players"):
+    """Scores a player by the mean output of the random coalitions in which the player is visible.
+
+    This is RISE (Petsiuk et al., BMVC 2018) with coalitions instead of soft masks.
+
+    Attributes:
+        forwards: The number of coalitions to sample. Duplicates are evaluated once.
+        keep: The probability that a player is visible.
+        read: The output of the target class that is explained.
+        seed: The seed that, together with the sample key, determines the coalitions.
+    """
+
     component_id: ClassVar[str] = "pipeline.methods.rise_players.RisePlayers"
 
-    forwards: int = setting(4000, at_least(1))  # coalitions at the most
-    keep: float = setting(0.5, inside(0, 1))  # chance of each player to be visible
-    read: Read = "probability"  # probability | log_odds | logit
+    forwards: int = setting(4000, at_least(1))  # The number of coalitions to sample.
+    keep: float = setting(0.5, inside(0, 1))  # The probability that a player is visible.
+    read: Read = "probability"  # The explained output: probability | log_odds | logit
     seed: int = 0
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Ask for random coalitions. The whole image, which is known, keeps every player."""
-        n, rng = game.n_players, game.rng(self.seed)
-        drawn_CN = torch.from_numpy(rng.random((self.forwards, n)) < self.keep)
-        every_CN = torch.cat([torch.ones(1, n, dtype=torch.bool), drawn_CN])
-        value_C, asked = yield from evaluate_unique_coalitions(every_CN, game, self.read)
-        kept_CN = every_CN.double()
-        return build_explanation(value_C @ kept_CN / kept_CN.sum(0), asked)
+        """Evaluate random coalitions and average their outputs for each player."""
+        rng = game.rng(self.seed)
+        sampled_CN = torch.from_numpy(rng.random((self.forwards, game.n_players)) < self.keep)
+        # The full coalition costs nothing, and it makes every player visible at least once.
+        coalitions_CN = torch.cat([torch.ones(1, game.n_players, dtype=torch.bool), sampled_CN])
+        value_C, n_forwards = yield from evaluate_unique_coalitions(coalitions_CN, game, self.read)
+        visible_CN = coalitions_CN.double()
+        return build_explanation(value_C @ visible_CN / visible_CN.sum(0), n_forwards)

@@ -1,4 +1,4 @@
-"""What methods share that look at many coalitions drawn beforehand: none is evaluated twice."""
+"""Helpers for methods that sample all their coalitions in advance, such as LIME and KernelSHAP."""
 
 from collections.abc import Generator
 from typing import Any, get_args
@@ -9,49 +9,97 @@ from torch import Tensor
 
 from pipeline.errors import UsageError
 from pipeline.game import OBJECTIVES, Coalitions, Game, Outputs, Query, Read
-from pipeline.methods import Attribution, Explanation, rank_players, use_for_all_objectives
+from pipeline.methods.base import Attribution, Explanation, rank_players, use_for_all_objectives
 
-CHUNK = 256
-"""Coalitions that are asked for at once: enough for batches, few enough to keep."""
+COALITIONS_PER_QUERY = 256
+"""Large enough to fill the batches, and small enough to keep the answers in memory."""
 
 
 def check_sampling_settings(name: str, read: str, forwards: int, least: int = 1) -> None:
-    """Raise UsageError for settings that all of these methods have: for methods of plugins, ours
-    declare limits."""
+    """Check the two settings that every sampling method has.
+
+    This function is for plugins. The built-in methods declare limits on their fields instead.
+
+    Args:
+        name: The name of the method, for the error message.
+        read: The value of the method's `read` setting.
+        forwards: The value of the method's `forwards` setting.
+        least: The smallest allowed value of `forwards`.
+
+    Raises:
+        UsageError: If `forwards` is too small or `read` is unknown.
+    """
     if forwards < least:
-        raise UsageError(f"{name}.forwards={forwards}: give at least {least}")
+        raise UsageError(f"{name}.forwards={forwards}: The value must be at least {least}.")
     check_read(name, read)
 
 
 def check_read(name: str, read: str) -> None:
-    """Raise UsageError for what cannot be read."""
+    """Check that a `read` setting names an output that a game provides.
+
+    Args:
+        name: The name of the method or function that has the setting, for the error message.
+        read: The value of the setting.
+
+    Raises:
+        UsageError: If the value is not `log_odds`, `probability` or `logit`.
+    """
     if read not in get_args(Read):
-        raise UsageError(f"{name}.read={read!r}: use one of {', '.join(get_args(Read))}")
+        choices = ", ".join(get_args(Read))
+        raise UsageError(f"{name}.read={read!r}: The value must be one of {choices}.")
 
 
 def evaluate_unique_coalitions(
     coalitions_CN: Tensor, game: Game, read: Read
 ) -> Generator[Query, Any, tuple[Tensor, int]]:
-    """Coroutine: what is read of each coalition, float64 (C,), and how many had to be asked for:
-    equal ones count once, the empty and the full one are known."""
-    n, packed_CB = game.n_players, np.packbits(coalitions_CN.numpy(), axis=1)
-    _, first_U, place_C = np.unique(packed_CB, axis=0, return_index=True, return_inverse=True)
-    unique_UN = coalitions_CN[torch.from_numpy(first_U)]
+    """Evaluate coalitions, with only one forward pass for each distinct coalition.
+
+    The empty and the full coalition cost nothing, because the game already holds their outputs.
+
+    Args:
+        coalitions_CN: The coalitions, which may contain duplicates.
+        game: The image's game.
+        read: The output of the target class to return.
+
+    Yields:
+        Queries of at most `COALITIONS_PER_QUERY` coalitions.
+
+    Returns:
+        The float64 output of each coalition (C,), and the number of forward passes.
+    """
+    packed_bits = np.packbits(coalitions_CN.numpy(), axis=1)
+    _, first_row_U, unique_index_C = np.unique(
+        packed_bits, axis=0, return_index=True, return_inverse=True
+    )
+    unique_UN = coalitions_CN[torch.from_numpy(first_row_U)]
     size_U = unique_UN.sum(1)
-    value_U = torch.where(size_U > 0, *game.ends.reading(read).flip(0))
-    inner = ((size_U > 0) & (size_U < n)).nonzero()[:, 0]
-    for chunk in inner.split(CHUNK):
+    empty, full = game.ends.reading(read)
+    value_U = torch.where(size_U > 0, full, empty)
+    unknown_rows = ((size_U > 0) & (size_U < game.n_players)).nonzero()[:, 0]
+    for chunk in unknown_rows.split(COALITIONS_PER_QUERY):
         outputs: Outputs = yield Coalitions(unique_UN[chunk])
         value_U[chunk] = outputs.reading(read)
-    return value_U[torch.from_numpy(place_C.reshape(-1))], len(inner)
+    return value_U[torch.from_numpy(unique_index_C.reshape(-1))], len(unknown_rows)
 
 
 def build_explanation(scores_N: Tensor, evaluations: int) -> Explanation:
-    """One order by falling score for both objectives. Raises ValueError for scores that are no
-    numbers."""
+    """Rank the players by descending score, and use that order for both objectives.
+
+    Args:
+        scores_N: The importance of each player.
+        evaluations: The number of forward passes that the scores cost.
+
+    Returns:
+        The same attribution for insertion and for deletion.
+
+    Raises:
+        ValueError: If a score is not finite.
+    """
     if not scores_N.isfinite().all():
-        raise ValueError("the scores hold NaN or infinite values")
-    attribution = Attribution(
-        order=rank_players(scores_N), scores_N=scores_N, evaluations=evaluations
-    )
+        raise ValueError(
+            "The scores hold NaN or infinite values. Check that the model's output is finite for "
+            "masked images, or use another masking."
+        )
+    order = rank_players(scores_N)
+    attribution = Attribution(order=order, scores_N=scores_N, evaluations=evaluations)
     return use_for_all_objectives(attribution, OBJECTIVES)

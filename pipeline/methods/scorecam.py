@@ -1,7 +1,6 @@
-"""Score-CAM (Wang et al., CVPR workshop 2020): how well each channel alone shows the target.
+"""Score-CAM (Wang et al., CVPR workshop 2020).
 
-heat = relu(sum_k w_k A_k), w = softmax over channels of y_t(x * m_k): m_k is channel k of the last
-feature map, scaled to 0..1 and enlarged. Subtracting y_t of a baseline changes no w. No gradients.
+In tensor names, D counts all channels of the feature map and K counts the selected channels.
 """
 
 from collections.abc import Generator
@@ -18,64 +17,85 @@ from pipeline.engine import ForwardCounter, ObjectRows, Request
 from pipeline.engine.device import to_device, to_host
 from pipeline.game import Game
 from pipeline.masking import WholeImageProgram
-from pipeline.methods import (
-    HeatMap,
-    HeatmapCoroutine,
-    MethodCoroutine,
-    rank_players_by_heatmap,
-    use_for_all_objectives,
+from pipeline.methods.base import MethodCoroutine, use_for_all_objectives
+from pipeline.methods.feature_layer import (
+    compute_feature_maps,
+    describe_feature_layer,
+    upsample_maps,
 )
-from pipeline.methods.gradcam import compute_feature_maps, describe_feature_layer, upsample_maps
+from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
 from pipeline.methods.image_copies import ROWS_PER_REQUEST, TargetOutput, TargetOutputProgram
 from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)
 class ScoreCam(HeatMap, place="scorecam"):
-    """The layer is the model's `feature_layer`; constant channels show nothing and are left out."""
+    """Weights each feature channel by the target's output when the channel masks the image.
+
+    Score-CAM (Wang et al., CVPR workshop 2020) computes relu(sum_k w_k A_k) without gradients. A is
+    the output of the model's `feature_layer`. The mask m_k is channel k, scaled to the range 0 to 1
+    and upsampled, and w is the softmax over the channels of y_t(x * m_k). Subtracting the output of
+    a baseline would not change the softmax. Constant channels give no mask and are skipped.
+
+    Attributes:
+        forwards: The largest number of channels. The channels with the highest variance are used.
+        read: The output y_t of the target class that weights a channel.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.scorecam.ScoreCam"
 
-    forwards: int = setting(2048, at_least(1))  # channels at the most, those that vary most
-    read: TargetOutput = "logit"  # logit | probability
+    # The largest number of channels. The channels with the highest variance are used.
+    forwards: int = setting(2048, at_least(1))
+    read: TargetOutput = "logit"  # The output that weights a channel: logit | probability
 
     of_model = describe_feature_layer
 
     def most_forwards(self, n_players: int) -> int:
-        """One a channel, and one for their maps."""
+        """Count one forward pass per channel and one for the feature map."""
         return self.forwards + 1
 
     def explain(self, game: Game) -> MethodCoroutine:
+        """Rank the players by the heatmap, and report the real number of forward passes."""
         assert game.view is not None and game.regions_HW is not None
-        heat_HW, spent = yield from self._explained(game.view.image_CHW, game.target)
-        return use_for_all_objectives(
-            rank_players_by_heatmap(heat_HW, game.regions_HW, spent), self.objectives
-        )
+        heat_HW, n_forwards = yield from self._compute_heatmap(game.view.image_CHW, game.target)
+        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+        return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        return (yield from self._explained(image_CHW, target))[0]
+        """Compute the feature map, and then evaluate one masked image per channel."""
+        heat_HW, _ = yield from self._compute_heatmap(image_CHW, target)
+        return heat_HW
 
-    def _explained(
+    def _compute_heatmap(
         self, image_CHW: Tensor, target: int
     ) -> Generator[Request, Any, tuple[Tensor, int]]:
-        """The map (H, W), and forwards spent."""
+        """Return the heatmap (H, W) and the number of forward passes that it cost."""
         (maps_Dhw,) = yield Request(FeatureMapProgram(), ObjectRows([image_CHW]))
-        maps_Khw = maps_Dhw[_most_varied(maps_Dhw, self.forwards)]
+        maps_Khw = maps_Dhw[_select_varying_channels(maps_Dhw, self.forwards)]
         if not len(maps_Khw):
-            raise ValueError("every channel of the feature map is constant: it ranks nothing")
-        shown, scores = scale_to_unit_range(maps_Khw), []
-        for first in range(0, len(shown), ROWS_PER_REQUEST):
-            rows = ChannelMasks(image_CHW, target, shown[first : first + ROWS_PER_REQUEST])
-            scores.append((yield Request(ChannelMaskProgram(self.read), rows)))
-        w_K = torch.cat(scores).softmax(0)
-        map_hw = torch.einsum("k,khw->hw", w_K, maps_Khw).relu()
+            raise ValueError(
+                "Every channel of the feature map is constant, so Score-CAM cannot rank the "
+                "players. Choose another model.feature_layer or another method."
+            )
+        outputs = []
+        for masks_Khw in scale_to_unit_range(maps_Khw).split(ROWS_PER_REQUEST):
+            rows = ChannelMasks(image_CHW, target, masks_Khw)
+            outputs.append((yield Request(ChannelMaskProgram(self.read), rows)))
+        weights_K = torch.cat(outputs).softmax(0)
+        map_hw = torch.einsum("k,khw->hw", weights_K, maps_Khw).relu()
         height, width = image_CHW.shape[1:]
         heat_11HW = interpolate(map_hw[None, None], (height, width), mode="bilinear")
-        return heat_11HW[0, 0], 1 + len(shown)
+        return heat_11HW[0, 0], 1 + len(maps_Khw)
 
 
 class ChannelMasks(NamedTuple):
-    """Rows of one image: maps of 0..1 (K, h, w), each a mask."""
+    """The rows of a request to `ChannelMaskProgram`, one row for each mask.
+
+    Attributes:
+        image_CHW: The normalised image.
+        target: The class to explain.
+        maps_Khw: The masks at the feature map's resolution, with values from 0 to 1.
+    """
 
     image_CHW: Tensor
     target: int
@@ -84,17 +104,30 @@ class ChannelMasks(NamedTuple):
     def __len__(self) -> int:
         return len(self.maps_Khw)
 
-    def take(self, places: np.ndarray) -> "ChannelMasks":
-        return ChannelMasks(self.image_CHW, self.target, self.maps_Khw[torch.from_numpy(places)])
+    def take(self, indices: np.ndarray) -> "ChannelMasks":
+        """Select some of the rows, so that the engine can split a request across batches.
+
+        Args:
+            indices: The positions of the rows within this request.
+
+        Returns:
+            The same image with the selected masks.
+        """
+        return ChannelMasks(self.image_CHW, self.target, self.maps_Khw[torch.from_numpy(indices)])
 
 
 @dataclass(frozen=True)
 class ChannelMaskProgram(TargetOutputProgram):
-    """The target's output where the image is multiplied by each map, enlarged."""
+    """An engine program that returns the target's output for an image under each channel mask.
+
+    Attributes:
+        read: Whether the answer is the target's logit or its probability.
+    """
 
     read: TargetOutput
 
     def build_images(self, model: Model, piece: ChannelMasks) -> Tensor:
+        """Multiply the image by each upsampled mask."""
         masks_BHW = upsample_maps(model, to_device(piece.maps_Khw, model.device))
         image_CHW = to_device(piece.image_CHW, model.device)
         return image_CHW.to(model.dtype) * masks_BHW[:, None].to(model.dtype)
@@ -102,25 +135,37 @@ class ChannelMaskProgram(TargetOutputProgram):
 
 @dataclass(frozen=True)
 class FeatureMapProgram(WholeImageProgram):
-    """Feature maps (D, h, w) of rows of images (C, H, W)."""
+    """An engine program that answers each image (C, H, W) with its feature map (D, h, w)."""
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
+    ) -> Tensor:
+        """Stack the images of all pieces and compute their feature maps in one batch."""
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         maps_BDhw = compute_feature_maps(model, torch.stack(images).to(model.dtype))
-        spent(len(images))
+        count_forwards(len(images))
         return to_host(maps_BDhw.float())
 
 
 def scale_to_unit_range(maps_Khw: Tensor) -> Tensor:
-    """Each map scaled to 0..1; none is constant."""
-    low_K11, high_K11 = maps_Khw.amin((1, 2), True), maps_Khw.amax((1, 2), True)
-    return (maps_Khw - low_K11) / (high_K11 - low_K11)
+    """Scale each map linearly to the minimum 0 and the maximum 1.
+
+    Args:
+        maps_Khw: The maps. None of them may be constant.
+
+    Returns:
+        The scaled maps.
+    """
+    min_K11 = maps_Khw.amin((1, 2), keepdim=True)
+    max_K11 = maps_Khw.amax((1, 2), keepdim=True)
+    return (maps_Khw - min_K11) / (max_K11 - min_K11)
 
 
-def _most_varied(maps_Dhw: Tensor, most: int) -> Tensor:
-    """Channels that are not constant, in their order: at most so many, of the largest variance."""
+def _select_varying_channels(maps_Dhw: Tensor, max_channels: int) -> Tensor:
+    """Return the ascending indices of the non-constant channels with the highest variance."""
     maps_DP = maps_Dhw.flatten(1)
-    varied_D = maps_DP.amax(1) > maps_DP.amin(1)
-    variance_D = torch.where(varied_D, maps_DP.double().var(1, correction=0), -1.0)
+    is_varying_D = maps_DP.amax(1) > maps_DP.amin(1)
+    variance_D = torch.where(is_varying_D, maps_DP.double().var(1, correction=0), -1.0)
     order_D = variance_D.argsort(descending=True, stable=True)
-    return order_D[: min(most, int(varied_D.sum()))].sort().values
+    n_selected = min(max_channels, int(is_varying_D.sum()))
+    return order_D[:n_selected].sort().values

@@ -1,12 +1,12 @@
-"""Shapley values: a player's marginal contribution, averaged over the coalitions before it.
+"""Shapley values: the marginal contribution of a player, averaged over coalitions of the others.
 
-phi_i = sum_{S in N \\ i} |S|! (n - |S| - 1)! / n! [v(S + i) - v(S)]  (Shapley 1953)
-      = mean over sizes s = 0..n-1 of the mean over |S| = s of [v(S + i) - v(S)]
-      = mean over orders of [v(players before i, and i) - v(players before i)].
+The Shapley value (Shapley 1953) has three equivalent forms, and each class uses one of them:
 
-The first line is summed by ShapleyExact, the second sampled by ShapleyMoxi (the baseline in the
-code of MoXI, CVPR 2024), the third by ShapleyPermutation (Castro et al. 2009; reversed orders:
-Mitchell et al., JMLR 2022). The ends v(empty) and v(N) are the game's and cost nothing.
+    phi_i = sum over S in N - i of |S|! (n - |S| - 1)! / n! [v(S + i) - v(S)]     ShapleyExact
+          = mean over s = 0..n-1 of the mean over |S| = s of [v(S + i) - v(S)]    ShapleyMoxi
+          = mean over orders of [v(players up to i) - v(players before i)]        ShapleyPermutation
+
+The game already holds v(empty) and v(N), so these two values cost no forward pass.
 """
 
 from dataclasses import dataclass
@@ -20,146 +20,206 @@ from torch import Tensor
 from pipeline.components.limits import at_least, setting
 from pipeline.errors import UsageError
 from pipeline.game import Coalitions, Game
-from pipeline.methods import MethodCoroutine, ScoringMethod
+from pipeline.methods.base import MethodCoroutine, ScoringMethod
 from pipeline.methods.sampling import build_explanation
 
-MAX_EXACT = 16
-"""Most players whose 2^n coalitions are all evaluated."""
+MAX_EXACT_PLAYERS = 16
+"""The largest number of players for which all 2^n coalitions are evaluated."""
 
 COALITIONS_PER_REQUEST = 4096
-"""Most coalitions that ShapleyExact asks for at once."""
+"""The largest number of coalitions that `ShapleyExact` requests at once."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ShapleyMoxi(ScoringMethod):
-    """The estimator of MoXI's authors: sizes stratified by chance, coalitions not shared.
+    """Estimates Shapley values in the same way as the baseline in the code of MoXI (CVPR 2024).
 
-    A round draws one r ~ U(0, 1) and for each player i a uniform coalition m of floor((n - 1) r)
-    others; phi_i is the mean of v(m + i) - v(m) over rounds. Size n - 1 never occurs, so the mean
-    is over the other sizes: it tends to (n phi_i - [v(N) - v(N \\ i)]) / (n - 1), not to phi_i.
+    Each round draws one number r ~ U(0, 1). For each player i, it then draws a separate, uniform
+    coalition m of floor((n - 1) r) other players. The estimate is the mean of v(m + i) - v(m) over
+    the rounds. The estimator is biased, because the size n - 1 never occurs. It converges to
+    (n phi_i - [v(N) - v(N - i)]) / (n - 1) instead of phi_i.
+
+    Attributes:
+        rounds: The number of rounds. Each round costs 2n forward passes.
+        seed: The seed that, together with the sample key, determines the coalitions.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyMoxi"
 
-    rounds: int = setting(200, at_least(1))
+    rounds: int = setting(200, at_least(1))  # Each round costs two forward passes per player.
     seed: int = 0
 
     def most_forwards(self, n_players: int) -> int:
-        """2n a round: each player's coalition without and with it."""
+        """Count each player's coalition with and without the player, in every round."""
         return 2 * n_players * self.rounds
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Ask for one round at a time."""
-        n, rng = game.n_players, game.rng(self.seed)
-        total_N = torch.zeros(n, dtype=torch.float64)
+        """Evaluate one round per query, and average the marginal contributions."""
+        n_players = game.n_players
+        rng = game.rng(self.seed)
+        total_N = torch.zeros(n_players, dtype=torch.float64)
         for _ in range(self.rounds):
-            size = int((n - 1) * rng.random())
-            without_NN = sample_coalitions_of_others(n, size, rng)
-            with_NN = without_NN | torch.eye(n, dtype=torch.bool)
+            size = int((n_players - 1) * rng.random())
+            without_NN = sample_coalitions_of_others(n_players, size, rng)
+            with_NN = without_NN | torch.eye(n_players, dtype=torch.bool)
             outputs = yield Coalitions(torch.cat([without_NN, with_NN]))
-            without_N, with_N = outputs.value_C.double().split(n)
+            without_N, with_N = outputs.value_C.double().split(n_players)
             total_N += with_N - without_N
-        return build_explanation(total_N / self.rounds, self.most_forwards(n))
+        return build_explanation(total_N / self.rounds, self.most_forwards(n_players))
 
 
 @dataclass(frozen=True, kw_only=True)
 class ShapleyPermutation(ScoringMethod):
-    """Contributions along random orders.
+    """Estimates Shapley values from the contributions along random orders (Castro et al. 2009).
 
-    Unbiased, and sum_i phi_i = v(N) - v(empty). One order and its reverse suffice for a game
-    without interactions of three players or more.
+    The estimator is unbiased, and the values sum to v(N) - v(empty). Pairing each order with its
+    reverse follows Mitchell et al. (JMLR 2022). One such pair gives the exact values of a game that
+    has no interactions of three or more players.
+
+    Attributes:
+        forwards: The budget of forward passes. An order costs n - 1 of them. At least one order, or
+            one pair of orders, is always evaluated.
+        antithetic: Whether each order is followed by its reverse.
+        seed: The seed that, together with the sample key, determines the orders.
+        permutations: A fixed number of orders, which replaces the budget.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyPermutation"
 
     version: ClassVar[int] = 2
-    # n - 1 an order: 50 orders of 49 players; one order or pair at least
+    # The budget of forward passes. An order costs n - 1, so 2400 pays for 50 orders of 49 players.
+    # At least one order or pair of orders is evaluated.
     forwards: int = setting(2400, at_least(1))
-    antithetic: bool = True  # each order is followed by its reverse
+    antithetic: bool = True  # Follow each order with its reverse.
     seed: int = 0
-    # so many orders instead, whatever they cost
+    # A fixed number of orders, which replaces the budget of forward passes.
     permutations: int | None = setting(None, at_least(1), later=True)
 
     def __post_init__(self):
         super().__post_init__()
         if self.antithetic and (self.permutations or 0) % 2:
-            raise UsageError(f"permutations={self.permutations}: antithetic orders come in pairs")
+            raise UsageError(
+                f"permutations={self.permutations}: Antithetic orders come in pairs. Use an even "
+                "number, or set antithetic=false."
+            )
 
     def most_forwards(self, n_players: int) -> int:
+        """Count n - 1 forward passes for each order."""
         return (n_players - 1) * self.count_orders(n_players)
 
     def count_orders(self, n_players: int) -> int:
-        """How many the budget pays for, reversed ones too."""
+        """Count the orders that are evaluated for one image.
+
+        Args:
+            n_players: The number of players of the image.
+
+        Returns:
+            `permutations` if it is set, or else the number of orders that `forwards` pays for. The
+            count includes the reversed orders.
+        """
         if self.permutations is not None:
             return self.permutations
-        together = 2 if self.antithetic else 1
-        return together * max(1, self.forwards // (together * max(1, n_players - 1)))
+        orders_per_draw = 2 if self.antithetic else 1
+        forwards_per_draw = orders_per_draw * max(1, n_players - 1)
+        return orders_per_draw * max(1, self.forwards // forwards_per_draw)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Ask for one permutation, or one pair, at a time."""
-        n, rng = game.n_players, game.rng(self.seed)
-        ends_E = game.ends.value_C.double()
-        empty, full = ends_E.split(1)
-        total_N = torch.zeros(n, dtype=torch.float64)
-        orders = self.count_orders(n)
-        for _ in range(orders // 2 if self.antithetic else orders):
-            walk_N = torch.from_numpy(rng.permutation(n))
-            walks = [walk_N, walk_N.flip(0)] if self.antithetic else [walk_N]
-            inner_CN = torch.cat([build_proper_prefixes(walk_N) for walk_N in walks])
-            # a lone player has nothing between the ends
-            inner_C = (yield Coalitions(inner_CN)).value_C.double() if n > 1 else ends_E[:0]
-            for walk_N, part_C in zip(walks, inner_C.chunk(len(walks)), strict=True):
-                total_N[walk_N] += torch.cat([empty, part_C, full]).diff()
-        return build_explanation(total_N / orders, self.most_forwards(n))
+        """Evaluate one order, or one pair of orders, per query, and average the contributions."""
+        n_players = game.n_players
+        rng = game.rng(self.seed)
+        empty, full = game.ends.value_C.double().split(1)
+        total_N = torch.zeros(n_players, dtype=torch.float64)
+        n_orders = self.count_orders(n_players)
+        for _ in range(n_orders // 2 if self.antithetic else n_orders):
+            drawn_N = torch.from_numpy(rng.permutation(n_players))
+            orders = [drawn_N, drawn_N.flip(0)] if self.antithetic else [drawn_N]
+            if n_players > 1:
+                prefixes_CN = torch.cat([build_proper_prefixes(order_N) for order_N in orders])
+                outputs = yield Coalitions(prefixes_CN)
+                values_C = outputs.value_C.double()
+            else:  # With one player, there is no coalition between the empty and the full one.
+                values_C = torch.zeros(0, dtype=torch.float64)
+            for order_N, inner_values in zip(orders, values_C.chunk(len(orders)), strict=True):
+                total_N[order_N] += torch.cat([empty, inner_values, full]).diff()
+        return build_explanation(total_N / n_orders, self.most_forwards(n_players))
 
 
 @dataclass(frozen=True, kw_only=True)
 class ShapleyExact(ScoringMethod):
-    """The definition itself, for at most 16 players."""
+    """Computes exact Shapley values (Shapley 1953) from all coalitions of at most 16 players.
+
+    The method has no settings.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyExact"
 
     def most_forwards(self, n_players: int) -> int:
-        """2^n - 2. Raises UsageError, a ValueError, for more than 16 players."""
-        if n_players > MAX_EXACT:
+        """Count all coalitions except the empty and the full coalition.
+
+        Raises:
+            UsageError: If there are more than 16 players. UsageError is a ValueError.
+        """
+        if n_players > MAX_EXACT_PLAYERS:
             raise UsageError(
-                f"exact Shapley values of n={n_players} players need 2^{n_players} forwards: "
-                f"use shapley_permutation, or at most {MAX_EXACT} players"
+                f"Exact Shapley values of n={n_players} players need 2^{n_players} forward passes. "
+                f"Use shapley_permutation, or use at most {MAX_EXACT_PLAYERS} players."
             )
         return 2**n_players - 2
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Ask for all coalitions, in chunks; bit i of a coalition's number is player i.
+        """Evaluate all coalitions in chunks, and apply the definition of the Shapley value.
 
-        Raises UsageError, a ValueError, for more than 16 players.
+        Raises:
+            UsageError: If there are more than 16 players.
         """
-        n = game.n_players
-        evaluations = self.most_forwards(n)
-        coalition_M = torch.arange(2**n)
-        member_MN = (coalition_M[:, None] >> torch.arange(n)) & 1 == 1
-        value_M = torch.empty(2**n, dtype=torch.float64)
-        value_M[[0, -1]] = game.ends.value_C.double()
-        for start in range(1, 2**n - 1, COALITIONS_PER_REQUEST):
-            chunk = slice(start, min(start + COALITIONS_PER_REQUEST, 2**n - 1))
-            value_M[chunk] = (yield Coalitions(member_MN[chunk])).value_C.double()
-        weight_S = torch.tensor([1 / (n * comb(n - 1, s)) for s in range(n)], dtype=torch.float64)
-        size_M = member_MN.sum(1)
-        scores_N = torch.empty(n, dtype=torch.float64)
-        for player in range(n):
-            without = coalition_M[~member_MN[:, player]]
-            gains = value_M[without + 2**player] - value_M[without]
-            scores_N[player] = weight_S[size_M[without]] @ gains
+        n_players = game.n_players
+        evaluations = self.most_forwards(n_players)
+        n_coalitions = 2**n_players
+        # Player i is visible in a coalition if bit i of the coalition's index is set.
+        index_C = torch.arange(n_coalitions)
+        coalitions_CN = (index_C[:, None] >> torch.arange(n_players)) & 1 == 1
+        value_C = torch.empty(n_coalitions, dtype=torch.float64)
+        value_C[[0, -1]] = game.ends.value_C.double()
+        for start in range(1, n_coalitions - 1, COALITIONS_PER_REQUEST):
+            chunk = slice(start, min(start + COALITIONS_PER_REQUEST, n_coalitions - 1))
+            outputs = yield Coalitions(coalitions_CN[chunk])
+            value_C[chunk] = outputs.value_C.double()
+
+        weights = [1 / (n_players * comb(n_players - 1, size)) for size in range(n_players)]
+        weight_by_size = torch.tensor(weights, dtype=torch.float64)
+        size_C = coalitions_CN.sum(1)
+        scores_N = torch.empty(n_players, dtype=torch.float64)
+        for player in range(n_players):
+            without_player = index_C[~coalitions_CN[:, player]]
+            gains = value_C[without_player + 2**player] - value_C[without_player]
+            scores_N[player] = weight_by_size[size_C[without_player]] @ gains
         return build_explanation(scores_N, evaluations)
 
 
 def sample_coalitions_of_others(n_players: int, size: int, rng: np.random.Generator) -> Tensor:
-    """(N, N): row i is uniform over the coalitions of `size` players that lack player i."""
+    """Draw, for each player, a uniform coalition that does not contain the player.
+
+    Args:
+        n_players: The number of players N.
+        size: The number of visible players in each coalition.
+        rng: The source of randomness.
+
+    Returns:
+        Boolean coalitions (N, N). Player i is hidden in row i.
+    """
     keys_NN = rng.random((n_players, n_players))
     np.fill_diagonal(keys_NN, np.inf)
-    bound_N = np.partition(keys_NN, size, axis=1)[:, size]
-    return torch.from_numpy(keys_NN < bound_N[:, None])
+    threshold_N = np.partition(keys_NN, size, axis=1)[:, size]
+    return torch.from_numpy(keys_NN < threshold_N[:, None])
 
 
-def build_proper_prefixes(walk_N: Tensor) -> Tensor:
-    """Coalitions (N - 1, N) of the first 1, 2, ... N - 1 players of an order."""
-    return walk_N.argsort() < torch.arange(1, len(walk_N))[:, None]
+def build_proper_prefixes(order_N: Tensor) -> Tensor:
+    """Build the coalitions of the first 1, 2, ..., N - 1 players of an order.
+
+    Args:
+        order_N: A permutation of the players.
+
+    Returns:
+        Boolean coalitions (N - 1, N).
+    """
+    return order_N.argsort() < torch.arange(1, len(order_N))[:, None]

@@ -1,9 +1,4 @@
-"""SmoothGrad (Smilkov et al., 2017, arXiv:1706.03825): gradients at noisy copies of the image.
-
-g_i = d y_t / d x at x + N(0, s^2), s = `noise` (max x - min x). The heat of a pixel is the largest
-over channels of |mean g|, of the mean of g^2 (SquareGrad; Hooker et al., NeurIPS 2019) or of the
-variance of g (VarGrad; Adebayo et al., ICLR workshop 2018).
-"""
+"""SmoothGrad (Smilkov et al., 2017, arXiv:1706.03825) and its variants SquareGrad and VarGrad."""
 
 from dataclasses import dataclass
 from typing import ClassVar, Literal
@@ -16,51 +11,80 @@ from torch import Tensor
 from pipeline.components.limits import above, at_least, setting
 from pipeline.engine.device import to_device
 from pipeline.errors import UsageError
-from pipeline.methods import HeatmapCoroutine, MultiPointGradientMethod, move_image_to_device
-from pipeline.methods.image_copies import ImageCopies, TargetOutput
+from pipeline.methods.gradients import MultiPointGradientMethod
+from pipeline.methods.heatmaps import HeatmapCoroutine
+from pipeline.methods.image_copies import ImageCopies, TargetOutput, move_image_to_device
 from pipeline.models import Model
 
-POWERS = {"mean": (1,), "square": (2,), "variance": (1, 2)}
+GRADIENT_POWERS = {"mean": (1,), "square": (2,), "variance": (1, 2)}
+"""The moments of the gradient that each value of the `reduce` setting needs."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SmoothGrad(MultiPointGradientMethod, place="smoothgrad"):
-    """The noise belongs to `seed` and the image's pixels."""
+    """Combines the gradients at noisy copies of the image (Smilkov et al., arXiv:1706.03825).
+
+    The method computes g = d y_t / d x at x + N(0, s^2), where s = noise * (max x - min x). The
+    importance of a pixel is the maximum of a statistic of g over the colour channels.
+
+    Attributes:
+        forwards: The number of noisy copies. Each copy costs a forward and a backward pass.
+        noise: The standard deviation of the noise, as a fraction of the image's value range.
+        reduce: The statistic. `mean` is |mean g| (SmoothGrad). `square` is the mean of g^2
+            (SquareGrad; Hooker et al., NeurIPS 2019). `variance` is the variance of g (VarGrad;
+            Adebayo et al., ICLR workshop 2018).
+        read: The output y_t of the target class that is differentiated.
+        seed: The seed that, together with the image's pixels, determines the noise.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.smoothgrad.SmoothGrad"
 
-    forwards: int = setting(80, at_least(1))  # noisy copies an image, each with a backward
-    noise: float = setting(0.15, above(0))  # of the image's range of values
+    # The number of noisy copies. Each copy costs a forward and a backward pass.
+    forwards: int = setting(80, at_least(1))
+    # The standard deviation of the noise, as a fraction of the image's value range.
+    noise: float = setting(0.15, above(0))
     reduce: Literal["mean", "square", "variance"] = "mean"
-    read: TargetOutput = "logit"  # logit | probability
+    read: TargetOutput = "logit"  # The differentiated output: logit | probability
     seed: int = 0
 
     def __post_init__(self):
         super().__post_init__()
         if self.reduce == "variance" and self.forwards < 2:
-            raise UsageError("smoothgrad.forwards=1: a variance needs two at least")
+            raise UsageError(
+                "smoothgrad.forwards=1: The value must be at least 2, because reduce=variance "
+                "needs two or more noisy copies."
+            )
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        first_CHW, *second = yield from self.mean(image_CHW, target)
+        """Compute the statistic from the moments of the gradient, and take the largest channel."""
+        moments = yield from self.mean(image_CHW, target)
         if self.reduce == "mean":
-            first_CHW = first_CHW.abs()
+            statistic_CHW = moments[0].abs()
         elif self.reduce == "variance":
-            first_CHW = second[0] - first_CHW.square()
-        return first_CHW.amax(0)
+            statistic_CHW = moments[1] - moments[0].square()
+        else:
+            statistic_CHW = moments[0]
+        return statistic_CHW.amax(0)
 
     def points(self, model: Model, rows: ImageCopies) -> Tensor:
+        """Return the requested noisy copies of the image."""
         image_CHW = rows.image_CHW.float()
-        spread = self.noise * (image_CHW.max() - image_CHW.min())
-        noise_BCHW = spread * torch.stack([self._noise(rows, place) for place in rows.indices])
+        std = self.noise * (image_CHW.max() - image_CHW.min())
+        noise_BCHW = std * torch.stack([self._sample_noise(rows, index) for index in rows.indices])
         return move_image_to_device(model, rows) + to_device(noise_BCHW, model.device)
 
     def summed(self, model: Model, rows: ImageCopies, gradients_BCHW: Tensor) -> Tensor:
-        """Sums of the powers that are needed (1 or 2, C, H, W)."""
-        return torch.stack([(gradients_BCHW**power).sum(0) for power in POWERS[self.reduce]])
+        """Sum each needed power of the gradients over the copies, giving (powers, C, H, W)."""
+        powers = GRADIENT_POWERS[self.reduce]
+        return torch.stack([(gradients_BCHW**power).sum(0) for power in powers])
 
-    def _noise(self, rows: ImageCopies, place: int) -> Tensor:
-        """One copy's, drawn on the host and alone: the same on any device, in any batch."""
-        own = crc32(rows.image_CHW.numpy().tobytes())
-        seed = np.random.SeedSequence([self.seed, own, int(place)]).generate_state(1, np.uint64)
-        generator = torch.Generator().manual_seed(int(seed[0] >> 1))
+    def _sample_noise(self, rows: ImageCopies, index: int) -> Tensor:
+        """Draw the standard normal noise (C, H, W) of one copy.
+
+        Each copy has its own CPU generator, so the noise is the same on any device, in any batch.
+        """
+        image_checksum = crc32(rows.image_CHW.numpy().tobytes())
+        seeds = np.random.SeedSequence([self.seed, image_checksum, int(index)])
+        (seed,) = seeds.generate_state(1, np.uint64)
+        generator = torch.Generator().manual_seed(int(seed >> 1))
         return torch.randn(rows.image_CHW.shape, generator=generator)

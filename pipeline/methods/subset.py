@@ -1,9 +1,4 @@
-"""A score and a search: players ordered so that the first of them make a set worth much.
-
-MoXI (CVPR 2024, Algs. 1, 2) is a greedy search on log-odds: argmax_b v(S + b) is
-argmax [phi0(b) + I0(S, b)], eqs. 4 and 7; deletion is argmin_b v(N \\ (S + b)), Algorithm 2 (the
-decomposition printed as eq. 13 is not equivalent to it).
-"""
+"""Combine a score and a search into an attribution method, such as MoXI or SMDL."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -17,7 +12,7 @@ from pipeline.components.limits import Component, at_least, setting, up_to
 from pipeline.errors import UsageError
 from pipeline.game import Game, Objective, Outputs, Query, count_coalitions
 from pipeline.game.cache import cache_coalitions
-from pipeline.methods import Attribution, Explanation, MethodCoroutine
+from pipeline.methods.base import Attribution, Explanation, MethodCoroutine
 from pipeline.players import compute_assigned_values, compute_two_sided_values
 from pipeline.scores import Score, SetValues
 from pipeline.searches import Search, SearchResult, Stop
@@ -25,67 +20,92 @@ from pipeline.searches import Search, SearchResult, Stop
 
 @dataclass(frozen=True, kw_only=True)
 class Subset(Component):
-    """Any score under any search. It stops where any of its settings says so."""
+    """Orders the players so that each prefix of the order is a set with a high score.
+
+    Any score works with any search. MoXI (CVPR 2024, Algs. 1 and 2) is greedy search on the
+    target's log-odds v. For insertion, argmax_b v(S + b) equals argmax_b [phi0(b) + I0(S, b)] of
+    eqs. 4 and 7. For deletion, it picks argmin_b v(N - (S + b)) as in Algorithm 2. The
+    decomposition that the paper prints as eq. 13 is not equivalent to that algorithm.
+
+    The search ends as soon as any of the stopping conditions holds.
+
+    Attributes:
+        score: Defines the value of a set of players.
+        search: Finds the order.
+        stop: `full` ranks all players. `flip` stops when the prediction reaches the score's goal.
+            `budget` requires the `budget` setting.
+        budget: The largest number of players to rank.
+        gain: Whether to stop when no player increases the score.
+        area: The largest fraction of the pixels that the ranked players may cover.
+        reach: The score at which the search stops.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.subset.Subset"
 
     searches = True
     score: Score
     search: Search
-    # full: every player is ranked | flip: once the prediction is what the score wants | budget
+    # full (rank all players) | flip (stop when the prediction reaches the score's goal) | budget
     stop: Literal["full", "flip", "budget"] = "full"
-    budget: int | None = setting(None, at_least(0))  # players at the most
-    gain: bool = False  # true: also where no player adds to the score
-    area: float | None = setting(None, up_to(1), later=True)  # fraction of the pixels at the most
-    reach: float | None = setting(None, later=True)  # once the score is at least this
+    budget: int | None = setting(None, at_least(0))  # The largest number of players to rank.
+    gain: bool = False  # Also stop when no player increases the score.
+    # The largest fraction of the pixels that the ranked players may cover.
+    area: float | None = setting(None, up_to(1), later=True)
+    reach: float | None = setting(None, later=True)  # Stop when the score reaches this value.
 
     def __post_init__(self):
         super().__post_init__()
         if self.stop == "budget" and not self.budget:
             raise UsageError(
-                f"budget={self.budget}: stop=budget needs budget=<players, at least 1>"
+                f"budget={self.budget}: With stop=budget, the search needs a number of players. "
+                "Set budget=<players> to at least 1."
             )
 
     @property
     def objectives(self) -> tuple[Objective, ...]:
-        """The score says whose curve its search looks at."""
+        """The objectives whose curves the score evaluates."""
         return self.score.objectives
 
     @property
     def scored(self) -> bool:
-        """Whether the search looks at both sides of a set, which scores are made of."""
+        """Whether players get scores. Scores need both the insertion and the deletion curve."""
         return len(self.objectives) > 1
 
     def most_forwards(self, n_players: int) -> int:
-        once, per_set = self.score.forwards(n_players)
-        return once + self.search.forwards(n_players, per_set, self._stop)
+        """Add the score's set-up cost to the upper bound of the search."""
+        setup_forwards, forwards_per_set = self.score.forwards(n_players)
+        return setup_forwards + self.search.forwards(n_players, forwards_per_set, self._stop)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Open the score, search; F's own look at an order is its curve."""
-        # a search of one side counts its last step, n(n+1)/2 in all, as the papers do
-        ends = game.ends if len(self.objectives) > 1 else None
-        searched = cache_coalitions(self._found(game), game.n_players, ends)
-        found, asked = yield from count_coalitions(searched)
+        """Run the search, and reuse the outputs along its order as the curves."""
+        # A one-sided search evaluates its last step although the game already holds that output.
+        # Greedy search then costs n(n+1)/2 forward passes, which is how the papers count.
+        known_ends = game.ends if len(self.objectives) > 1 else None
+        cached_search = cache_coalitions(self._run_search(game), game.n_players, known_ends)
+        result, n_forwards = yield from count_coalitions(cached_search)
+        scores_N = _compute_player_scores(result, game)
         explanation: Explanation = {}
-        scores_N = _assigned(found, game)
         for objective in self.objectives:
-            path, singles = (_seen(s, objective) for s in (found.path, found.singles))
+            path = _get_outputs(result.path, objective)
+            singles = _get_outputs(result.singles, objective)
             explanation[objective] = Attribution(
-                order=found.order,
-                evaluations=asked,
+                order=result.order,
+                evaluations=n_forwards,
                 scores_N=scores_N,
-                path=path if found.order else game.ends[:0],
-                singles_N=singles.value_C if singles and found.order else None,
-                details=found.details,
+                path=path if result.order else game.ends[:0],
+                singles_N=singles.value_C if singles and result.order else None,
+                details=result.details,
             )
         return explanation
 
-    def _found(self, game: Game) -> Generator[Query, Any, SearchResult]:
-        value = yield from self.score.open(game)
-        return (yield from self.search(value, game, self._stop))
+    def _run_search(self, game: Game) -> Generator[Query, Any, SearchResult]:
+        """Build the score's set function for this game, and run the search on it."""
+        set_function = yield from self.score.open(game)
+        return (yield from self.search(set_function, game, self._stop))
 
     @property
     def _stop(self) -> Stop:
+        """The stopping conditions that the settings describe."""
         return Stop(
             budget=self.budget,
             area=self.area,
@@ -95,20 +115,25 @@ class Subset(Component):
         )
 
 
-def _assigned(found: SearchResult, game: Game) -> Tensor | None:
-    """A value for every player, of an order along which both sides were seen."""
-    if found.path is None or found.path.shown is None or found.path.left is None:
+def _compute_player_scores(result: SearchResult, game: Game) -> Tensor | None:
+    """Derive a score for each player from both curves, or return None if a curve is missing."""
+    path = result.path
+    if path is None or path.shown is None or path.left is None:
         return None
     empty, full = game.ends.value_C
-    shown_G = np.append(float(empty), found.path.shown.value_C)
-    left_G = np.append(float(full), found.path.left.value_C)
-    values_G = compute_two_sided_values(
-        *(1 / (1 + np.exp(-odds_G)) for odds_G in (shown_G, left_G))
-    )
-    return torch.from_numpy(compute_assigned_values(found.order, values_G, game.n_players))
+    insertion_G = _compute_sigmoid(np.append(float(empty), path.shown.value_C))
+    deletion_G = _compute_sigmoid(np.append(float(full), path.left.value_C))
+    values_G = compute_two_sided_values(insertion_G, deletion_G)
+    return torch.from_numpy(compute_assigned_values(result.order, values_G, game.n_players))
 
 
-def _seen(scored: SetValues | None, objective: Objective) -> Outputs | None:
-    if scored is None:
+def _compute_sigmoid(log_odds: np.ndarray) -> np.ndarray:
+    """Convert log-odds to probabilities."""
+    return 1 / (1 + np.exp(-log_odds))
+
+
+def _get_outputs(set_values: SetValues | None, objective: Objective) -> Outputs | None:
+    """Return the model's outputs with the sets visible (insertion) or hidden (deletion)."""
+    if set_values is None:
         return None
-    return scored.shown if objective == "insertion" else scored.left
+    return set_values.shown if objective == "insertion" else set_values.left

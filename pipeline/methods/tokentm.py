@@ -1,12 +1,4 @@
-"""TokenTM (Wu et al., CVPR 2024, arXiv:2403.14552): attention followed through all layers, with how
-each layer changes the tokens' lengths and directions.
-
-C = diag |e| of the embedded tokens; in each layer C <- (I + W') (I + (A W) * G) C, where A is mean
-attention, G the mean of relu(d z_t / d A), W = diag(|e'| / |e| * softmax over tokens of cos(e, e'))
-from the tokens e before attention to e' behind it, and W' the same of the perceptron. The heat of a
-patch is its share in the class token's row. As LibraGrad's authors read the paper, which has no
-code.
-"""
+"""TokenTM (Wu et al., CVPR 2024, arXiv:2403.14552)."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -19,82 +11,140 @@ from torch import Tensor, nn
 from torch.nn.functional import cosine_similarity
 
 from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, require_gradient
-from pipeline.methods.attention_relevance import build_attention_collector
+from pipeline.methods.gradients import require_gradient
+from pipeline.methods.heatmaps import HeatMap
 from pipeline.methods.image_copies import select_target_outputs
-from pipeline.methods.rollout import relevance_to_heatmaps, require_plain_vit, run_with_attention
+from pipeline.methods.vit_attention import (
+    build_attention_collector,
+    relevance_to_heatmaps,
+    require_plain_vit,
+    run_with_attention,
+)
 from pipeline.models import Model
 
-AFTER = {"ResPostBlock": ("mlp",), "EvaBlockPostNorm": ("mlp",)}
-BEFORE = ("norm2", "ln_2", "layernorm_after", "layer_norm2")
-"""What reads the tokens between attention and perceptron: of blocks with norms after both, and of
-all others."""
+POST_NORM_MLP_ENTRY_NAMES = {"ResPostBlock": ("mlp",), "EvaBlockPostNorm": ("mlp",)}
+"""For each post-norm block class, the submodule that receives the tokens after the attention."""
+
+PRE_NORM_MLP_ENTRY_NAMES = ("norm2", "ln_2", "layernorm_after", "layer_norm2")
+"""The possible names of that submodule in all other blocks."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class TokenTM(HeatMap):
-    """No settings. Needs a plain Vision Transformer and reads rows of the matrix, as rollout."""
+    """Propagates attention through all layers, weighted by how each layer transforms the tokens.
+
+    TokenTM (Wu et al., CVPR 2024, arXiv:2403.14552) starts with C = diag |e| of the embedded tokens
+    e. Each layer updates C <- (I + W') (I + (A W) * G) C, where:
+
+    - A is the attention and G is relu(d z_t / d A), both averaged over the heads.
+    - W = diag(|e'| / |e| * softmax over tokens of cos(e, e')) compares the tokens e before the
+      attention with the tokens e' after it.
+    - W' is the same measure for the MLP.
+
+    As in `Rollout`, the importance of a patch is its entry in the class token's row of C. The paper
+    has no code, so this class follows the interpretation of LibraGrad's authors.
+
+    The method has no settings. It needs a plain Vision Transformer.
+    """
 
     component_id: ClassVar[str] = "pipeline.methods.tokentm.TokenTM"
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Maps (B, H, W), constant on each patch, maximum 1. Raises UsageError for other models."""
+        """Return heatmaps that are constant on each patch and have the maximum 1.
+
+        Raises:
+            UsageError: If the model is not a plain Vision Transformer with supported blocks.
+        """
         require_plain_vit(model, "tokentm")
         assert model.transformer is not None
         layers_BhLL: list[Tensor] = []
         with torch.enable_grad():
             x_BCHW = images_BCHW.detach().requires_grad_(True)
             with record_tokens(model.transformer.network.blocks) as tokens_BLD:
-                logits_BK, pool_BL = run_with_attention(
-                    model, x_BCHW, build_attention_collector(layers_BhLL)
-                )
-            select_target_outputs(
-                model, require_gradient(logits_BK), targets, "logit"
-            ).sum().backward()
+                collect = build_attention_collector(layers_BhLL)
+                logits_BK, pool_BL = run_with_attention(model, x_BCHW, collect)
+            require_gradient(logits_BK)
+            select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
         return relevance_to_heatmaps(model, compute_contributions(layers_BhLL, tokens_BLD), pool_BL)
 
 
 @contextmanager
 def record_tokens(blocks: Any) -> Iterator[list[Tensor]]:
-    """The tokens (B, L, D) before each block's attention and before its perceptron, then those
-    behind the last block."""
+    """Record the tokens before and after each attention and each MLP during a forward pass.
+
+    Args:
+        blocks: The transformer's blocks, in order.
+
+    Yields:
+        A list that the forward pass fills with tensors (B, L, D). It receives the input of each
+        block's attention and of its MLP, and finally the output of the last block.
+
+    Raises:
+        UsageError: If the structure of a block is not supported.
+    """
     tokens_BLD: list[Tensor] = []
 
-    def keep(_: nn.Module, given: tuple[Tensor, ...]) -> None:
-        tokens_BLD.append(given[0].detach().float())
+    def record_input(module: nn.Module, inputs: tuple[Tensor, ...]) -> None:
+        """Store the tokens that enter a module."""
+        tokens_BLD.append(inputs[0].detach().float())
+
+    def record_output(module: nn.Module, inputs: Any, x_BLD: Tensor) -> None:
+        """Store the tokens that leave a module."""
+        tokens_BLD.append(x_BLD.detach().float())
 
     with ExitStack() as stack:
         for block in blocks:
-            names = AFTER.get(type(block).__name__, BEFORE)
-            second = next((getattr(block, name) for name in names if hasattr(block, name)), None)
-            if second is None:
-                raise UsageError(
-                    f"tokentm: {type(block).__name__} is no block of attention and then a "
-                    "perceptron that is known; use methods=[chefer]"
-                )
-            for part in (block, second):
-                stack.enter_context(part.register_forward_pre_hook(keep))
-        last = blocks[-1].register_forward_hook(lambda part, _, x_BLD: keep(part, (x_BLD,)))
-        stack.enter_context(last)
+            for module in (block, _find_mlp_entry(block)):
+                stack.enter_context(module.register_forward_pre_hook(record_input))
+        stack.enter_context(blocks[-1].register_forward_hook(record_output))
         yield tokens_BLD
 
 
+def _find_mlp_entry(block: nn.Module) -> nn.Module:
+    """Return the submodule that receives the tokens between the block's attention and its MLP."""
+    class_name = type(block).__name__
+    names = POST_NORM_MLP_ENTRY_NAMES.get(class_name, PRE_NORM_MLP_ENTRY_NAMES)
+    entry = next((getattr(block, name) for name in names if hasattr(block, name)), None)
+    if entry is None:
+        raise UsageError(
+            f"tokentm: {class_name} is not a supported block of attention followed by an MLP. Use "
+            "methods=[chefer]."
+        )
+    return entry
+
+
 def compute_contributions(layers_BhLL: Sequence[Tensor], tokens_BLD: Sequence[Tensor]) -> Tensor:
-    """C (B, L, L) of each layer's attention, which has its gradient, and the tokens between halves
-    of layers, first layer first."""
-    found_BLL = tokens_BLD[0].norm(dim=2).diag_embed()
-    changes_BL = [compute_transformation_weights(*pair) for pair in pairwise(tokens_BLD)]
-    for attention_BhLL, mixed_BL, alone_BL in zip(
-        layers_BhLL, changes_BL[::2], changes_BL[1::2], strict=True
-    ):
+    """Accumulate TokenTM's contribution matrix over all layers.
+
+    Args:
+        layers_BhLL: The attention of each layer with its `grad`, the first layer first.
+        tokens_BLD: The tokens that `record_tokens` recorded.
+
+    Returns:
+        The matrix C (B, L, L). Entry (i, j) is the contribution of input token j to output token i.
+    """
+    contribution_BLL = tokens_BLD[0].norm(dim=2).diag_embed()
+    weights_BL = [compute_transformation_weights(*pair) for pair in pairwise(tokens_BLD)]
+    layers = zip(layers_BhLL, weights_BL[::2], weights_BL[1::2], strict=True)
+    for attention_BhLL, attention_weight_BL, mlp_weight_BL in layers:
         assert attention_BhLL.grad is not None
-        weight_BLL = attention_BhLL.detach().float().mean(1) * mixed_BL[:, None]
-        favoured_BLL = weight_BLL * attention_BhLL.grad.float().relu().mean(1)
-        found_BLL = (1 + alone_BL[:, :, None]) * (found_BLL + favoured_BLL @ found_BLL)
-    return found_BLL
+        weighted_BLL = attention_BhLL.detach().float().mean(1) * attention_weight_BL[:, None]
+        update_BLL = weighted_BLL * attention_BhLL.grad.float().relu().mean(1)
+        after_attention_BLL = contribution_BLL + update_BLL @ contribution_BLL
+        contribution_BLL = (1 + mlp_weight_BL[:, :, None]) * after_attention_BLL
+    return contribution_BLL
 
 
 def compute_transformation_weights(before_BLD: Tensor, after_BLD: Tensor) -> Tensor:
-    """W (B, L): by how much tokens grew, times how well they kept their direction among all."""
-    grown_BL = after_BLD.norm(dim=2) / before_BLD.norm(dim=2).clamp_min(1e-8)
-    return grown_BL * cosine_similarity(before_BLD, after_BLD, dim=2).softmax(1)
+    """Measure how a sublayer changes the length and the direction of each token.
+
+    Args:
+        before_BLD: The tokens before the attention or the MLP.
+        after_BLD: The tokens after it.
+
+    Returns:
+        The diagonal of W (B, L): the ratio of the lengths, times the softmax over the tokens of the
+        cosine between a token's old and new direction.
+    """
+    length_ratio_BL = after_BLD.norm(dim=2) / before_BLD.norm(dim=2).clamp_min(1e-8)
+    return length_ratio_BL * cosine_similarity(before_BLD, after_BLD, dim=2).softmax(1)

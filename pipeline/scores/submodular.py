@@ -1,9 +1,4 @@
-"""A sum of named terms: F(S) = sum_t weight_t * term_t(S) (SMDL, ICLR 2024, eq. 9).
-
-Terms that look at what is visible see S, or all others, or both; one search then serves insertion
-and deletion alike. F is called submodular after the paper: with these terms it is neither monotone
-nor submodular in general, so no bound holds for a greedy search.
-"""
+"""The score of SMDL (ICLR 2024, eq. 9), which is a weighted sum of terms."""
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field, replace
@@ -15,19 +10,23 @@ from torch import Tensor
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
 from pipeline.game import Coalitions, Game, Objective, Outputs, Query
-from pipeline.scores import SetValues
+from pipeline.scores.base import SetValues
 from pipeline.scores.terms import Term, TermInputs, TermRequirement
 from pipeline.scores.terms.collaboration import Collaboration
 from pipeline.scores.terms.confidence import Confidence
 from pipeline.scores.terms.consistency import Consistency
 from pipeline.scores.terms.effectiveness import Effectiveness, compute_angular_distances
 
-TIE = 2e-6
-"""Of each term: just above fp32 noise in a probability."""
+TIE_TOLERANCE_PER_TERM = 2e-6
+"""The tie tolerance of a term with weight 1. It is just above the fp32 noise of a probability."""
 
 
 def build_iclr_terms() -> dict[str, Term]:
-    """The four terms of the paper, each of weight 1, as its code computes them."""
+    """Build the four terms of the SMDL paper, as the authors' code computes them.
+
+    Returns:
+        The terms by name, each with the weight 1.
+    """
     return {
         "confidence": Confidence(),
         "effectiveness": Effectiveness(),
@@ -38,87 +37,121 @@ def build_iclr_terms() -> dict[str, Term]:
 
 @dataclass(frozen=True, kw_only=True)
 class Submodular(Component):
-    """`terms` by names of one's own; those of weight 0 cost nothing."""
+    """Scores a set by F(S) = sum_t weight_t * term_t(S) (SMDL, ICLR 2024, eq. 9).
+
+    A term can evaluate the image with only S visible or with S hidden. If the terms use both
+    images, one search serves both insertion and deletion.
+
+    The name follows the paper. With these terms, F is in general neither monotone nor submodular,
+    so greedy search has no approximation guarantee.
+
+    Attributes:
+        terms: The terms, under freely chosen names. A term with the weight 0 costs nothing.
+    """
 
     component_id: ClassVar[str] = "pipeline.scores.submodular.Submodular"
 
     terms: Mapping[str, Term] = field(default_factory=build_iclr_terms)
 
     def __post_init__(self):
-        if not self.used:
-            raise UsageError("score.terms: every weight is 0; give one term a weight")
+        if not self.active_terms:
+            raise UsageError(
+                "score.terms: Every weight is 0. Give at least one term a weight other than 0."
+            )
 
     @property
-    def used(self) -> list[Term]:
-        """Terms that count."""
+    def active_terms(self) -> list[Term]:
+        """The terms whose weight is not 0."""
         return [term for term in self.terms.values() if term.weight]
 
     @property
     def needs(self) -> set[TermRequirement]:
-        return {need for term in self.used for need in term.needs}
+        """The inputs that at least one active term needs."""
+        return {requirement for term in self.active_terms for requirement in term.needs}
 
     @property
     def objectives(self) -> tuple[Objective, ...]:
-        """One order, whose curves are those of the sides that are looked at."""
+        """The objectives whose images the terms evaluate. All of them share one order."""
         if "left" not in self.needs:
             return ("insertion",)
         return ("insertion", "deletion") if "shown" in self.needs else ("deletion",)
 
     def forwards(self, n_players: int) -> tuple[int, int]:
-        """Single players and the whole image once, one forward a side of each set."""
-        once = n_players * ("singles" in self.needs) + ("whole" in self.needs)
-        return once, max(1, len({"shown", "left"} & self.needs))
+        """Count the single players and the whole image once, and one or two images per set."""
+        setup_forwards = n_players * ("singles" in self.needs) + ("whole" in self.needs)
+        forwards_per_set = max(1, len({"shown", "left"} & self.needs))
+        return setup_forwards, forwards_per_set
 
     def open(self, game: Game) -> Generator[Query, Any, "SubmodularValue"]:
-        """Ask for features of single players and of the whole image."""
-        needs, n_players = self.needs, game.n_players
-        entropy, distances_NN, whole_1D = "entropy" in needs, None, None
+        """Compute the features of the single players and of the whole image, if terms need them."""
+        needs = self.needs
+        needs_entropy = "entropy" in needs
+        distances_NN = None
         if "singles" in needs:
-            alone_NN = torch.eye(n_players, dtype=torch.bool)
-            alone: Outputs = yield Coalitions(alone_NN, entropy, features=True)
-            assert alone.features_CD is not None
-            distances_NN = compute_angular_distances(alone.features_CD)
+            singles_NN = torch.eye(game.n_players, dtype=torch.bool)
+            singles: Outputs = yield Coalitions(singles_NN, needs_entropy, features=True)
+            assert singles.features_CD is not None
+            distances_NN = compute_angular_distances(singles.features_CD)
+        whole_1D = None
         if "whole" in needs:
-            everyone_CN = torch.ones(1, n_players, dtype=torch.bool)
-            whole: Outputs = yield Coalitions(everyone_CN, entropy, features=True)
-            whole_1D = whole.features_CD
-        known = TermInputs(
-            picked_CN=torch.zeros(1, n_players, dtype=torch.bool),
+            full_1N = torch.ones(1, game.n_players, dtype=torch.bool)
+            full: Outputs = yield Coalitions(full_1N, needs_entropy, features=True)
+            whole_1D = full.features_CD
+        empty_set_inputs = TermInputs(
+            picked_CN=torch.zeros(1, game.n_players, dtype=torch.bool),
             shown=game.ends[:1],
             left=game.ends[1:],
             distances_NN=distances_NN,
             whole_1D=whole_1D,
         )
-        return SubmodularValue(self, known)
+        return SubmodularValue(self, empty_set_inputs)
 
 
 class SubmodularValue:
-    """See `Submodular`; `empty`: what is known where no player is picked."""
+    """The set function of a `Submodular` score for one image.
+
+    Args:
+        score: The score that defines the terms.
+        empty: The inputs of the terms when no player is picked.
+    """
 
     def __init__(self, score: Submodular, empty: TermInputs):
-        self._terms, self._needs, self._empty = score.used, score.needs, empty
-        self.tie = TIE * sum(abs(term.weight) for term in self._terms)
-        told = "features" not in self._needs  # the end points have none
-        self.start = float(self._value(empty)[0]) if told else None
+        self._terms = score.active_terms
+        self._needs = score.needs
+        self._empty_set_inputs = empty
+        self.tie = TIE_TOLERANCE_PER_TERM * sum(abs(term.weight) for term in self._terms)
+        # The game's end points have no features, so terms that need features have no start value.
+        self.start = None if "features" in self._needs else float(self._sum_terms(empty)[0])
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        """Coroutine: one coalition a set and side."""
-        needs, sets = self._needs, len(picked_CN)
-        shows, leaves = "shown" in needs or "left" not in needs, "left" in needs
-        sides = [picked_CN] * shows + [~picked_CN] * leaves
-        asked = Coalitions(torch.cat(sides), "entropy" in needs, "features" in needs)
-        outputs: Outputs = yield asked
-        shown = outputs[:sets] if shows else None
-        left = outputs[-sets:] if leaves else None
-        seen = replace(self._empty, picked_CN=picked_CN, shown=shown, left=left)
+        """Evaluate each set visible, hidden or both, as the terms require, and sum the terms."""
+        needs_left = "left" in self._needs
+        needs_shown = "shown" in self._needs or not needs_left
+        coalitions = []
+        if needs_shown:
+            coalitions.append(picked_CN)
+        if needs_left:
+            coalitions.append(~picked_CN)
+        outputs: Outputs = yield Coalitions(
+            torch.cat(coalitions),
+            entropy="entropy" in self._needs,
+            features="features" in self._needs,
+        )
+        n_sets = len(picked_CN)
+        shown = outputs[:n_sets] if needs_shown else None
+        left = outputs[-n_sets:] if needs_left else None
+        inputs = replace(self._empty_set_inputs, picked_CN=picked_CN, shown=shown, left=left)
         reached_C = shown.top1_C if shown is not None else ~outputs.top1_C
-        return SetValues(self._value(seen), reached_C, _plain(shown), _plain(left))
+        return SetValues(
+            self._sum_terms(inputs), reached_C, _drop_features(shown), _drop_features(left)
+        )
 
-    def _value(self, seen: TermInputs) -> Tensor:
-        values = [term.weight * term(seen) for term in self._terms]
+    def _sum_terms(self, inputs: TermInputs) -> Tensor:
+        """Return the weighted sum of the terms for each set (C,)."""
+        values = [term.weight * term(inputs) for term in self._terms]
         return torch.stack(values).sum(0)
 
 
-def _plain(outputs: Outputs | None) -> Outputs | None:
-    """Without features, which a path would keep."""
+def _drop_features(outputs: Outputs | None) -> Outputs | None:
+    """Remove the features from the outputs, so that a search's path does not keep them alive."""
     return None if outputs is None else replace(outputs, features_CD=None)

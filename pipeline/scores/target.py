@@ -1,8 +1,4 @@
-"""The target's output: sign * v(S) of the picked players, or sign * v(N \\ S) of all others.
-
-Insertion is v(S), deletion -v(N \\ S), what stands in the target's way +v(N \\ S) (MoXI, CVPR 2024,
-Algs. 1, 2, for v = log-odds).
-"""
+"""The score of MoXI (CVPR 2024, Algs. 1 and 2), which is the output of the target class."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -13,67 +9,89 @@ from torch import Tensor
 
 from pipeline.components.limits import Component, one_of, setting
 from pipeline.game import Coalitions, Game, Objective, Outputs, Query
-from pipeline.scores import SetValues
+from pipeline.scores.base import SetValues
 
 TIE_TOLERANCES = {"log_odds": 1e-5, "probability": 1e-7}
-"""Just above fp32 noise, so that batching cannot decide between players that make no difference (a
-patch equal to its fill, say)."""
+"""The difference below which two values count as equal, for each kind of output.
+
+The tolerances are just above the fp32 noise. Batching therefore cannot decide between players that
+have no effect, such as patches that are equal to their fill.
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Target(Component, place="score"):
-    """`read`: `log_odds` or `probability`; `visible`: `picked` or `others`; `sign`: 1 or -1."""
+    """Scores a set S by the target's output v, either as sign * v(S) or as sign * v(N - S).
+
+    MoXI (CVPR 2024, Algs. 1 and 2) uses the log-odds as v. Its insertion score is v(S), and its
+    deletion score is -v(N - S). The score +v(N - S) finds the players that work against the target.
+
+    Attributes:
+        read: The output v of the target class.
+        visible: Whether the model sees the picked players S or all other players N - S.
+        sign: 1 to maximise the output, or -1 to minimise it.
+    """
 
     component_id: ClassVar[str] = "pipeline.scores.target.Target"
 
     read: Literal["log_odds", "probability"] = "log_odds"
+    # The players that the model sees: picked (insertion) | others (deletion)
     visible: Literal["picked", "others"] = "picked"
-    sign: int = setting(1, one_of(1, -1))
+    sign: int = setting(1, one_of(1, -1))  # 1 maximises the output, and -1 minimises it.
 
     @property
     def objectives(self) -> tuple[Objective, ...]:
+        """Insertion if the picked players are visible, and deletion if they are hidden."""
         return ("insertion",) if self.visible == "picked" else ("deletion",)
 
     def forwards(self, n_players: int) -> tuple[int, int]:
+        """Return no set-up cost and one forward pass per set."""
         return 0, 1
 
     def open(self, game: Game) -> Generator[Query, Any, "TargetValue"]:
+        """Build the set function from the game's end points, without running the model."""
         yield from ()
-        start = game.ends[:1] if self.visible == "picked" else game.ends[1:]
-        return TargetValue(self, start)
+        empty_set_outputs = game.ends[:1] if self.visible == "picked" else game.ends[1:]
+        return TargetValue(self, empty_set_outputs)
 
 
 class TargetValue:
-    """See `Target`; `ends`: outputs where no player is picked."""
+    """The set function of a `Target` score for one image.
+
+    Args:
+        score: The score's settings.
+        empty: The model's outputs when no player is picked.
+    """
 
     def __init__(self, score: Target, empty: Outputs):
         self._score = score
         self.tie = TIE_TOLERANCES[score.read]
-        self.start = float(self._value(empty)[0])
-        # raised by hiding players, a target that is predicted anyway has nowhere to get
-        raises = score.visible == "others" and score.sign > 0
-        self._never = raises and bool(empty.top1_C[0])
+        self.start = float(self._compute_values(empty)[0])
+        # If hiding players is meant to raise a target that is already predicted, nothing can flip.
+        raises_by_hiding = score.visible == "others" and score.sign > 0
+        self._has_no_goal = raises_by_hiding and bool(empty.top1_C[0])
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        picked = self._score.visible == "picked"
-        outputs: Outputs = yield Coalitions(picked_CN if picked else ~picked_CN)
+        """Evaluate one coalition for each set."""
+        shows_picked = self._score.visible == "picked"
+        outputs: Outputs = yield Coalitions(picked_CN if shows_picked else ~picked_CN)
         reached_C = outputs.top1_C if self._score.sign > 0 else ~outputs.top1_C
-        return SetValues(
-            self._value(outputs),
-            torch.zeros_like(reached_C) if self._never else reached_C,
-            outputs if picked else None,
-            None if picked else outputs,
-        )
+        if self._has_no_goal:
+            reached_C = torch.zeros_like(reached_C)
+        if shows_picked:
+            return SetValues(self._compute_values(outputs), reached_C, shown=outputs)
+        return SetValues(self._compute_values(outputs), reached_C, left=outputs)
 
     def chance(self, scored: SetValues) -> float | None:
-        """That of the target, or of the others where the score's sign is -1."""
+        """Return the target's probability p, or 1 - p if the sign is -1, when F is log-odds."""
         outputs = scored.left if scored.shown is None else scored.shown
         if self._score.read == "probability" or outputs is None or outputs.is_scalar:
             return None
-        p = float(outputs.probability_C[0])
-        return p if self._score.sign > 0 else 1 - p
+        probability = float(outputs.probability_C[0])
+        return probability if self._score.sign > 0 else 1 - probability
 
-    def _value(self, outputs: Outputs) -> Tensor:
+    def _compute_values(self, outputs: Outputs) -> Tensor:
+        """Return the signed log-odds or probability of the target for each row (C,)."""
         value_C = outputs.value_C
         if self._score.read == "probability":
             value_C = outputs.probability_C.to(value_C.dtype)

@@ -1,15 +1,4 @@
-"""Backward elimination: from all players, remove those that F misses least.
-
-A round scores F(R - a) of all players of R that remain. The best goes, and after it others of the
-best `share`, each if F, asked anew, then misses it no more than the last of the share was said to
-be missed, or by no more than `risk`: many players share a scoring, and none goes on a stale word.
-The order is the reverse. The first rounds are the dearest; with a `probe` of a Vision Transformer
-it ranks their players, each is asked anew, and what it may be missed by is `risk` alone; where all
-are missed by more, the one who is missed least of them goes. A ranking is of the set that it was
-made of: where the prediction has moved, the round ends, and the others are ranked anew.
-Where a model is surest of a part of an image, a forward search starts blind and may walk past it;
-from behind it is met. (Recursive feature elimination, Guyon et al., 2002, but for the asking anew.)
-"""
+"""Backward elimination: start with all players and remove the least useful players first."""
 
 from collections.abc import Generator
 from dataclasses import dataclass, field
@@ -23,125 +12,216 @@ from pipeline.components.limits import Component, at_least, between, setting
 from pipeline.errors import UsageError
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction, SetValues, compute_curve_drop
-from pipeline.searches import SearchResult, Stop, Walk, argsort_descending, build_candidate_sets
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argsort_descending, build_candidate_sets
 from pipeline.searches.probes.kv_frozen import KvFrozen, run_with_probe
+from pipeline.searches.walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class Backward(Component, place="search"):
-    """What is said in the target's probability is in F where F is no log-odds."""
+    """Removes players from the full set in rounds, and returns them in the reverse order.
+
+    This is recursive feature elimination (Guyon et al., 2002) with a fresh check of each removal.
+    If the model is most confident about a part of the image, a forward search starts without any
+    signal and can miss that part. Elimination finds it.
+
+    A round evaluates F(R - a) for every player a of the remaining set R, and shortlists the
+    fraction `share` whose removal costs least. The best player is removed at once. Each other
+    shortlisted player is evaluated again, and is removed only if it now costs no more than the last
+    shortlisted player cost in the ranking, or less than `risk`. Many removals therefore share one
+    ranking, but no removal relies on an outdated value.
+
+    The first rounds are the most expensive. For a Vision Transformer, a `probe` can rank them.
+    Every shortlisted player is then evaluated exactly, and it may cost only less than `risk`. If
+    all of them cost more, the cheapest player is removed.
+
+    Attributes:
+        share: The fraction of the remaining players that a round may remove. 0 removes one player.
+        risk: The drop of the curve that a removal may always cause.
+        probe: The estimator that ranks large rounds, or None to evaluate all players exactly.
+        asked: The probe ranks only rounds with more than this number of players.
+        moved: A round that the probe ranked ends when the curve has changed by more than this
+            since the ranking, because the ranking is then outdated. None disables the check.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.backward.Backward"
 
     version: ClassVar[int] = 2
-    # of the players that remain, who may go in a round; 0: one goes
+    # The fraction of the remaining players that a round may remove. 0 removes one player per round.
     share: float = setting(0.4, between(0, 1))
-    # of the target's probability, that one of them may cost
+    # The drop of the target's probability that a removal may always cause.
     risk: float = setting(0.0, at_least(0), later=True)
-    # what ranks large rounds (masking=token_drop); null: all are asked in all rounds
+    # The estimator that ranks large rounds (needs masking=token_drop). null evaluates all players
+    # exactly in every round.
     probe: KvFrozen | None = setting(None, later=True)
-    # players; the probe ranks rounds of more, in others all are asked
+    # The probe ranks rounds with more than this number of players. Smaller rounds are exact.
     asked: int = setting(20, at_least(0), later=True)
-    # a ranked round ends once the probability has moved by more than this; null: never
+    # A round that the probe ranked ends when the probability has changed by more than this. null
+    # never ends a round early.
     moved: float | None = setting(None, at_least(0), later=True)
 
     def __post_init__(self):
         super().__post_init__()
         if not isinstance(self.probe, KvFrozen | None):
             raise UsageError(
-                "search.probe: backward elimination takes kv_frozen or first_order, or null"
+                "search.probe: Backward elimination cannot use this probe. Use "
+                "kv_frozen.KvFrozen, first_order.FirstOrder or null."
             )
         if self.probe is not None and self.probe.verifies_all(0):
-            raise UsageError("search.probe: give whole=0; search.asked says where all are asked")
+            raise UsageError(
+                "search.probe: Backward elimination needs a probe with whole=0. Use search.asked "
+                "to choose the rounds in which all players are evaluated exactly."
+            )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Where all but the first of each round stay, several times what is usual. Where to stop
-        changes nothing: the search comes from behind."""
-        rounds = range(2, n_players + 1)
-        asked = [max(remain - 1, 2 if self._probe(remain) else 1) for remain in rounds]
-        return per_set * (1 + sum(asked) + sum(map(self._most, rounds)))
+        """Assume that each round removes only one player, which is several times the usual cost.
+
+        The stopping conditions save nothing, because the order is built from its end.
+        """
+        n_sets = 1  # The full set.
+        for n_remaining in range(2, n_players + 1):
+            ranking_sets = max(n_remaining - 1, 2 if self._select_probe(n_remaining) else 1)
+            n_sets += ranking_sets + self._get_shortlist_size(n_remaining)
+        return per_set * n_sets
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Rounds until one player remains, then the walk from the front."""
+        """Eliminate all players, and then apply the stopping conditions from the front."""
         walk = Walk(value, game, stop)
-        yield from self.finish(walk, value)
-        return walk.found()
+        yield from self.complete_walk(walk, value)
+        return walk.build_result()
 
-    def finish(self, walk: Walk, value: SetFunction) -> Generator[Query, Any, None]:
-        """Coroutine: order whom the walk has not picked, and walk on."""
-        tail, path = yield from self.ordered(~walk.picked_N, walk.picked_N, value)
+    def complete_walk(self, walk: Walk, set_function: SetFunction) -> Generator[Query, Any, None]:
+        """Order the players that a walk has not picked, and append them until the walk stops.
+
+        Args:
+            walk: The walk to extend.
+            set_function: The set function F.
+
+        Yields:
+            The queries of F and of the probe.
+        """
+        tail, path = yield from self.order_players(~walk.picked_N, walk.picked_N, set_function)
         walk.follow(tail, path)
 
-    def ordered(
-        self, among_N: np.ndarray, front_N: np.ndarray, value: SetFunction
+    def order_players(
+        self, candidates_N: np.ndarray, fixed_N: np.ndarray, set_function: SetFunction
     ) -> Generator[Query, Any, tuple[list[int], list[SetValues]]]:
-        """Coroutine: the order of some players behind those of the front, and F after each."""
-        gone_N = ~(among_N | front_N)
-        left = _Removed(value, gone_N, [(yield from value(torch.from_numpy(~gone_N[None])))])
-        while len(rest := np.flatnonzero(among_N & ~left.gone_N)) > 1:
-            yield from self._round(left, rest)
-        return [*rest.tolist(), *left.gone[::-1]], left.path[::-1]
+        """Order some of the players by elimination.
 
-    def _round(self, left: "_Removed", rest: np.ndarray) -> Generator[Query, Any, None]:
-        """Coroutine: one scoring of `rest`, and its best share let go one by one."""
-        question, probe = left.value(left.without(rest)), self._probe(len(rest))
-        scored = yield from question if probe is None else run_with_probe(question, probe)
-        # of equals the highest index goes first: the reverse has the lowest first
-        leaving = (
-            len(rest) - 1 - argsort_descending(scored.value_C.flip(0))[: self._most(len(rest))]
-        )
-        missed = 0.0 if probe else min(left.gain(scored[leaving[-1:]]), 0.0)
-        if not probe:
-            left.let_go(int(rest[leaving[0]]), scored[leaving[:1]])
-        stay: dict[int, SetValues] = {}
-        ranked = left.path[-1]
-        for player in rest[leaving if probe else leaving[1:]].tolist():
-            if probe and self._stale(left, ranked):
-                return
-            after = yield from left.value(left.without(np.array([player])))
-            if left.gain(after) >= missed - left.value.tie or left.costs(after) < self.risk:
-                left.let_go(player, after)
+        Args:
+            candidates_N: True for the players to order.
+            fixed_N: True for the players that come before the candidates and stay in every set.
+            set_function: The set function F.
+
+        Yields:
+            The queries of F and of the probe.
+
+        Returns:
+            The candidates, the most important first, and F after each of them.
+        """
+        initial_N = candidates_N | fixed_N
+        initial_value = yield from set_function(torch.from_numpy(initial_N[None]))
+        state = _Elimination(set_function, removed_N=~initial_N, path=[initial_value])
+        while len(remaining := np.flatnonzero(candidates_N & ~state.removed_N)) > 1:
+            probe = self._select_probe(len(remaining))
+            if probe is None:
+                yield from self._run_exact_round(state, remaining)
             else:
-                stay[player] = after
-        if len(stay) == len(leaving):  # one has to
-            left.let_go(*max(stay.items(), key=lambda one: float(one[1].value_C[0])))
+                yield from self._run_probe_round(state, remaining, probe)
+        return [*remaining.tolist(), *state.removed[::-1]], state.path[::-1]
 
-    def _stale(self, left: "_Removed", ranked: SetValues) -> bool:
-        """Whether too much has changed since a ranking."""
-        return self.moved is not None and abs(left.costs(ranked)) > self.moved
+    def _run_exact_round(
+        self, state: "_Elimination", remaining: np.ndarray
+    ) -> Generator[Query, Any, None]:
+        """Rank the removals exactly, apply the best removal, and check the other shortlisted."""
+        values = yield from state.set_function(state.build_removal_sets(remaining))
+        shortlist = self._shortlist_removals(values)
+        min_gain = min(state.compute_gain(values[shortlist[-1:]]), 0.0)
+        state.remove(int(remaining[shortlist[0]]), values[shortlist[:1]])
+        for player in remaining[shortlist[1:]].tolist():
+            after = yield from state.evaluate_removal(player)
+            if self._is_acceptable(state, after, min_gain):
+                state.remove(player, after)
 
-    def _probe(self, remain: int) -> KvFrozen | None:
-        return self.probe if remain > self.asked else None
+    def _run_probe_round(
+        self, state: "_Elimination", remaining: np.ndarray, probe: KvFrozen
+    ) -> Generator[Query, Any, None]:
+        """Rank the removals with the probe, check each shortlisted one, and apply at least one."""
+        evaluation = state.set_function(state.build_removal_sets(remaining))
+        estimates = yield from run_with_probe(evaluation, probe)
+        shortlist = self._shortlist_removals(estimates)
+        value_at_ranking = state.path[-1]
+        rejected: dict[int, SetValues] = {}
+        for player in remaining[shortlist].tolist():
+            if self.moved is not None and abs(state.compute_drop(value_at_ranking)) > self.moved:
+                return
+            after = yield from state.evaluate_removal(player)
+            if self._is_acceptable(state, after, min_gain=0.0):
+                state.remove(player, after)
+            else:
+                rejected[player] = after
+        if len(rejected) == len(shortlist):
+            cheapest = max(rejected, key=lambda player: float(rejected[player].value_C[0]))
+            state.remove(cheapest, rejected[cheapest])
 
-    def _most(self, remain: int) -> int:
-        """Players that may go in a round; one at the least stays."""
-        return min(max(1, round(self.share * remain)), remain - 1)
+    def _shortlist_removals(self, values: SetValues) -> np.ndarray:
+        """Return the rows of the removals that a round may apply, the highest value first."""
+        # Among equal values the highest index goes first, so the final order has the lowest first.
+        reversed_rows = argsort_descending(values.value_C.flip(0))
+        return len(values) - 1 - reversed_rows[: self._get_shortlist_size(len(values))]
+
+    def _is_acceptable(self, state: "_Elimination", after: SetValues, min_gain: float) -> bool:
+        """Return whether a removal changes F by at least `min_gain` or costs less than `risk`."""
+        if state.compute_gain(after) >= min_gain - state.set_function.tie:
+            return True
+        return state.compute_drop(after) < self.risk
+
+    def _select_probe(self, n_remaining: int) -> KvFrozen | None:
+        """Return the probe that ranks a round of this size, or None for an exact round."""
+        return self.probe if n_remaining > self.asked else None
+
+    def _get_shortlist_size(self, n_remaining: int) -> int:
+        """Return how many players a round may remove. It is at least one, and never all players."""
+        return min(max(1, round(self.share * n_remaining)), n_remaining - 1)
 
 
 @dataclass
-class _Removed:
-    """Who is gone (N,), and in which order; F of all players, and after each who is gone."""
+class _Elimination:
+    """The state of a backward elimination.
 
-    value: SetFunction
-    gone_N: np.ndarray
+    Attributes:
+        set_function: The set function F.
+        removed_N: True for the players that are not in the current set.
+        path: F of the initial set, and then F after each removal.
+        removed: The removed players, in the order of their removal.
+    """
+
+    set_function: SetFunction
+    removed_N: np.ndarray
     path: list[SetValues]
-    gone: list[int] = field(default_factory=list)
+    removed: list[int] = field(default_factory=list)
 
-    def without(self, players: np.ndarray) -> Tensor:
-        """Sets (C, N): what remains but one player each."""
-        return ~build_candidate_sets(self.gone_N, players)
+    def build_removal_sets(self, players: np.ndarray) -> Tensor:
+        """Build, for each of the players, the current set without that player (C, N)."""
+        return ~build_candidate_sets(self.removed_N, players)
 
-    def gain(self, after: SetValues) -> float:
-        """What F rises by."""
+    def evaluate_removal(self, player: int) -> Generator[Query, Any, SetValues]:
+        """Evaluate F of the current set without one player."""
+        return self.set_function(self.build_removal_sets(np.array([player])))
+
+    def compute_gain(self, after: SetValues) -> float:
+        """Return how much F rises from the current set to another set."""
         return float(after.value_C[0] - self.path[-1].value_C[0])
 
-    def costs(self, after: SetValues) -> float:
-        """What F falls by, in probability where it is log-odds."""
-        return compute_curve_drop(self.value, self.path[-1], after)
+    def compute_drop(self, after: SetValues) -> float:
+        """Return how much the curve falls from the current set to another set."""
+        return compute_curve_drop(self.set_function, self.path[-1], after)
 
-    def let_go(self, player: int, after: SetValues) -> None:
-        self.gone_N[player] = True
-        self.gone.append(player)
+    def remove(self, player: int, after: SetValues) -> None:
+        """Remove a player from the current set, whose value becomes `after`."""
+        self.removed_N[player] = True
+        self.removed.append(player)
         self.path.append(after)

@@ -1,77 +1,101 @@
-"""Beam search: keep the `width` best sets of each size, by the sum of F along their orders.
+"""Beam search: extend several orders in parallel and keep the best of them."""
 
-The sum, and not the last F, is what an area under a curve rewards. Orders that meet in one set go
-on as the better of them. Width 1 is greedy search.
-"""
-
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 import torch
+from torch import Tensor
 
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches import SearchResult, Stop, Walk, argmax_with_ties, build_candidate_sets
+from pipeline.scores import SetFunction, SetValues
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
+from pipeline.searches.walk import Walk
+
+
+class _BeamEntry(NamedTuple):
+    """A partial order in the beam, and the sum of F over its prefixes."""
+
+    total: float
+    walk: Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class Beam(Component, place="search"):
-    """`width` sets at once: so many times the forwards of greedy search, less where orders meet."""
+    """Keeps the `width` best sets of each size, rated by the sum of F along their orders.
+
+    The AUC rewards this sum rather than the last value of F. If two orders reach the same set, only
+    the better order continues.
+
+    Attributes:
+        width: The number of orders to keep. The search costs up to `width` times as much as greedy
+            search, and less if orders meet. A width of 1 is greedy search.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.beam.Beam"
 
-    width: int = setting(4, at_least(1))
+    width: int = setting(4, at_least(1))  # The number of orders to keep. 1 is greedy search.
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """One set has n extensions, `width` sets have as many times those that remain."""
-        sets, beams = 0, 1
-        for picked in range(stop.most(n_players)):
-            sets += beams * (n_players - picked)
-            beams = min(self.width, beams * (n_players - picked))
-        return per_set * sets
+        """Count every extension of every order in the beam, at each step."""
+        n_sets = 0
+        beam_size = 1
+        for n_picked in range(stop.count_max_picks(n_players)):
+            n_extensions = beam_size * (n_players - n_picked)
+            n_sets += n_extensions
+            beam_size = min(self.width, n_extensions)
+        return per_set * n_sets
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Extend all, keep the best, until one of them is to stop."""
-        # an order that has fallen short may be of the worse half of the beam
-        beams, singles = [(0.0, Walk(value, game, replace(stop, short=None)))], None
-        while not any(walk.done for _, walk in beams):
-            sets = [build_candidate_sets(walk.picked_N, walk.rest) for _, walk in beams]
-            scored = yield from value(torch.cat(sets))
-            singles = scored if singles is None else singles
-            value_C = scored.value_C.double()
-            total_C = torch.cat(
-                [torch.full((len(s),), total) for s, (total, _) in zip(sets, beams, strict=True)]
-            )
-            total_C = total_C.double() + value_C
-            owners = np.repeat(np.arange(len(beams)), [len(s) for s in sets])
-            players = np.concatenate([walk.rest for _, walk in beams])
-            kept, seen = [], set[bytes]()
-            for row in _falling(total_C, value.tie):
-                owner, player = beams[owners[row]][1], int(players[row])
-                picked_N = owner.picked_N.copy()
-                picked_N[player] = True
-                if picked_N.tobytes() in seen:
-                    continue
-                seen.add(picked_N.tobytes())
-                walk = owner.fork()
-                walk.take(player, scored[row : row + 1])
-                kept.append((float(total_C[row]), walk))
-                if len(kept) == self.width:
-                    break
-            beams = kept
-        walk = next(walk for _, walk in beams if walk.done)
+        """Extend all orders and keep the best extensions, until one of the orders must stop."""
+        # `short` is ignored, because the order that falls short may be a poor entry of the beam.
+        beam = [_BeamEntry(0.0, Walk(value, game, replace(stop, short=None)))]
+        singles = None
+        while not any(entry.walk.done for entry in beam):
+            sets = [build_candidate_sets(entry.walk.picked_N, entry.walk.rest) for entry in beam]
+            values = yield from value(torch.cat(sets))
+            if singles is None:
+                singles = values
+            beam = self._select_extensions(beam, values, value.tie)
+        walk = next(entry.walk for entry in beam if entry.walk.done)
         return SearchResult(order=walk.order, path=walk.path, singles=singles)
 
+    def _select_extensions(
+        self, beam: list[_BeamEntry], values: SetValues, tie: float
+    ) -> list[_BeamEntry]:
+        """Return the best `width` extensions with distinct sets, given F of all extensions."""
+        candidates = [entry.walk.rest for entry in beam]
+        player_C = np.concatenate(candidates)
+        parent_C = np.repeat(np.arange(len(beam)), [len(players) for players in candidates])
+        parent_total_C = torch.tensor([entry.total for entry in beam])[parent_C]
+        total_C = parent_total_C.double() + values.value_C.double()
+        next_beam: list[_BeamEntry] = []
+        visited_sets: set[bytes] = set()
+        for row in _iterate_best_first(total_C, tie):
+            parent = beam[parent_C[row]].walk
+            player = int(player_C[row])
+            picked_N = parent.picked_N.copy()
+            picked_N[player] = True
+            if picked_N.tobytes() in visited_sets:
+                continue
+            visited_sets.add(picked_N.tobytes())
+            walk = parent.fork()
+            walk.take(player, values[row : row + 1])
+            next_beam.append(_BeamEntry(float(total_C[row]), walk))
+            if len(next_beam) == self.width:
+                break
+        return next_beam
 
-def _falling(total_C: torch.Tensor, tie: float) -> Generator[int, None, None]:
-    """Rows by falling sum; the first among those within a tie."""
-    left_C = total_C.clone()
-    for _ in range(len(left_C)):
-        row = argmax_with_ties(left_C, tie)
-        left_C[row] = -torch.inf
+
+def _iterate_best_first(total_C: Tensor, tie: float) -> Iterator[int]:
+    """Yield the rows by descending value. The lowest row wins among values within `tie`."""
+    remaining_C = total_C.clone()
+    for _ in range(len(remaining_C)):
+        row = argmax_with_ties(remaining_C, tie)
+        remaining_C[row] = -torch.inf
         yield row

@@ -1,10 +1,4 @@
-"""Bidirectional search (LiMA, arXiv 2504.00470): each round finds the best and the worst player.
-
-S gains argmax_a F(S + a). The same F(S + a) says which `pending` players may be the worst; of these
-D gains argmin_a F(D + a). Once no more than `pending` remain, only the best are looked for. The
-order is S, then D reversed. (The authors rate what may be the worst by the diversity of D + a
-instead of S + a, where F has such a term.)
-"""
+"""Bidirectional search (LiMA, arXiv 2504.00470)."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -15,52 +9,64 @@ import numpy as np
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import (
-    SearchResult,
-    Stop,
-    Walk,
-    append_players,
-    argmax_with_ties,
-    argsort_descending,
-    build_candidate_sets,
-)
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, argsort_descending, build_candidate_sets
+from pipeline.searches.walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)
 class Bidirectional(Component, place="search"):
-    """With all pending it is greedy search."""
+    """Finds the best and the worst remaining player in each round (LiMA, arXiv 2504.00470).
+
+    The set S of the best players gains argmax_a F(S + a). The `pending` players with the lowest
+    F(S + a) are the candidates for the worst player. Of these, the set D gains argmin_a F(D + a).
+    When at most `pending` players remain, only the best player is chosen. The order is S followed
+    by D in reverse.
+
+    If F has a diversity term, the authors choose the candidates for the worst player by the
+    diversity of D + a. This class uses S + a.
+
+    Attributes:
+        pending: The number of candidates for the worst player of a round. If it is at least the
+            number of players, the search is greedy search.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.bidirectional.Bidirectional"
 
-    pending: int = setting(8, at_least(1))  # players that may be the worst of a round
+    # The number of candidates for the worst player of a round.
+    pending: int = setting(8, at_least(1))
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Rounds of both sides, then of one; and the prefixes that end in D reversed."""
-        sets, rest, worst = 0, n_players, 0
-        for _ in range(stop.most(n_players)):
-            if not rest:
+        """Count the two-sided rounds, the one-sided rounds, and the prefixes that end in D."""
+        n_sets = n_worst = 0
+        n_remaining = n_players
+        for _ in range(stop.count_max_picks(n_players)):
+            if not n_remaining:
                 break
-            sets += rest
-            if rest > self.pending:
-                sets, rest, worst = sets + self.pending, rest - 1, worst + 1
-            rest -= 1
-        return per_set * (sets + worst)
+            n_sets += n_remaining
+            if n_remaining > self.pending:
+                n_sets += self.pending
+                n_remaining -= 1
+                n_worst += 1
+            n_remaining -= 1
+        return per_set * (n_sets + n_worst)
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Rounds until nobody remains or S is enough."""
+        """Run rounds until no player remains or a stopping condition holds."""
         walk = Walk(value, game, stop)
         worst_N = np.zeros(game.n_players, dtype=bool)
         worst: list[int] = []
-        while not walk.done and len(rest := np.flatnonzero(~(walk.picked_N | worst_N))):
-            best, scored = yield from walk.pick(rest)
-            if walk.done or len(rest) <= self.pending:
+        while not walk.done and len(remaining := np.flatnonzero(~(walk.picked_N | worst_N))):
+            best, values = yield from walk.pick(remaining)
+            if walk.done or len(remaining) <= self.pending:
                 continue
-            rising = argsort_descending(-scored.value_C)
-            candidates = np.sort(rest[rising[rising != best][: self.pending]])
-            scored = yield from value(build_candidate_sets(worst_N, candidates))
-            worst.append(int(candidates[argmax_with_ties(-scored.value_C, value.tie)]))
-            worst_N[worst[-1]] = True
+            ascending = argsort_descending(-values.value_C)
+            candidates = np.sort(remaining[ascending[ascending != best][: self.pending]])
+            values = yield from value(build_candidate_sets(worst_N, candidates))
+            worst_player = int(candidates[argmax_with_ties(-values.value_C, value.tie)])
+            worst.append(worst_player)
+            worst_N[worst_player] = True
         yield from append_players(walk, value, worst[::-1], game.n_players)
-        return walk.found()
+        return walk.build_result()

@@ -1,13 +1,4 @@
-"""From both ends: a search picks the first players, backward elimination orders the others.
-
-Each end is met where it is cheap to look from. The first players of an insertion are asked of small
-sets, and decide most of the area; the others are let go from the full set, many at a time, where
-one forward and one backward tell about whom F misses least (`probes.first_order`).
-
-A forward search starts blind. Where much stands in the target's way, so that the model is unsure of
-the whole image, and the front is slow, it has not met what the model looks at: whom it picked is
-given up, and elimination, which starts from all, orders everybody.
-"""
+"""Search from both ends: pick the first players forwards, and order the others by elimination."""
 
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
@@ -19,61 +10,96 @@ from pipeline.components.limits import Component, at_least, setting
 from pipeline.errors import UsageError
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction, get_probability
-from pipeline.searches import Search, SearchResult, Stop, Walk
 from pipeline.searches.backward import Backward
+from pipeline.searches.base import Search, SearchResult, Stop
 from pipeline.searches.screened import Screened
+from pipeline.searches.walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class BothEnds(Component, place="search"):
-    """`details` say how many of the order the `front` picked, 0 where it was given up."""
+    """Picks the first players with a forward search and orders the rest by backward elimination.
+
+    Each end of the order is searched from the side where it is cheap. The first players of an
+    insertion order need only small sets, and they decide most of the AUC. The other players are
+    removed from the full set, many per round. There, one forward and one backward pass estimate
+    which removals cost least (`probes.first_order`).
+
+    A forward search starts without any signal. If the model is unsure about the whole image and the
+    curve rises slowly, the forward search has missed the model's evidence. Its picks are then
+    discarded, and elimination orders all players.
+
+    The result's `details["front"]` is the number of players that the forward search contributed. It
+    is 0 if its picks were discarded.
+
+    Attributes:
+        front: The search that picks the first players.
+        steps: The largest number of players that `front` picks.
+        reach: The value of F at which `front` stops early, or None to take all steps.
+        behind: The elimination that orders the other players.
+        pace: The picks of `front` are discarded if the probability rises by less than
+            pace * (1 - p) per player, where p is the probability of the whole image. They are
+            always kept if `pace` is None or if F is not a log-odds value.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.both_ends.BothEnds"
 
-    front: Search = field(default_factory=Screened)  # the search that picks the first players
-    steps: int = setting(10, at_least(1))  # players that the front picks
-    # fewer once the score is at least this (log-odds: p = .95); null: all of them
+    front: Search = field(default_factory=Screened)  # The search that picks the first players.
+    steps: int = setting(10, at_least(1))  # The largest number of players that front picks.
+    # The score at which front stops early (log-odds of 2.94 mean p = 0.95). null takes all steps.
     reach: float | None = None
-    behind: Backward = field(default_factory=Backward)  # what orders the others
-    # of what p of the whole image falls short of 1 by: less than this a player, and the front is
-    # given up; null, or where the score is no log-odds: never
+    behind: Backward = field(default_factory=Backward)  # The elimination that orders the others.
+    # The picks of front are discarded if the probability rises by less than pace * (1 - p) per
+    # player, where p belongs to the whole image. They are always kept with null, or if the score is
+    # not a log-odds value.
     pace: float | None = setting(None, at_least(0), later=True)
 
     def __post_init__(self):
         super().__post_init__()
         if not isinstance(self.behind, Backward):
-            raise UsageError("search.behind: give backward elimination (backward.Backward)")
+            raise UsageError(
+                "search.behind: This search must be backward elimination. Use "
+                "{_target_: pipeline.searches.backward.Backward}."
+            )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Of both, as if the front picked nobody."""
-        front = self.front.forwards(n_players, per_set, self._front(stop, n_players, None))
-        return front + self.behind.forwards(n_players, per_set, stop)
+        """Add the bounds of both searches, as if the forward search's picks were discarded."""
+        front_stop = self._build_front_stop(stop, n_players, pace=None)
+        front_forwards = self.front.forwards(n_players, per_set, front_stop)
+        return front_forwards + self.behind.forwards(n_players, per_set, stop)
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """The front, then the others if the search is to go on."""
-        pace = yield from self._pace(value, game.n_players)
-        until = self._front(stop, game.n_players, pace)
-        found = yield from self.front(value, game, until)
-        walk, path = Walk(value, game, stop), found.path
-        if path is not None and not until.slow(value, path[-1:], len(path)):
-            walk.follow(found.order, path.rows)
+        """Run the forward search, and then the elimination unless a stopping condition holds."""
+        pace = yield from self._compute_required_pace(value, game.n_players)
+        front_stop = self._build_front_stop(stop, game.n_players, pace)
+        front = yield from self.front(value, game, front_stop)
+        walk = Walk(value, game, stop)
+        path = front.path
+        if path is not None and not front_stop.is_too_slow(value, path[-1:], len(path)):
+            walk.follow(front.order, path.rows)
         details = {"front": len(walk.order)}
         if not walk.done:
-            yield from self.behind.finish(walk, value)
-        return walk.found(details)
+            yield from self.behind.complete_walk(walk, value)
+        return walk.build_result(details)
 
-    def _pace(self, value: SetFunction, n_players: int) -> Generator[Query, Any, float | None]:
-        """Coroutine: in probability a player; None where the front is kept however slow."""
+    def _compute_required_pace(
+        self, set_function: SetFunction, n_players: int
+    ) -> Generator[Query, Any, float | None]:
+        """Return the probability that each forward pick must add, or None if there is no limit."""
         if self.pace is None:
             return None
-        p = get_probability(value, (yield from value(torch.ones((1, n_players), dtype=torch.bool))))
-        return None if p is None else self.pace * (1 - p)
+        full = yield from set_function(torch.ones((1, n_players), dtype=torch.bool))
+        probability = get_probability(set_function, full)
+        return None if probability is None else self.pace * (1 - probability)
 
-    def _front(self, stop: Stop, n_players: int, pace: float | None) -> Stop:
-        """Where it may be given up it is found whole: who ends early is to have the same head."""
+    def _build_front_stop(self, stop: Stop, n_players: int, pace: float | None) -> Stop:
+        """Build the stopping conditions of the forward search."""
         if self.pace is not None:
+            # The caller's conditions must not influence whether the picks are discarded. A search
+            # that stops early then returns a prefix of the complete order.
             return Stop(budget=min(self.steps, n_players), reach=self.reach, pace=pace)
-        reach = min((r for r in (self.reach, stop.reach) if r is not None), default=None)
-        return replace(stop, budget=min(self.steps, stop.most(n_players)), reach=reach)
+        goals = [goal for goal in (self.reach, stop.reach) if goal is not None]
+        budget = min(self.steps, stop.count_max_picks(n_players))
+        return replace(stop, budget=budget, reach=min(goals, default=None))

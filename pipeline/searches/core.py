@@ -1,11 +1,4 @@
-"""Core search: backward elimination finds the players that matter, greedy search orders them anew.
-
-A score of both sides, v(S) + 1 - v(N \\ S), can be searched from either end, each of which is good
-at one thing. From all players, elimination meets those that are enough together, where greedy
-search starts blind; from nobody, greedy search sees whom the model misses first. So elimination
-orders everybody. Its first players, the core, are few: among them, greedy search costs a small part
-of what it costs among all. The order with more area stays, and in it neighbours may change places.
-"""
+"""Core search: elimination finds the players that matter, and greedy search reorders them."""
 
 from collections.abc import Generator
 from dataclasses import dataclass, field
@@ -17,84 +10,121 @@ from pipeline.components.limits import Component, at_least, setting, up_to
 from pipeline.errors import UsageError
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction, SetValues, get_curve_heights
-from pipeline.searches import SearchResult, Stop, Walk, argmax_with_ties, build_candidate_sets
 from pipeline.searches.backward import Backward
-from pipeline.searches.revised import swap_neighbours
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
+from pipeline.searches.exchange import swap_neighbours
+from pipeline.searches.walk import Walk
 
-ROUNDS = 3
-"""Of exchange, each for as many sets as there are neighbours at the most."""
+MAX_EXCHANGE_ROUNDS = 3
+"""The largest number of rounds of swaps. A round evaluates at most one set per neighbour pair."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Core(Component, place="search"):
-    """`details` say whose order the core has: `core` is `greedy` or `backward`."""
+    """Orders all players by elimination, and then reorders the first players by greedy search.
+
+    A two-sided score such as v(S) + 1 - v(N - S) can be searched from either end. Elimination finds
+    the players that are sufficient together, where greedy search starts without any signal. Greedy
+    search finds the players whose absence hurts the model first. The core, which is the start of
+    the elimination's order, is small, so greedy search within the core is cheap. The order with the
+    larger AUC is kept, and then neighbours may be swapped.
+
+    The result's `details["core"]` names the search that ordered the core: `greedy` or `backward`.
+
+    Attributes:
+        behind: The elimination that orders all players.
+        share: The fraction of the players that forms the core.
+        exchange: A swap of neighbours is tried if the curve is predicted to rise by more than this.
+            None disables swaps.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.core.Core"
 
-    behind: Backward = field(default_factory=lambda: Backward(share=0.3))  # orders everybody
-    # of the players, the core, that greedy search orders anew
+    # The elimination that orders all players.
+    behind: Backward = field(default_factory=lambda: Backward(share=0.3))
+    # The fraction of the players that forms the core, which greedy search reorders.
     share: float = setting(0.2, up_to(1))
-    # neighbours change places where that promises the curve to rise by more than this; null:
-    # nowhere
+    # A swap of neighbours is tried if the curve is predicted to rise by more than this. null
+    # disables swaps.
     exchange: float | None = setting(0.003, at_least(0))
 
     def __post_init__(self):
         super().__post_init__()
         if not isinstance(self.behind, Backward):
-            raise UsageError("search.behind: give backward elimination (backward.Backward)")
+            raise UsageError(
+                "search.behind: This search must be backward elimination. Use "
+                "{_target_: pipeline.searches.backward.Backward}."
+            )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Of all three looks. Where to stop changes nothing: the search comes from behind."""
-        core = self._size(n_players)
-        beside = 0 if self.exchange is None else ROUNDS * (n_players - 1)
-        all_three = core * (core + 1) // 2 + beside
-        return self.behind.forwards(n_players, per_set, stop) + per_set * all_three
+        """Add the bounds of the three stages. Stopping early saves nothing, as in elimination."""
+        core_size = self._get_core_size(n_players)
+        greedy_sets = core_size * (core_size + 1) // 2
+        swap_sets = 0 if self.exchange is None else MAX_EXCHANGE_ROUNDS * (n_players - 1)
+        return self.behind.forwards(n_players, per_set, stop) + per_set * (greedy_sets + swap_sets)
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Order everybody, then the core anew, then neighbours; walk along what is found."""
-        nobody_N, everybody_N = np.zeros(game.n_players, bool), np.ones(game.n_players, bool)
-        order, path = yield from self.behind.ordered(everybody_N, nobody_N, value)
-        core = self._size(game.n_players)
-        anew, along = yield from order_greedily(order[:core], game.n_players, value)
-        won = bool(
-            get_curve_heights(value, along).sum()
-            > get_curve_heights(value, path[:core]).sum() + value.tie
-        )
-        if won:
-            order[:core], path[:core] = anew, along
-        yield from self._exchange(order, path, game.n_players, value)
+        """Eliminate, reorder the core, swap neighbours, and then apply the stopping conditions."""
+        all_players_N = np.ones(game.n_players, dtype=bool)
+        order, path = yield from self.behind.order_players(all_players_N, ~all_players_N, value)
+        core_size = self._get_core_size(game.n_players)
+        core_order, core_path = yield from order_greedily(order[:core_size], game.n_players, value)
+        greedy_total = get_curve_heights(value, core_path).sum()
+        backward_total = get_curve_heights(value, path[:core_size]).sum()
+        is_greedy_better = bool(greedy_total > backward_total + value.tie)
+        if is_greedy_better:
+            order[:core_size] = core_order
+            path[:core_size] = core_path
+        yield from self._swap_until_stable(order, path, game.n_players, value)
         walk = Walk(value, game, stop)
         walk.follow(order, path)
-        details = {"core": "greedy" if won else "backward"}
-        return walk.found(details)
+        return walk.build_result({"core": "greedy" if is_greedy_better else "backward"})
 
-    def _exchange(
-        self, order: list[int], path: list[SetValues], n_players: int, value: SetFunction
+    def _swap_until_stable(
+        self, order: list[int], path: list[SetValues], n_players: int, set_function: SetFunction
     ) -> Generator[Query, Any, None]:
-        """Coroutine: let neighbours change places, in place, until nobody does."""
-        for _ in range(0 if self.exchange is None else ROUNDS):
-            before = list(order)
-            yield from swap_neighbours(order, path, n_players, value, self.exchange or 0.0)
-            if order == before:
+        """Run rounds of neighbour swaps on `order` and `path` in place, until nothing changes."""
+        if self.exchange is None:
+            return
+        for _ in range(MAX_EXCHANGE_ROUNDS):
+            previous_order = list(order)
+            yield from swap_neighbours(order, path, n_players, set_function, self.exchange)
+            if order == previous_order:
                 return
 
-    def _size(self, n_players: int) -> int:
+    def _get_core_size(self, n_players: int) -> int:
+        """Return the number of players in the core, which is at least 1."""
         return max(1, round(self.share * n_players))
 
 
 def order_greedily(
-    among: list[int], n_players: int, value: SetFunction
+    players: list[int], n_players: int, set_function: SetFunction
 ) -> Generator[Query, Any, tuple[list[int], list[SetValues]]]:
-    """Coroutine: greedy search's order of some players, and F after each."""
-    picked_N, order, path = np.zeros(n_players, bool), list[int](), list[SetValues]()
-    left = np.sort(among)
-    while len(left):
-        scored = yield from value(build_candidate_sets(picked_N, left))
-        best = argmax_with_ties(scored.value_C, value.tie)
-        order.append(int(left[best]))
-        path.append(scored[best : best + 1])
+    """Run greedy search on some of the players, starting from the empty set.
+
+    Args:
+        players: The players to order.
+        n_players: The number of players of the image.
+        set_function: The set function F.
+
+    Yields:
+        The queries of F.
+
+    Returns:
+        The players in greedy order, and F after each of them.
+    """
+    picked_N = np.zeros(n_players, dtype=bool)
+    order: list[int] = []
+    path: list[SetValues] = []
+    remaining = np.sort(players)
+    while len(remaining):
+        values = yield from set_function(build_candidate_sets(picked_N, remaining))
+        best = argmax_with_ties(values.value_C, set_function.tie)
+        order.append(int(remaining[best]))
+        path.append(values[best : best + 1])
         picked_N[order[-1]] = True
-        left = np.delete(left, best)
+        remaining = np.delete(remaining, best)
     return order, path

@@ -1,8 +1,4 @@
-"""Joint search (VX-CODE, arXiv 2412.00666): several players a step, for what they do together.
-
-Each step scores F(S + a) of all that remain, then F of S with every `r` of the `top` best of them,
-and picks the best r, the better alone first. r = 1 is greedy search.
-"""
+"""Joint search (VX-CODE, arXiv 2412.00666)."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -17,67 +13,86 @@ from pipeline.components.limits import Component, at_least, between, setting
 from pipeline.errors import UsageError
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import (
-    SearchResult,
-    Stop,
-    Walk,
-    append_players,
-    argmax_with_ties,
-    argsort_descending,
-)
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, argsort_descending
+from pipeline.searches.walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)
 class Joint(Component, place="search"):
+    """Picks several players per step for their joint effect (VX-CODE, arXiv 2412.00666).
+
+    Each step evaluates F(S + a) for all remaining players. It then evaluates S together with every
+    combination of `r` of the `top` best players, and it picks the best combination. Within the
+    combination, the player that is better alone comes first.
+
+    Attributes:
+        r: The number of players per step. With 1, the search is greedy search.
+        top: The number of best players from which the combinations are formed.
+        share: The fraction of the players that is picked jointly. Later steps pick one player.
+    """
+
     component_id: ClassVar[str] = "pipeline.searches.joint.Joint"
 
-    r: int = setting(2, at_least(1))  # players a step
-    top: int = 10  # of which they are chosen
-    share: float = setting(1.0, between(0, 1))  # of the players, the others one a step
+    r: int = setting(2, at_least(1))  # The number of players per step.
+    top: int = 10  # The number of best players from which the combinations are formed.
+    # The fraction of the players that is picked jointly. Later steps pick one player each.
+    share: float = setting(1.0, between(0, 1))
 
     def __post_init__(self):
         super().__post_init__()
         if self.top < self.r:
-            raise UsageError(f"search.top={self.top}: give search.r={self.r} or more")
+            raise UsageError(
+                f"search.top={self.top}: A step picks its players from the top players, so the "
+                f"value must be at least search.r={self.r}."
+            )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Single players and combinations of each step, and what lies between the two."""
-        sets, picked, most = 0, 0, stop.most(n_players)
-        while picked < most:
-            rest = n_players - picked
-            size = self._size(picked, n_players, most)
-            joint = comb(min(self.top, rest), size) + size - 2 if size > 1 else 0
-            sets, picked = sets + rest + joint, picked + size
-        return per_set * sets
+        """Count each step's single players, its combinations, and the prefixes between them."""
+        max_picks = stop.count_max_picks(n_players)
+        n_sets = n_picked = 0
+        while n_picked < max_picks:
+            n_remaining = n_players - n_picked
+            size = self._get_step_size(n_picked, n_players, max_picks)
+            n_sets += n_remaining
+            if size > 1:
+                n_sets += comb(min(self.top, n_remaining), size) + size - 2
+            n_picked += size
+        return per_set * n_sets
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """A step picks r players, fewer at the end."""
+        """Pick `r` players per step, and fewer players at the end."""
         walk = Walk(value, game, stop)
         while not walk.done:
-            rest, picked = walk.rest, len(walk.order)
-            size = self._size(picked, game.n_players, picked + walk.left)
+            remaining = walk.rest
+            n_picked = len(walk.order)
+            size = self._get_step_size(n_picked, game.n_players, n_picked + walk.n_picks_left)
             if size == 1:
-                yield from walk.pick(rest)
+                yield from walk.pick(remaining)
                 continue
-            scored = yield from walk.scored(rest)
-            top = argsort_descending(scored.value_C)[: self.top]
-            chosen = top[(yield from self._best(value, walk.picked_N, rest[top], size))]
-            walk.take(int(rest[chosen[0]]), scored[chosen[:1]])
-            yield from append_players(walk, value, rest[chosen[1:]].tolist(), game.n_players)
-        return walk.found()
+            values = yield from walk.evaluate_candidates(remaining)
+            top_rows = argsort_descending(values.value_C)[: self.top]
+            best = yield from _find_best_combination(
+                value, walk.picked_N, remaining[top_rows], size
+            )
+            rows = top_rows[best]
+            walk.take(int(remaining[rows[0]]), values[rows[:1]])
+            yield from append_players(walk, value, remaining[rows[1:]].tolist(), game.n_players)
+        return walk.build_result()
 
-    def _size(self, picked: int, n_players: int, most: int) -> int:
-        """Players of a step."""
-        return min(self.r, most - picked) if picked < self.share * n_players else 1
+    def _get_step_size(self, n_picked: int, n_players: int, max_picks: int) -> int:
+        """Return the number of players that the next step picks."""
+        return min(self.r, max_picks - n_picked) if n_picked < self.share * n_players else 1
 
-    def _best(
-        self, value: SetFunction, picked_N: np.ndarray, top: np.ndarray, size: int
-    ) -> Generator[Query, Any, np.ndarray]:
-        """Places in `top` of the best of its combinations."""
-        several = np.array(list(combinations(range(len(top)), size)))
-        sets_CN = np.repeat(picked_N[None], len(several), 0)
-        sets_CN[np.arange(len(several))[:, None], top[several]] = True
-        scored = yield from value(torch.from_numpy(sets_CN))
-        return several[argmax_with_ties(scored.value_C, value.tie)]
+
+def _find_best_combination(
+    set_function: SetFunction, picked_N: np.ndarray, candidates: np.ndarray, size: int
+) -> Generator[Query, Any, np.ndarray]:
+    """Return the indices within `candidates` of the `size` players that raise F most together."""
+    members_CS = np.array(list(combinations(range(len(candidates)), size)))
+    sets_CN = np.repeat(picked_N[None], len(members_CS), 0)
+    sets_CN[np.arange(len(members_CS))[:, None], candidates[members_CS]] = True
+    values = yield from set_function(torch.from_numpy(sets_CN))
+    return members_CS[argmax_with_ties(values.value_C, set_function.tie)]

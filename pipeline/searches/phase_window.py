@@ -1,17 +1,4 @@
-"""Phase-window search (PhaseWin, arXiv 2511.10914): several players are picked from one scoring.
-
-A phase picks the best player, scores the others by their gain g(a) = F(S + a) - F(S), G being the
-largest, and sets those below `prune` G aside. The best of those at `accept` G or more form a
-window, which alone is scored from then on; whatever gains at least `accept` G and `near` of the
-window's best is picked at once. A phase ends when nothing does, or when gains begin to fall faster:
-with the last two gains g2, g1, when g1/g - g2/g1 > `bend` (a gain of `keep` g1 is still picked).
-Once nobody gains anything, the rest follow by one last scoring, those set aside last.
-
-The paper compares marginal gains. Its authors' code puts F(S + a) itself in their place, picks in
-the order of the phase's scoring, and lets a phase end one player earlier: `compares: values`. The
-values of whole sets differ by little, so that a window's players are often picked all at once.
-Without the authors' random deferral of players.
-"""
+"""Phase-window search (PhaseWin, arXiv 2511.10914)."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -23,143 +10,199 @@ from pipeline.components.limits import Component, between, setting, up_to
 from pipeline.errors import UsageError
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction, SetValues
-from pipeline.searches import (
-    SearchResult,
-    Stop,
-    Walk,
-    append_players,
-    argmax_with_ties,
-    argsort_descending,
-)
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, argsort_descending
+from pipeline.searches.walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)
 class PhaseWindow(Component, place="search"):
+    """Picks several players from one evaluation of all candidates (PhaseWin, arXiv 2511.10914).
+
+    A phase picks the best player and then computes the gain g(a) = F(S + a) - F(S) of every other
+    player. Let G be the largest gain. Players with less than `prune` * G are set aside. The best
+    players with at least `accept` * G form a window, and the phase evaluates only this window from
+    then on. It picks all players at once whose gain is at least `accept` * G and at least `near`
+    times the window's best gain.
+
+    A phase ends when no player qualifies, or when the gains start to fall faster. With the previous
+    gains g2 and g1, this means g1/g - g2/g1 > `bend`. When no player has a gain any more, one last
+    evaluation orders the remaining players, with the pruned players at the end. The authors' random
+    deferral of players is not implemented.
+
+    Attributes:
+        window: The size of the window, as a fraction of the players.
+        prune: The fraction of G below which a player is set aside.
+        accept: The fraction of G that a player needs to be picked.
+        near: The fraction of the window's best gain that a player needs to be picked.
+        bend: The largest allowed acceleration of the falling gains, or None for no limit.
+        keep: The player that ends a phase is still picked if its gain is at least `keep` * g1.
+        compares: `gains` follows the paper. `values` follows the authors' code, which uses F(S + a)
+            instead of the gain, picks in the order of the phase's first ranking, and can end a
+            phase one player earlier. The values of whole sets differ little, so `values` often
+            picks a whole window at once.
+    """
+
     component_id: ClassVar[str] = "pipeline.searches.phase_window.PhaseWindow"
 
-    window: float = setting(0.3, up_to(1))  # share of the players
-    prune: float = setting(0.05, between(0, 1))  # of the largest gain; less is set aside
-    accept: float = setting(0.6, up_to(1))  # of the largest gain; as much may be picked
-    near: float = setting(0.99, up_to(1))  # of the window's best
-    bend: float | None = 0.02  # how much faster gains may fall; null: no limit
+    window: float = setting(0.3, up_to(1))  # The size of the window, as a fraction of the players.
+    # A player with less than this fraction of the largest gain is set aside.
+    prune: float = setting(0.05, between(0, 1))
+    # A player needs this fraction of the largest gain to be picked.
+    accept: float = setting(0.6, up_to(1))
+    # A player also needs this fraction of the window's best gain to be picked.
+    near: float = setting(0.99, up_to(1))
+    # A phase ends when the fall of the gains accelerates by more than this. null sets no limit.
+    bend: float | None = 0.02
+    # The player that ends a phase is still picked if it has this fraction of the previous gain.
     keep: float = 0.98
-    # gains, as the paper says | values of whole sets, as its authors' code does
+    # gains (as in the paper) | values (of whole sets, as in the authors' code)
     compares: Literal["gains", "values"] = setting("gains", later=True)
 
     def __post_init__(self):
         super().__post_init__()
         if self.prune > self.accept:
-            raise UsageError(f"search.prune={self.prune}: give at most search.accept={self.accept}")
+            raise UsageError(
+                f"search.prune={self.prune}: The search would set aside players that it accepts. "
+                f"The value must be at most search.accept={self.accept}."
+            )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Where every phase picks but one player: two scorings of those that remain, a window in
-        vain; and the last scoring with the prefixes of the rest."""
-        rest = n_players - stop.most(n_players)
-        sets = n_players * (n_players + 1) - rest * (rest + 1)
-        return per_set * (sets + n_players * self._width(n_players) + 2 * n_players)
+        """Assume that every phase picks only one player.
+
+        Such a phase evaluates all remaining players twice and one window without success. The last
+        evaluation and the prefixes of the remaining players are added.
+        """
+        n_unranked = n_players - stop.count_max_picks(n_players)
+        ranking_sets = n_players * (n_players + 1) - n_unranked * (n_unranked + 1)
+        window_sets = n_players * self._get_window_size(n_players)
+        return per_set * (ranking_sets + window_sets + 2 * n_players)
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Phases until nobody gains, then the rest."""
-        walk, aside = Walk(value, game, stop), set[int]()
-        width = self._width(game.n_players)
+        """Run phases until no player has a gain, and then append the remaining players."""
+        walk = Walk(value, game, stop)
+        pruned: set[int] = set()
         while not walk.done:
-            rest = _rest(walk, aside)
-            if not len(rest):
+            can_continue = yield from self._run_phase(value, walk, pruned)
+            if not can_continue:
                 break
-            scored = yield from walk.scored(rest)
-            best = argmax_with_ties(scored.value_C, value.tie)
-            base = self._base(walk)
-            if walk.order and float(scored.value_C[best]) <= base + value.tie:
-                break
-            walk.take(int(rest[best]), scored[best : best + 1])
-            rest = _rest(walk, aside)
-            if walk.done or not len(rest):
-                continue
-            scored = yield from walk.scored(rest)
-            first, gain_C = walk.value - base, self._gains(scored, walk)
-            most = float(gain_C.max())
-            if most <= value.tie:
-                break
-            aside |= set(rest[gain_C < self.prune * most].tolist())
-            order = argsort_descending(scored.value_C)
-            strong = rest[order[gain_C[order] >= self.accept * most]]
-            before = [first] if self.compares == "values" else []
-            yield from self._window(value, walk, strong, self.accept * most, width, before)
-        yield from self._rest(value, walk, aside, game.n_players)
-        return walk.found()
+        if not walk.done:
+            yield from _append_remaining(value, walk, pruned)
+        return walk.build_result()
 
-    def _window(
+    def _run_phase(
+        self, set_function: SetFunction, walk: Walk, pruned: set[int]
+    ) -> Generator[Query, Any, bool]:
+        """Run one phase, add to `pruned`, and return whether another phase could pick a player."""
+        candidates = _list_candidates(walk, pruned)
+        if not len(candidates):
+            return False
+        values = yield from walk.evaluate_candidates(candidates)
+        best = argmax_with_ties(values.value_C, set_function.tie)
+        baseline = self._get_baseline(walk)
+        if walk.order and float(values.value_C[best]) <= baseline + set_function.tie:
+            return False
+        walk.take(int(candidates[best]), values[best : best + 1])
+
+        candidates = _list_candidates(walk, pruned)
+        if walk.done or not len(candidates):
+            return False
+        values = yield from walk.evaluate_candidates(candidates)
+        gain_C = self._compute_gains(values, walk)
+        max_gain = float(gain_C.max())
+        if max_gain <= set_function.tie:
+            return False
+        pruned.update(candidates[gain_C < self.prune * max_gain].tolist())
+        min_gain = self.accept * max_gain
+        ranked_rows = argsort_descending(values.value_C)
+        accepted = candidates[ranked_rows[gain_C[ranked_rows] >= min_gain]]
+        # The authors' code counts the phase's first player when it checks how fast the gains fall.
+        previous_gains = [walk.value - baseline] if self.compares == "values" else []
+        yield from self._pick_from_window(set_function, walk, accepted, min_gain, previous_gains)
+        return True
+
+    def _pick_from_window(
         self,
-        value: SetFunction,
+        set_function: SetFunction,
         walk: Walk,
-        strong: np.ndarray,
-        least: float,
-        width: int,
-        gains: list[float],
+        accepted: np.ndarray,
+        min_gain: float,
+        previous_gains: list[float],
     ) -> Generator[Query, Any, None]:
-        """Pick from a window until no player in it gains `least` or gains fall faster; `gains`: of
-        the phase's players before."""
-        ranks = self.compares == "gains"
-        while not walk.done and len(strong):
-            window = np.sort(strong[:width]) if ranks else strong[:width]
-            scored = yield from walk.scored(window)
-            gain_C = self._gains(scored, walk)
-            good = gain_C >= max(least, self.near * float(gain_C.max()))
-            if not good.any():
+        """Pick from a window of `accepted` until no gain reaches `min_gain` or the gains bend."""
+        n_players = len(walk.picked_N)
+        while not walk.done and len(accepted):
+            window = accepted[: self._get_window_size(n_players)]
+            if self.compares == "gains":
+                window = np.sort(window)
+            values = yield from walk.evaluate_candidates(window)
+            gain_C = self._compute_gains(values, walk)
+            qualifies_C = gain_C >= max(min_gain, self.near * float(gain_C.max()))
+            if not qualifies_C.any():
                 return
-            picked, ends = list[int](), False
-            rows = (
-                argsort_descending(scored.value_C)[: int(good.sum())]
-                if ranks
-                else good.nonzero()[0]
-            )
-            for row in rows:
-                g, ends = float(gain_C[row]), self._bends(gains, float(gain_C[row]))
-                if not ends or g >= self.keep * gains[-1]:
-                    picked.append(int(row))
-                    gains.append(g)
-                if ends:
-                    break
-            if picked:
-                walk.take(int(window[picked[0]]), scored[picked[:1]])
-                yield from append_players(
-                    walk, value, window[picked[1:]].tolist(), len(walk.picked_N)
-                )
-            if ends:
+            if self.compares == "gains":
+                rows = argsort_descending(values.value_C)[: int(qualifies_C.sum())]
+            else:
+                rows = qualifies_C.nonzero()[0]
+            picks, ends_phase = self._select_until_bend(rows, gain_C, previous_gains)
+            if picks:
+                walk.take(int(window[picks[0]]), values[picks[:1]])
+                yield from append_players(walk, set_function, window[picks[1:]].tolist(), n_players)
+            if ends_phase:
                 return
-            strong = strong[~walk.picked_N[strong]]
+            accepted = accepted[~walk.picked_N[accepted]]
 
-    def _base(self, walk: Walk) -> float:
-        """What F is compared with."""
+    def _select_until_bend(
+        self, rows: np.ndarray, gain_C: np.ndarray, previous_gains: list[float]
+    ) -> tuple[list[int], bool]:
+        """Select rows until the gains start to fall faster, and append to `previous_gains`.
+
+        Returns:
+            The selected rows, and whether the phase ends.
+        """
+        selected: list[int] = []
+        for row in rows:
+            gain = float(gain_C[row])
+            ends_phase = self._is_falling_faster(previous_gains, gain)
+            if not ends_phase or gain >= self.keep * previous_gains[-1]:
+                selected.append(int(row))
+                previous_gains.append(gain)
+            if ends_phase:
+                return selected, True
+        return selected, False
+
+    def _get_baseline(self, walk: Walk) -> float:
+        """Return the value that is subtracted from F(S + a): F(S), or 0 to compare whole values."""
         return walk.value if self.compares == "gains" else 0.0
 
-    def _gains(self, scored: SetValues, walk: Walk) -> np.ndarray:
-        return scored.value_C.double().numpy() - self._base(walk)
+    def _compute_gains(self, values: SetValues, walk: Walk) -> np.ndarray:
+        """Return F(S + a) minus the baseline for each candidate, in float64."""
+        return values.value_C.double().numpy() - self._get_baseline(walk)
 
-    def _bends(self, gains: list[float], g: float) -> bool:
-        """Whether gains begin to fall faster."""
-        if self.bend is None or len(gains) < 2:
+    def _is_falling_faster(self, previous_gains: list[float], gain: float) -> bool:
+        """Return whether the ratio of successive gains has grown by more than `bend`."""
+        if self.bend is None or len(previous_gains) < 2:
             return False
-        return gains[-1] / g - gains[-2] / gains[-1] > self.bend
+        return previous_gains[-1] / gain - previous_gains[-2] / previous_gains[-1] > self.bend
 
-    def _rest(
-        self, value: SetFunction, walk: Walk, aside: set[int], n_players: int
-    ) -> Generator[Query, Any, None]:
-        """Those that gain nothing, then those set aside, each by one last scoring."""
-        if walk.done:
-            return
-        rest = walk.rest
-        scored = yield from walk.scored(rest)
-        ranked = rest[argsort_descending(scored.value_C)].tolist()
-        ranked.sort(key=lambda player: player in aside)
-        yield from append_players(walk, value, ranked, n_players)
-
-    def _width(self, n_players: int) -> int:
+    def _get_window_size(self, n_players: int) -> int:
+        """Return the number of players in the window, which is at least 1."""
         return max(1, int(self.window * n_players))
 
 
-def _rest(walk: Walk, aside: set[int]) -> np.ndarray:
-    """Players neither picked nor set aside."""
-    return np.array([player for player in walk.rest if player not in aside], dtype=np.int64)
+def _list_candidates(walk: Walk, pruned: set[int]) -> np.ndarray:
+    """Return the players that are neither picked nor pruned, in ascending order."""
+    return np.array([player for player in walk.rest if player not in pruned], dtype=np.int64)
+
+
+def _append_remaining(
+    set_function: SetFunction, walk: Walk, pruned: set[int]
+) -> Generator[Query, Any, None]:
+    """Rank the remaining players by one evaluation and append them, the pruned players last."""
+    remaining = walk.rest
+    values = yield from walk.evaluate_candidates(remaining)
+    ranked = remaining[argsort_descending(values.value_C)].tolist()
+    ranked.sort(key=lambda player: player in pruned)
+    yield from append_players(walk, set_function, ranked, len(walk.picked_N))

@@ -1,8 +1,4 @@
-"""Run two searches and keep the better order.
-
-The second, where it picks from the front, is given up once it cannot win any more, not even if its
-curve were at the top from there on: of an image that the first search orders well it takes little.
-"""
+"""Run two searches and keep the better order."""
 
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
@@ -11,44 +7,59 @@ from typing import Any, ClassVar
 from pipeline.components.limits import Component
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction, get_curve_heights, get_probability
-from pipeline.searches import Search, SearchResult, Stop, Walk
 from pipeline.searches.backward import Backward
+from pipeline.searches.base import Search, SearchResult, Stop
 from pipeline.searches.greedy import Greedy
+from pipeline.searches.walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class Rivals(Component):
-    """`search`, and `rival`, whose order is taken where the curve along it has more area (in the
-    target's probability where F is log-odds, else in F, and then it is never given up). Both order
-    all players, so that who ends early has the head of the same order. `details` are those of the
-    search whose order it is, and say whether that is the `rival`."""
+    """Runs two searches and keeps the order whose curve has the larger AUC.
+
+    A rival that picks from the front is stopped as soon as it cannot win, even with a probability
+    of 1 for the rest of its curve. It therefore costs little on images that the first search orders
+    well. If F is not a log-odds value, the curve has no upper bound and the rival always finishes.
+
+    Both searches order all players, so a search that stops early returns a prefix of the same
+    order. The result has the winner's `details`, and `details["rival"]` is True if the rival won.
+
+    Attributes:
+        search: The search that runs first and wins a tie.
+        rival: The second search.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.rivals.Rivals"
 
-    search: Search = field(default_factory=Backward)
-    rival: Search = field(default_factory=Greedy)
+    search: Search = field(default_factory=Backward)  # The search that runs first.
+    rival: Search = field(default_factory=Greedy)  # Its order is used if it has a larger AUC.
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Of both, whole: where to stop changes nothing."""
-        both = (self.search, self.rival)
-        return sum(one.forwards(n_players, per_set, Stop()) for one in both)
+        """Add the bounds of two complete searches. The stopping conditions save nothing."""
+        searches = (self.search, self.rival)
+        return sum(search.forwards(n_players, per_set, Stop()) for search in searches)
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Both, then the walk along the better order."""
-        best = yield from self.search(value, game, Stop())
-        assert best.path is not None
-        path = best.path.rows
-        now = get_curve_heights(value, path).sum()
-        short = None if get_probability(value, path[0]) is None else game.n_players - now
-        other = yield from self.rival(value, game, Stop(short=short))
-        assert other.path is not None
-        along, whole = other.path.rows, len(other.order) == game.n_players
-        won = whole and bool(get_curve_heights(value, along).sum() > now + value.tie)
-        if won:
-            best, path = other, along
+        """Run both searches, and apply the stopping conditions to the better order."""
+        first = yield from self.search(value, game, Stop())
+        assert first.path is not None
+        first_path = first.path.rows
+        first_total = get_curve_heights(value, first_path).sum()
+        is_probability = get_probability(value, first_path[0]) is not None
+        max_shortfall = game.n_players - first_total if is_probability else None
+
+        rival = yield from self.rival(value, game, Stop(short=max_shortfall))
+        assert rival.path is not None
+        rival_path = rival.path.rows
+        is_complete = len(rival.order) == game.n_players
+        rival_wins = is_complete and bool(
+            get_curve_heights(value, rival_path).sum() > first_total + value.tie
+        )
+
+        winner, path = (rival, rival_path) if rival_wins else (first, first_path)
         walk = Walk(value, game, stop)
-        walk.follow(best.order, path)
-        details = {**(best.details or {}), "rival": won}
-        return replace(best, order=walk.order, path=walk.path, details=details)
+        walk.follow(winner.order, path)
+        details = {**(winner.details or {}), "rival": rival_wins}
+        return replace(winner, order=walk.order, path=walk.path, details=details)

@@ -1,10 +1,4 @@
-"""Screened greedy search: a probe ranks the candidates, exact evaluation decides among the first.
-
-A step verifies candidates, who may improve on the best so far the most first, until all others
-together are expected to improve on it by no more than `risk`. What they are expected to be worth is
-the probe's word, corrected by what it was wrong by (`ProbeError`). While the prediction is
-saturated nobody is verified but the first of all, several steps at once; the curve is evaluated all
-the same."""
+"""Screened greedy search: a cheap probe ranks the candidates, and exact evaluations decide."""
 
 from collections.abc import Generator
 from dataclasses import dataclass, field
@@ -17,208 +11,240 @@ from pipeline.components.limits import Component, at_least, inside, setting
 from pipeline.game import Game, Query
 from pipeline.players import build_prefix_coalitions
 from pipeline.scores import SetFunction, SetValues, get_curve_slope
-from pipeline.searches import SearchResult, Stop, Walk, argmax_with_ties, build_candidate_sets
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
+from pipeline.searches.probe_error import SHARED_VARIANCE_FRACTION as SHARED_VARIANCE_FRACTION
+from pipeline.searches.probe_error import ProbeErrorFilter
 from pipeline.searches.probes import Probe
 from pipeline.searches.probes.stale import Stale
-
-SHARED_VARIANCE_FRACTION = 0.3
-"""Share of a movement's variance that all players have in common."""
-
-
-PACE = 16
-"""Candidates verified in a step from which on the variance follows them at its full pace."""
-
-
-class ProbeErrorFilter:
-    """How wrong a probe is about each player of an image: a random walk, observed at exact
-    evaluations (a Kalman filter). From step to step errors move by a variance that is learned from
-    how far verified candidates were off; a share of it is common to all, so that those verified say
-    something about the others. What has not been looked at for long is known the least.
-
-    Values are in units of F; F of candidates is the probe's and `mean_N`."""
-
-    def __init__(self, n_players: int):
-        self.mean_N = np.zeros(n_players)
-        self._cov_NN = np.zeros((n_players, n_players))
-        self._shape_NN = np.full((n_players, n_players), SHARED_VARIANCE_FRACTION)
-        np.fill_diagonal(self._shape_NN, 1)
-        self._rate: float | None = None
-        self._off: list[float] = []
-
-    def get_std(self, players: np.ndarray) -> np.ndarray:
-        """Standard deviations."""
-        return np.sqrt(np.maximum(self._cov_NN[players, players], 0))
-
-    def advance(self, expected_C: np.ndarray) -> None:
-        """On to the next step. `expected_C`: of its candidates; at first they are thought to move
-        by as much as they differ."""
-        if self._rate is None:
-            self._rate = float(np.var(expected_C)) + 1e-9
-        elif self._off:
-            share = min(len(self._off) / PACE, 1) / 2
-            self._rate *= float(np.clip(np.mean(self._off), 0.1, 10)) ** share
-        self._off.clear()
-        self._cov_NN += self._rate * self._shape_NN
-
-    def copy_estimate_from(self, other: "ProbeErrorFilter") -> None:
-        """Think what another thinks; what movements are like stays its own."""
-        self.mean_N, self._cov_NN = other.mean_N.copy(), other._cov_NN.copy()
-
-    def observe(self, players: np.ndarray, wrong_C: np.ndarray) -> None:
-        """What the probe is wrong by, of some."""
-        for player, wrong in zip(players, wrong_C, strict=True):
-            surprise, variance = wrong - self.mean_N[player], self._cov_NN[player, player]
-            if variance > 1e-12:
-                self._off.append(surprise**2 / variance)
-                share_N = self._cov_NN[:, player] / variance
-                self.mean_N += share_N * surprise
-                self._cov_NN -= np.outer(share_N, self._cov_NN[player])
-            self.mean_N[player] = wrong
-            self._cov_NN[player] = self._cov_NN[:, player] = 0
+from pipeline.searches.walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class Screened(Component, place="search"):
-    """What is said in the target's probability is in F where F is no log-odds. As every step weighs
-    1/n in the area under the curve, `risk` is of the size of the area lost. `details` say after how
-    many players the `tail` began, from where on nobody was verified; None: nowhere."""
+    """Approximates greedy search by verifying only the most promising candidates of each step.
+
+    To verify a candidate means to evaluate F(S + a) exactly. The expected value of a candidate is
+    the probe's estimate, corrected by the probe's earlier errors (`ProbeErrorFilter`). A step
+    verifies the candidates with the largest expected improvement first. It ends when all unverified
+    candidates together are expected to improve on the best verified candidate by at most `risk`.
+
+    While the prediction is saturated, the search takes several of the top-ranked players at once
+    without comparing candidates. It still evaluates the curve. The result's `details["tail"]` is
+    the number of players before this final stretch began, or None if there is no such stretch.
+
+    Attributes:
+        probe: The estimator that ranks the candidates.
+        risk: The expected loss of curve height that a step may accept. Each step has the weight 1/n
+            in the AUC, so this is also about the size of the lost AUC.
+        verify: The number of candidates that are verified at a time.
+        most: The largest number of candidates that a step verifies.
+        saturated: The probability at which the prediction counts as saturated. For deletion, the
+            limit is 1 minus this value. None disables the shortcut.
+        patience: The number of consecutive saturated steps before the shortcut starts. It is also
+            the number of players that the shortcut takes at once.
+        sets: The largest number of evaluated sets for the whole order, or None for no limit. One
+            set per player and the probe's passes are always evaluated.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.screened.Screened"
 
     version: ClassVar[int] = 2
-    probe: Probe = field(default_factory=Stale)
-    # of the target's probability, that a step may be expected to lose
+    probe: Probe = field(default_factory=Stale)  # The estimator that ranks the candidates.
+    # The expected loss of the target's probability that a step may accept.
     risk: float = setting(0.01, at_least(0))
-    verify: int = setting(2, at_least(1))  # players verified at a time
-    most: int = setting(8, at_least(1))  # in a step
-    # probability (deletion: 1 minus it) from which on several are taken at once, unverified; null:
-    # never
+    verify: int = setting(2, at_least(1))  # The number of candidates that are verified at a time.
+    most: int = setting(8, at_least(1))  # The largest number of candidates verified in a step.
+    # From this probability on (1 minus it for deletion), several players are taken at once without
+    # verification. null disables this shortcut.
     saturated: float | None = setting(0.99, inside(0.5, 1))
-    # steps in a row that are saturated before, and so many are taken
+    # The number of consecutive saturated steps before the shortcut starts, and the number of
+    # players that it takes at once.
     patience: int = setting(3, at_least(1))
-    # forwards of a whole order at the most, one for each player and the probe's looks at the least;
-    # null: as many as risk asks for
+    # The largest number of forward passes for the whole order. One per player and the probe's
+    # passes are always used. null uses as many as risk requires.
     sets: int | None = setting(None, at_least(1), later=True)
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """A step's candidates, and the probe's looks."""
-        rests = {step: n_players - step for step in range(stop.most(n_players))}
-        whole = self.probe.verifies_all
-        sets = sum(rest if whole(step) else min(self.most, rest) for step, rest in rests.items())
-        wasted, looks = len(rests) if self.saturated else 0, self.probe.forwards(len(rests))
-        most = sets + wasted + looks
+        """Count the verified candidates of all steps, discarded prefixes and the probe's passes."""
+        n_steps = stop.count_max_picks(n_players)
+        verified_sets = sum(
+            self._count_max_verified(step, n_players - step) for step in range(n_steps)
+        )
+        discarded_sets = n_steps if self.saturated else 0
+        probe_sets = self.probe.forwards(n_steps)
+        n_sets = verified_sets + discarded_sets + probe_sets
         if self.sets is not None:
-            most = min(most, max(self.sets, len(rests) + looks))
-        return per_set * most
+            n_sets = min(n_sets, max(self.sets, n_steps + probe_sets))
+        return per_set * n_sets
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Pick one player a step, or several where nothing is left to win."""
-        walk, look = Walk(value, game, stop), self.probe.open(value, game)
-        purse = SetBudget(self.sets, walk.left + self.probe.forwards(walk.left))
-        doubt, of_passes = ProbeErrorFilter(game.n_players), ProbeErrorFilter(game.n_players)
-        calm, tail = 0, None
+        """Pick one player per step, or several players while the prediction is saturated."""
+        walk = Walk(value, game, stop)
+        estimator = self.probe.open(value, game)
+        budget = SetBudget(self.sets, walk.n_picks_left + self.probe.forwards(walk.n_picks_left))
+        # Fresh estimates have other errors than outdated estimates. The second filter therefore
+        # follows only the steps with fresh estimates, and it resets the first filter at each one.
+        errors = ProbeErrorFilter(game.n_players)
+        fresh_errors = ProbeErrorFilter(game.n_players)
+        n_saturated_steps = 0
+        tail_start = None
         while not walk.done:
-            strides = calm >= self.patience and purse.spare >= 1
-            base_C = yield from look(walk, ask=not strides)
-            doubts = [doubt, of_passes] if look.renewed else [doubt]
+            takes_shortcut = n_saturated_steps >= self.patience and budget.spare >= 1
+            estimate_C = yield from estimator(walk, ask=not takes_shortcut)
+            filters = [errors, fresh_errors] if estimator.renewed else [errors]
             if walk.order:
-                for one in doubts:
-                    one.advance(base_C + one.mean_N[walk.rest])
-            if look.renewed:
-                doubt.copy_estimate_from(of_passes)
-            if strides:
-                tail = len(walk.order) if tail is None else tail
-                ranked = np.argsort(-(base_C + doubt.mean_N[walk.rest]), kind="stable")
-                stays = yield from self._stride(walk, value, walk.rest[ranked], purse)
-                calm = calm if stays else 0
-                continue
-            scored = yield from self._step(walk, value, base_C, doubts, purse)
-            calm, tail = calm + 1 if self._is_saturated(scored) else 0, None
-        details = None if self.saturated is None else {"tail": tail}
-        return walk.found(details)
+                for error_filter in filters:
+                    error_filter.advance(estimate_C + error_filter.mean_N[walk.rest])
+            if estimator.renewed:
+                errors.copy_estimate_from(fresh_errors)
 
-    def _step(
+            if takes_shortcut:
+                if tail_start is None:
+                    tail_start = len(walk.order)
+                expected_C = estimate_C + errors.mean_N[walk.rest]
+                is_still_saturated = yield from self._take_while_saturated(
+                    walk, value, expected_C, budget
+                )
+                if not is_still_saturated:
+                    n_saturated_steps = 0
+            else:
+                tail_start = None
+                picked = yield from self._verify_and_pick(walk, value, estimate_C, filters, budget)
+                n_saturated_steps = n_saturated_steps + 1 if self._is_saturated(picked) else 0
+        return walk.build_result(None if self.saturated is None else {"tail": tail_start})
+
+    def _verify_and_pick(
         self,
         walk: Walk,
-        value: SetFunction,
-        base_C: np.ndarray,
-        doubts: list[ProbeErrorFilter],
-        purse: "SetBudget",
+        set_function: SetFunction,
+        estimate_C: np.ndarray,
+        filters: list[ProbeErrorFilter],
+        budget: "SetBudget",
     ) -> Generator[Query, Any, SetValues]:
-        """Verify until the others are not worth it; pick; F with the picked. The first of `doubts`
-        is believed, all of them see what is verified."""
-        rest, doubt = walk.rest, doubts[0]
-        whole = self.probe.verifies_all(len(walk.order))
-        most = int(min(len(rest) if whole else self.most, len(rest), 1 + purse.spare))
-        open_C, parts = np.ones(len(rest), dtype=bool), []
-        order: list[np.ndarray] = []
-        while (left := most - int((~open_C).sum())) > 0:
-            hope_C = base_C + doubt.mean_N[rest]
-            if parts:
-                best = max(parts, key=lambda part: float(part.value_C.max()))
-                best = best[(at := int(best.value_C.argmax())) : at + 1]
-                hope_C = compute_expected_improvement(
-                    hope_C, doubt.get_std(rest), float(best.value_C[0])
-                )
-                if get_curve_slope(value, best) * hope_C[open_C].sum() <= self.risk:
+        """Verify promising candidates, pick the best of them, and return F after that pick.
+
+        The first of `filters` corrects the estimates. All filters observe the exact values.
+        """
+        candidates = walk.rest
+        step = len(walk.order)
+        max_verified = int(min(self._count_max_verified(step, len(candidates)), 1 + budget.spare))
+        chunk_size = max_verified if self.probe.verifies_all(step) else self.verify
+        unverified_C = np.ones(len(candidates), dtype=bool)
+        chunks: list[np.ndarray] = []
+        chunk_values: list[SetValues] = []
+        while (n_allowed := max_verified - int((~unverified_C).sum())) > 0:
+            # The priority is the expected value at first, and then the expected improvement.
+            priority_C = estimate_C + filters[0].mean_N[candidates]
+            if chunk_values:
+                best = _find_best_set(chunk_values)
+                std_C = filters[0].get_std(candidates)
+                priority_C = compute_expected_improvement(priority_C, std_C, float(best.value_C[0]))
+                expected_loss = get_curve_slope(set_function, best) * priority_C[unverified_C].sum()
+                if expected_loss <= self.risk:
                     break
-            ranked = np.argsort(-np.where(open_C, hope_C, -np.inf), kind="stable")
-            chunk = np.sort(ranked[: left if whole else min(self.verify, left)])
-            part = yield from value(build_candidate_sets(walk.picked_N, rest[chunk]))
-            for one in doubts:
-                one.observe(rest[chunk], part.value_C.numpy() - base_C[chunk])
-            open_C[chunk] = False
-            parts.append(part)
-            order.append(chunk)
-        places = np.concatenate(order)
-        purse.pay(len(places), picked=1)
-        by_place = np.argsort(places, kind="stable")
-        scored, players = SetValues.cat(parts)[by_place], rest[places[by_place]]
-        first = argmax_with_ties(scored.value_C, value.tie)
-        walk.take(int(players[first]), scored[first : first + 1])
-        return scored[first : first + 1]
+            ranked = np.argsort(-np.where(unverified_C, priority_C, -np.inf), kind="stable")
+            chunk = np.sort(ranked[: min(chunk_size, n_allowed)])
+            values = yield from set_function(build_candidate_sets(walk.picked_N, candidates[chunk]))
+            for error_filter in filters:
+                error_filter.observe(candidates[chunk], values.value_C.numpy() - estimate_C[chunk])
+            unverified_C[chunk] = False
+            chunks.append(chunk)
+            chunk_values.append(values)
+        verified_players = candidates[np.concatenate(chunks)]
+        budget.spend(len(verified_players), n_picked=1)
+        return _take_best(walk, verified_players, SetValues.cat(chunk_values), set_function.tie)
 
-    def _stride(
-        self, walk: Walk, value: SetFunction, ranked_C: np.ndarray, purse: "SetBudget"
+    def _take_while_saturated(
+        self, walk: Walk, set_function: SetFunction, expected_C: np.ndarray, budget: "SetBudget"
     ) -> Generator[Query, Any, bool]:
-        """Take the next of these players while the prediction stays saturated; whether it did."""
-        next_ones = ranked_C[: int(min(self.patience, walk.left, purse.spare))].tolist()
-        sets_CN = build_prefix_coalitions([*walk.order, *next_ones], len(walk.picked_N))[
-            -len(next_ones) :
-        ]
-        scored = yield from value(sets_CN)
-        stays = [self._is_saturated(one) for one in scored.rows]
-        taken = stays.index(False) if False in stays else len(stays)
-        purse.pay(len(stays), picked=taken)
-        walk.follow(next_ones[:taken], scored.rows[:taken])
-        return walk.done or taken == len(stays)
+        """Take the next top-ranked players for as long as the prediction stays saturated.
 
-    def _is_saturated(self, scored: SetValues) -> bool:
+        Returns:
+            Whether the prediction stayed saturated for all these players, or the walk has ended.
+        """
+        ranked = walk.rest[np.argsort(-expected_C, kind="stable")]
+        players = ranked[: int(min(self.patience, walk.n_picks_left, budget.spare))].tolist()
+        prefixes_CN = build_prefix_coalitions([*walk.order, *players], len(walk.picked_N))
+        values = yield from set_function(prefixes_CN[-len(players) :])
+        points = values.rows
+        is_saturated = [self._is_saturated(point) for point in points]
+        n_taken = is_saturated.index(False) if False in is_saturated else len(players)
+        budget.spend(len(players), n_picked=n_taken)
+        walk.follow(players[:n_taken], points[:n_taken])
+        return walk.done or n_taken == len(players)
+
+    def _count_max_verified(self, step: int, n_candidates: int) -> int:
+        """Return how many candidates a step may verify if the `sets` limit does not apply."""
+        return n_candidates if self.probe.verifies_all(step) else min(self.most, n_candidates)
+
+    def _is_saturated(self, point: SetValues) -> bool:
+        """Return whether the target is nearly certain with the set, and nearly gone without it."""
         if self.saturated is None:
             return False
-        shown, left = scored.shown, scored.left
-        enough = shown is None or float(shown.probability_C[0]) >= self.saturated
-        return enough and (left is None or float(left.probability_C[0]) <= 1 - self.saturated)
+        shown, left = point.shown, point.left
+        is_sufficient = shown is None or float(shown.probability_C[0]) >= self.saturated
+        return is_sufficient and (
+            left is None or float(left.probability_C[0]) <= 1 - self.saturated
+        )
+
+
+def _find_best_set(parts: list[SetValues]) -> SetValues:
+    """Return the single row with the highest value of all parts."""
+    best_part = max(parts, key=lambda part: float(part.value_C.max()))
+    row = int(best_part.value_C.argmax())
+    return best_part[row : row + 1]
+
+
+def _take_best(walk: Walk, players: np.ndarray, values: SetValues, tie: float) -> SetValues:
+    """Append the player with the highest value, and return that value. The lowest index wins."""
+    by_index = np.argsort(players, kind="stable")
+    values = values[by_index]
+    best = argmax_with_ties(values.value_C, tie)
+    best_value = values[best : best + 1]
+    walk.take(int(players[by_index[best]]), best_value)
+    return best_value
 
 
 class SetBudget:
-    """Sets to `spare` beside those that must be: one for each player to come, the probe's looks."""
+    """Counts how many optional sets a search may still evaluate.
 
-    def __init__(self, sets: int | None, must: int):
-        self.spare = np.inf if sets is None else max(sets - must, 0)
+    Args:
+        max_sets: The limit for the whole order, or None for no limit.
+        n_required: The sets that are always needed: one per player, and the probe's passes.
 
-    def pay(self, sets: int, *, picked: int) -> None:
-        """For sets that so many players were picked from."""
-        self.spare -= sets - picked
+    Attributes:
+        spare: The number of optional sets that are left. It is infinite without a limit.
+    """
+
+    def __init__(self, max_sets: int | None, n_required: int):
+        self.spare = np.inf if max_sets is None else max(max_sets - n_required, 0)
+
+    def spend(self, n_sets: int, *, n_picked: int) -> None:
+        """Subtract the optional sets of a step.
+
+        Args:
+            n_sets: The number of sets that the step evaluated.
+            n_picked: The number of players that the step picked. Their sets were required anyway.
+        """
+        self.spare -= n_sets - n_picked
 
 
-def compute_expected_improvement(
-    mean_C: np.ndarray, spread_C: np.ndarray, best: float
-) -> np.ndarray:
-    """E max(x - best, 0) of normal x (C,): what is hoped for of each."""
-    safe_C = np.maximum(spread_C, 1e-12)
-    z_C = (mean_C - best) / safe_C
+def compute_expected_improvement(mean_C: np.ndarray, std_C: np.ndarray, best: float) -> np.ndarray:
+    """Compute E[max(x - best, 0)] for normally distributed values x.
+
+    Args:
+        mean_C: The mean of each candidate's value.
+        std_C: The standard deviation of each candidate's value.
+        best: The best value so far.
+
+    Returns:
+        The expected improvement of each candidate (C,).
+    """
+    std_C = np.maximum(std_C, 1e-12)
+    z_C = (mean_C - best) / std_C
     density_C = np.exp(-(z_C**2) / 2) / np.sqrt(2 * np.pi)
-    return safe_C * (density_C + z_C * torch.special.ndtr(torch.from_numpy(z_C)).numpy())
+    cumulative_C = torch.special.ndtr(torch.from_numpy(z_C)).numpy()
+    return std_C * (density_C + z_C * cumulative_C)

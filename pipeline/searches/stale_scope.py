@@ -1,8 +1,4 @@
-"""Stale-scope search (EAGLE's efficient one): most rounds score only the head of an older order.
-
-Every `update` rounds all remaining players are scored by F(S + a) and sorted; in between only the
-first `scope` of that order are. The last `pending` of it, by F without each, say who comes last.
-"""
+"""Stale-scope search, which is the efficient search of EAGLE."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -13,61 +9,80 @@ import numpy as np
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import (
-    SearchResult,
-    Stop,
-    Walk,
-    append_players,
-    argmax_with_ties,
-    argsort_descending,
-    build_candidate_sets,
-)
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argmax_with_ties, argsort_descending, build_candidate_sets
+from pipeline.searches.walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)
 class StaleScope(Component, place="search"):
+    """Evaluates only the two ends of an older ranking in most rounds (EAGLE's efficient search).
+
+    Every `update` rounds, the search ranks all remaining players by F(S + a). In the other rounds,
+    it picks the best of the first `scope` players of that ranking. Each round also assigns the last
+    free position of the order. It goes to the player, among the last `pending` of the ranking,
+    whose removal from the full set leaves the highest F.
+
+    Attributes:
+        scope: The number of candidates for the next position.
+        pending: The number of candidates for the last free position.
+        update: The number of rounds from one complete ranking to the next.
+    """
+
     component_id: ClassVar[str] = "pipeline.searches.stale_scope.StaleScope"
 
-    scope: int = setting(8, at_least(1))  # players scored for the next place
-    pending: int = setting(4, at_least(1))  # and for the last
-    update: int = setting(10, at_least(1))  # rounds from one full scoring to the next
+    scope: int = setting(8, at_least(1))  # The number of candidates for the next position.
+    pending: int = setting(4, at_least(1))  # The number of candidates for the last free position.
+    update: int = setting(10, at_least(1))  # The number of rounds between complete rankings.
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """All or the scope for the next, `pending` for the last; and the prefix that ends in the
-        worst player of the first round."""
-        sets, rest = 1, n_players
-        for done in range(stop.most(n_players)):
-            if not rest:
+        """Count the candidates for the next and for the last position in each round."""
+        n_sets = 1  # The prefix that ends with the worst player of the first round.
+        n_remaining = n_players
+        for round_index in range(stop.count_max_picks(n_players)):
+            if not n_remaining:
                 break
-            sets += rest if done % self.update == 0 else min(self.scope, rest)
-            if rest > self.pending:
-                sets, rest = sets + (self.pending if done else 0), rest - 1
-            rest -= 1
-        return per_set * sets
+            ranks_all = round_index % self.update == 0
+            n_sets += n_remaining if ranks_all else min(self.scope, n_remaining)
+            if n_remaining > self.pending:
+                n_sets += self.pending if round_index else 0
+                n_remaining -= 1
+            n_remaining -= 1
+        return per_set * n_sets
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Rounds until nobody remains or the picked are enough."""
+        """Run rounds until no player remains or a stopping condition holds."""
         walk = Walk(value, game, stop)
         worst_N = np.zeros(game.n_players, dtype=bool)
-        stale, worst, done = np.arange(game.n_players), list[int](), 0
-        while not walk.done and len(stale):
-            full = done % self.update == 0
-            heads = np.sort(stale if full else stale[: self.scope])
-            best, scored = yield from walk.pick(heads)
-            many = len(stale) > self.pending
-            stale = heads[argsort_descending(scored.value_C)] if full else stale
-            stale = stale[stale != heads[best]]
-            if many and not walk.done:
-                last = int(stale[-1])
-                if done:
-                    tail = np.sort(stale[-self.pending :])
-                    scored = yield from value(~build_candidate_sets(worst_N, tail))
-                    last = int(tail[argmax_with_ties(scored.value_C, value.tie)])
-                worst_N[last] = True
-                worst.append(last)
-                stale = stale[stale != last]
-            done += 1
+        worst: list[int] = []
+        ranking = np.arange(game.n_players)
+        round_index = 0
+        while not walk.done and len(ranking):
+            ranks_all = round_index % self.update == 0
+            assigns_last = len(ranking) > self.pending
+            candidates = np.sort(ranking if ranks_all else ranking[: self.scope])
+            best, values = yield from walk.pick(candidates)
+            if ranks_all:
+                ranking = candidates[argsort_descending(values.value_C)]
+            ranking = ranking[ranking != candidates[best]]
+            if assigns_last and not walk.done:
+                if round_index == 0:
+                    worst_player = int(ranking[-1])
+                else:
+                    worst_player = yield from self._find_worst_player(value, ranking, worst_N)
+                worst_N[worst_player] = True
+                worst.append(worst_player)
+                ranking = ranking[ranking != worst_player]
+            round_index += 1
         yield from append_players(walk, value, worst[::-1], game.n_players)
-        return walk.found()
+        return walk.build_result()
+
+    def _find_worst_player(
+        self, set_function: SetFunction, ranking: np.ndarray, worst_N: np.ndarray
+    ) -> Generator[Query, Any, int]:
+        """Return the low-ranked player whose removal, after `worst_N`, leaves the highest F."""
+        candidates = np.sort(ranking[-self.pending :])
+        values = yield from set_function(~build_candidate_sets(worst_N, candidates))
+        return int(candidates[argmax_with_ties(values.value_C, set_function.tie)])

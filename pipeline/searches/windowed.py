@@ -1,8 +1,4 @@
-"""Windowed search (MDA, ICLR 2025): greedy search within a moving window of a prior order.
-
-Each step scores only the first `window` players left of the order, so that n players take fewer
-than n * window sets. A window of n is greedy search.
-"""
+"""Windowed search (MDA, ICLR 2025)."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -13,36 +9,55 @@ import numpy as np
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import SearchResult, Stop, Walk, argsort_descending
+from pipeline.searches.base import SearchResult, Stop
+from pipeline.searches.candidates import argsort_descending
+from pipeline.searches.walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class Windowed(Component, place="search"):
+    """Runs greedy search within a window that moves along a prior order (MDA, ICLR 2025).
+
+    Each step evaluates only the first `window` remaining players of the prior order, so the steps
+    of n players need at most n * window sets.
+
+    Attributes:
+        window: The number of candidates per step. A window of n players is greedy search.
+        prior: The method whose order, for its first objective, is the prior order. None ranks the
+            players by F of each player alone.
+    """
+
     component_id: ClassVar[str] = "pipeline.searches.windowed.Windowed"
 
-    window: int = setting(28, at_least(1))
-    # a method, whose order for its first objective is trusted; null: the score of each player alone
+    window: int = setting(28, at_least(1))  # The number of candidates per step.
+    # The method that gives the prior order. null ranks by the score of each player alone.
     prior: Any = None
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """The prior, and a window a step."""
-        steps = range(stop.most(n_players))
-        sets = sum(min(self.window, n_players - picked) for picked in steps)
+        """Count the prior and one window per step."""
+        steps = range(stop.count_max_picks(n_players))
+        n_sets = sum(min(self.window, n_players - n_picked) for n_picked in steps)
         if self.prior is None:
-            return per_set * (n_players + sets)
-        return self.prior.most_forwards(n_players) + per_set * sets
+            return per_set * (n_players + n_sets)
+        return self.prior.most_forwards(n_players) + per_set * n_sets
 
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Ask for the prior, then pick one player a step."""
+        """Compute the prior order, and then pick one player of the window per step."""
         walk = Walk(value, game, stop)
-        if self.prior is None:
-            trusted = argsort_descending((yield from walk.scored(walk.rest)).value_C)
-        else:
-            explanation = yield from self.prior.explain(game)
-            order = next(iter(explanation.values())).order
-            trusted = np.array([*order, *(p for p in walk.rest if p not in set(order))])
+        prior_order = yield from self._compute_prior_order(walk, game)
         while not walk.done:
-            yield from walk.pick(np.sort(trusted[~walk.picked_N[trusted]][: self.window]))
-        return walk.found()
+            remaining = prior_order[~walk.picked_N[prior_order]]
+            yield from walk.pick(np.sort(remaining[: self.window]))
+        return walk.build_result()
+
+    def _compute_prior_order(self, walk: Walk, game: Game) -> Generator[Query, Any, np.ndarray]:
+        """Return a prior order of all players. Players that the prior omits come last."""
+        if self.prior is None:
+            singles = yield from walk.evaluate_candidates(walk.rest)
+            return argsort_descending(singles.value_C)
+        explanation = yield from self.prior.explain(game)
+        order = next(iter(explanation.values())).order
+        unranked = sorted(set(range(game.n_players)) - set(order))
+        return np.array([*order, *unranked])

@@ -1,8 +1,4 @@
-"""Collaboration: how little is left of the decision without the picked players.
-
-1 - p_y(N - S), as the authors compute it; or `cosine`, as they print it: 1 - cos(F(N - S), F(N))
-of features (SMDL, eq. 8).
-"""
+"""The collaboration term of SMDL (ICLR 2024, eq. 8)."""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
@@ -10,12 +6,18 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.scores.terms import TermInputs, compute_feature_cosine, get_target_probability
+from pipeline.scores.terms.base import TermInputs, compute_feature_cosine, get_target_probability
 
 
 @dataclass(frozen=True, kw_only=True)
 class Collaboration(Component, place="collaboration"):
-    """`read`: `probability` or `cosine`."""
+    """Rewards a set S if little evidence remains when S is hidden (SMDL, ICLR 2024, eq. 8).
+
+    Attributes:
+        weight: The term's factor in the score.
+        read: `probability` computes 1 - p_y(N - S), as the authors' code does. `cosine` computes
+            1 - cos(F(N - S), F(N)) of the features F, as the paper prints it.
+    """
 
     component_id: ClassVar[str] = "pipeline.scores.terms.collaboration.Collaboration"
 
@@ -24,10 +26,11 @@ class Collaboration(Component, place="collaboration"):
 
     @property
     def needs(self) -> set[Any]:
-        """Outputs of all others, for the cosine with features."""
+        """The outputs with the picked players hidden. The cosine also needs features."""
         return {"left"} if self.read == "probability" else {"left", "features", "whole"}
 
     def __call__(self, seen: TermInputs) -> Tensor:
+        """Return 1 minus the probability or the cosine of the image without each set."""
         if self.read == "probability":
             return 1 - get_target_probability(seen.left)
         return 1 - compute_feature_cosine(seen.left, seen.whole_1D)

@@ -1,9 +1,4 @@
-"""Confidence: how sure the model is of whatever it sees of the picked players.
-
-With an evidential head (Sensoy et al., NeurIPS 2018): 1 - K / sum_c (e_c + 1), evidence
-e = exp(clamp(scale * z, -10, 10)) of the head's K logits z (SMDL, eq. 4). Without one:
-1 - H(p) / log K, the entropy of the model's own softmax.
-"""
+"""The confidence term of SMDL (ICLR 2024, eq. 4)."""
 
 import hashlib
 import math
@@ -17,56 +12,90 @@ from torch import Tensor
 
 from pipeline.components.limits import Component
 from pipeline.errors import UsageError
-from pipeline.scores.terms import TermInputs
+from pipeline.game import Outputs
+from pipeline.scores.terms.base import TermInputs
 
 
 @dataclass(frozen=True, kw_only=True)
 class Confidence(Component):
+    """Rewards a set if the model is confident about it, whichever class the model predicts.
+
+    With an evidential head (Sensoy et al., NeurIPS 2018), the term is 1 - K / sum_c (e_c + 1). The
+    evidence is e = exp(clamp(scale * z, -10, 10)) of the head's K logits z (SMDL, ICLR 2024,
+    eq. 4). Without a head, the term is 1 - H(p) / log K, where H(p) is the entropy of the model's
+    softmax.
+
+    Attributes:
+        weight: The term's factor in the score.
+        head: The path of an evidential head from `pixel-quorum evidential`, or None for entropy.
+        scale: The factor of the head's logits. None uses the value in the head's file, or 1.
+    """
+
     component_id: ClassVar[str] = "pipeline.scores.terms.confidence.Confidence"
 
     weight: float = 1.0
-    # an evidential head's file (`pixel-quorum evidential`); null: the model's own entropy
+    # The file of an evidential head (`pixel-quorum evidential`). null uses the model's entropy.
     head: str | None = None
-    scale: float | None = None  # of the head's logits; null: as its file says, or 1
+    # The factor of the head's logits. null uses the value in the head's file, or 1.
+    scale: float | None = None
 
     @property
     def needs(self) -> set[Any]:
-        """Outputs of the picked, with entropy or features."""
+        """The outputs with only the picked players visible, with their entropy or features."""
         return {"shown", "entropy" if self.head is None else "features"}
 
     @property
     def identity(self) -> dict[str, Any]:
-        """A head is what it holds, wherever it lies."""
+        """The fingerprinted content. A head is identified by its weights, not by its path."""
         if self.head is None:
             return {"weight": self.weight, "head": None}
-        head = _read(self.head)
-        return {"weight": self.weight, "head": head.digest, "scale": self._scale(head)}
+        head = _load_head(self.head)
+        return {"weight": self.weight, "head": head.digest, "scale": self._get_scale(head)}
 
     def __call__(self, seen: TermInputs) -> Tensor:
+        """Return the confidence from 0 to 1 for each set.
+
+        Raises:
+            UsageError: If the model has no softmax for the entropy, or if the head does not fit it.
+        """
         assert seen.shown is not None
         if self.head is None:
-            assert seen.shown.entropy_C is not None
-            if seen.shown.entropy_C.isnan().any():
-                raise UsageError(
-                    "confidence.head=null: an entropy needs model.output=softmax; give a head"
-                )
-            return 1 - seen.shown.entropy_C.double() / math.log(seen.shown.n_classes)
-        head, features_CD = _read(self.head), seen.shown.features_CD
+            return _compute_entropy_confidence(seen.shown)
+        return self._compute_evidential_confidence(_load_head(self.head), seen.shown)
+
+    def _compute_evidential_confidence(self, head: "_EvidentialHead", outputs: Outputs) -> Tensor:
+        """Apply the head to the features, and return 1 minus its uncertainty (C,)."""
+        features_CD = outputs.features_CD
         assert features_CD is not None
         if features_CD.shape[1] != head.weight_KD.shape[1]:
             raise UsageError(
-                f"confidence.head={self.head}: it reads {head.weight_KD.shape[1]} features, the "
-                f"model has {features_CD.shape[1]}; train one with pixel-quorum evidential"
+                f"confidence.head={self.head}: The head reads {head.weight_KD.shape[1]} features, "
+                f"but the model has {features_CD.shape[1]}. Train a head for this model with "
+                "`pixel-quorum evidential`."
             )
         logits_CK = (features_CD.float() @ head.weight_KD.T + head.bias_K).double()
-        evidence_CK = (self._scale(head) * logits_CK).clamp(-10, 10).exp()
+        evidence_CK = (self._get_scale(head) * logits_CK).clamp(-10, 10).exp()
         return 1 - evidence_CK.shape[1] / (evidence_CK + 1).sum(1)
 
-    def _scale(self, head: "_ClassifierHead") -> float:
+    def _get_scale(self, head: "_EvidentialHead") -> float:
+        """Return the `scale` setting, or the head's stored scale if the setting is None."""
         return head.scale if self.scale is None else self.scale
 
 
-class _ClassifierHead(NamedTuple):
+def _compute_entropy_confidence(outputs: Outputs) -> Tensor:
+    """Return 1 minus the entropy as a fraction of its maximum (C,)."""
+    assert outputs.entropy_C is not None
+    if outputs.entropy_C.isnan().any():
+        raise UsageError(
+            "confidence.head=null: The entropy needs model.output=softmax. Set confidence.head to "
+            "a file from `pixel-quorum evidential`, or set the term's weight to 0."
+        )
+    return 1 - outputs.entropy_C.double() / math.log(outputs.n_classes)
+
+
+class _EvidentialHead(NamedTuple):
+    """A linear layer on the model's features, the scale of its logits, and its weights' hash."""
+
     weight_KD: Tensor
     bias_K: Tensor
     scale: float
@@ -74,16 +103,17 @@ class _ClassifierHead(NamedTuple):
 
 
 @lru_cache(maxsize=4)
-def _read(path: str) -> _ClassifierHead:
-    """Raises UsageError for a file that holds no head."""
+def _load_head(path: str) -> _EvidentialHead:
+    """Read an evidential head from a safetensors file, or raise UsageError if it holds no head."""
     try:
         with safe_open(path, "pt") as file:
-            weight_KD, bias_K = (file.get_tensor(name).float() for name in ("weight", "bias"))
+            weight_KD = file.get_tensor("weight").float()
+            bias_K = file.get_tensor("bias").float()
             scale = float((file.metadata() or {}).get("scale", 1))
     except (OSError, SafetensorError, ValueError) as error:
         raise UsageError(
-            f"confidence.head={path}: not a safetensors file with weight (K, D) and bias (K,): "
-            f"{error}"
+            f"confidence.head={path}: This is not a safetensors file with weight (K, D) and bias "
+            f"(K,) ({error}). Use a file that `pixel-quorum evidential` wrote."
         ) from None
     content = torch.cat([weight_KD.flatten(), bias_K]).numpy().tobytes()
-    return _ClassifierHead(weight_KD, bias_K, scale, hashlib.sha256(content).hexdigest()[:16])
+    return _EvidentialHead(weight_KD, bias_K, scale, hashlib.sha256(content).hexdigest()[:16])

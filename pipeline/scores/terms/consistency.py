@@ -1,8 +1,4 @@
-"""Consistency: how much the picked players alone say what the whole image says.
-
-p_y(S), the probability of the target, as the authors compute it; or `cosine`, as they print it:
-cos(F(S), F(N)) of features (SMDL, eq. 7).
-"""
+"""The consistency term of SMDL (ICLR 2024, eq. 7)."""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
@@ -10,12 +6,18 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.scores.terms import TermInputs, compute_feature_cosine, get_target_probability
+from pipeline.scores.terms.base import TermInputs, compute_feature_cosine, get_target_probability
 
 
 @dataclass(frozen=True, kw_only=True)
 class Consistency(Component, place="consistency"):
-    """`read`: `probability` or `cosine`."""
+    """Rewards a set S if S alone gives the same result as the whole image (SMDL, ICLR 2024, eq. 7).
+
+    Attributes:
+        weight: The term's factor in the score.
+        read: `probability` computes the target's probability p_y(S), as the authors' code does.
+            `cosine` computes cos(F(S), F(N)) of the features F, as the paper prints it.
+    """
 
     component_id: ClassVar[str] = "pipeline.scores.terms.consistency.Consistency"
 
@@ -24,10 +26,11 @@ class Consistency(Component, place="consistency"):
 
     @property
     def needs(self) -> set[Any]:
-        """Outputs of the picked, for the cosine with features."""
+        """The outputs with only the picked players visible. The cosine also needs features."""
         return {"shown"} if self.read == "probability" else {"shown", "features", "whole"}
 
     def __call__(self, seen: TermInputs) -> Tensor:
+        """Return the probability or the cosine of the image that shows only each set."""
         if self.read == "probability":
             return get_target_probability(seen.shown)
         return compute_feature_cosine(seen.shown, seen.whole_1D)

@@ -1,8 +1,4 @@
-"""Effectiveness: how different the picked players are from one another.
-
-sum_{i in S} min_{j in S, j != i} d(F(I_i), F(I_j)), d = arccos(cosine) / pi, F(I_i) the model's
-features of player i alone (SMDL, ICLR 2024); 0 for a single player.
-"""
+"""The effectiveness term of SMDL (ICLR 2024)."""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar
@@ -11,15 +7,23 @@ import torch
 from torch import Tensor
 
 from pipeline.components.limits import Component
-from pipeline.scores.terms import TermInputs
+from pipeline.scores.terms.base import TermInputs
 
-ROWS = 64
-"""Sets rated at once where they share nothing: N x N distances each."""
+SETS_PER_CHUNK = 64
+"""The number of unrelated sets that are rated at once. Each set needs N x N distances in memory."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Effectiveness(Component):
-    """No settings but the weight."""
+    """Rewards a set whose players differ from each other (SMDL, ICLR 2024).
+
+    The term is sum_{i in S} min_{j in S, j != i} d(F(I_i), F(I_j)). F(I_i) holds the model's
+    features when only player i is visible, and d = arccos(cosine) / pi. A set with a single player
+    has the value 0.
+
+    Attributes:
+        weight: The term's factor in the score.
+    """
 
     component_id: ClassVar[str] = "pipeline.scores.terms.effectiveness.Effectiveness"
 
@@ -27,47 +31,63 @@ class Effectiveness(Component):
 
     @property
     def needs(self) -> set[Any]:
+        """The distances between the features of the single players."""
         return {"singles"}
 
     def __call__(self, seen: TermInputs) -> Tensor:
-        """0 to half the size of each set."""
+        """Return each set's diversity. With non-negative features it is at most half the size."""
         assert seen.distances_NN is not None
         return compute_diversity(seen.picked_CN, seen.distances_NN)
 
 
 def compute_angular_distances(features_ND: Tensor) -> Tensor:
-    """Angles between features over pi, float64 (N, N)."""
+    """Compute the angle between each pair of feature vectors, divided by pi.
+
+    Args:
+        features_ND: One feature vector for each player.
+
+    Returns:
+        Float64 distances (N, N) from 0 to 1.
+    """
     unit_ND = torch.nn.functional.normalize(features_ND.double(), dim=1)
     return (unit_ND @ unit_ND.T).clamp(-1, 1).arccos() / torch.pi
 
 
 def compute_diversity(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
-    """Sum over each set's players of the distance to the nearest other one, float64 (C,).
+    """Sum, over the players of each set, the distance to the nearest other player of that set.
 
-    Where all sets are one common set and a player each, as in a greedy step, each costs but a row:
-    sum_s min(nearest_s, d_sa) + min_s d_sa.
+    In a greedy step, each set is a common set S plus one player a. Such a set needs only one row of
+    distances, because its value is sum_s min(nearest_s, d_sa) + min_s d_sa.
+
+    Args:
+        picked_CN: The boolean sets.
+        distances_NN: The distances between the players.
+
+    Returns:
+        The float64 sum for each set (C,).
     """
     common_N = picked_CN.all(0)
     extra_CN = picked_CN & ~common_N
-    if len(picked_CN) == 1 or not (extra_CN.sum(1) == 1).all():
-        pieces = [_defined(rows_CN, distances_NN) for rows_CN in picked_CN.split(ROWS)]
-        return torch.cat(pieces)
+    is_greedy_step = len(picked_CN) != 1 and bool((extra_CN.sum(1) == 1).all())
+    if not is_greedy_step:
+        chunks = picked_CN.split(SETS_PER_CHUNK)
+        return torch.cat([_sum_nearest_distances(chunk_CN, distances_NN) for chunk_CN in chunks])
     if not common_N.any():
         return torch.zeros(len(picked_CN), dtype=torch.float64)
     added_C = extra_CN.int().argmax(1)
-    near_CS = distances_NN[added_C][:, common_N]
-    nearest_S = _nearest(common_N[None], distances_NN)[0, common_N]
-    return torch.minimum(near_CS, nearest_S).sum(1) + near_CS.amin(1)
+    to_added_CS = distances_NN[added_C][:, common_N]
+    nearest_S = _find_nearest_distances(common_N[None], distances_NN)[0, common_N]
+    return torch.minimum(to_added_CS, nearest_S).sum(1) + to_added_CS.amin(1)
 
 
-def _defined(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
-    nearest_CN = _nearest(picked_CN, distances_NN)
-    found_CN = torch.where(picked_CN & nearest_CN.isfinite(), nearest_CN, 0.0)
-    return found_CN.sum(1)
+def _sum_nearest_distances(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
+    """Compute the diversity of arbitrary sets directly from its definition (C,)."""
+    nearest_CN = _find_nearest_distances(picked_CN, distances_NN)
+    return torch.where(picked_CN & nearest_CN.isfinite(), nearest_CN, 0.0).sum(1)
 
 
-def _nearest(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
-    """Each player's distance to the nearest other one of a set, infinite where there is none."""
-    others_NN = distances_NN.clone().fill_diagonal_(torch.inf)
-    hidden_C1N = ~picked_CN[:, None, :]
-    return others_NN.masked_fill(hidden_C1N, torch.inf).amin(2)
+def _find_nearest_distances(picked_CN: Tensor, distances_NN: Tensor) -> Tensor:
+    """Return each player's distance to the nearest other player of each set, or infinity (C, N)."""
+    to_others_NN = distances_NN.clone().fill_diagonal_(torch.inf)
+    not_picked_C1N = ~picked_CN[:, None, :]
+    return to_others_NN.masked_fill(not_picked_C1N, torch.inf).amin(2)

@@ -1,15 +1,19 @@
-"""A Vision Transformer's answers to all removals of one player, from one forward and one backward.
+"""Estimate all single-player removals of a Vision Transformer with one forward and backward pass.
 
-A player that is taken away leaves each query's attention: its weight goes to the other tokens. What
-that changes in a block's output is exact, what later blocks make of the change is of first order:
-its product with the gradient of the target's log-odds, summed over blocks, heads and queries. (It
-is attribution patching, Nanda, 2023, but each block's softmax is renewed exactly.) The more tokens
-remain, the less one of them changes, and the better that is. With few it is poor: players that are
-added are asked of a pass with frozen keys and values.
+When a player is removed, each attention query gives that player's weight to the other tokens. The
+resulting change of a block's output is computed exactly. Its effect through the later blocks is
+approximated to first order, as the product with the gradient of the target's log-odds, summed over
+blocks, heads and queries. This is attribution patching (Nanda, 2023), except that the softmax of
+each block is renormalised exactly.
+
+The more tokens remain, the smaller the effect of one token, and the better the estimate. It is poor
+for few tokens, so added players are estimated with frozen keys and values instead.
+
+In tensor names, C counts the removals, S the tokens of the set, Q the attention queries, H the
+heads and d the width of a head.
 """
 
 from dataclasses import dataclass
-from itertools import groupby
 from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
@@ -28,175 +32,255 @@ from pipeline.searches.probes.frozen_tokens import (
     FrozenTokenQuery,
     Toggles,
     find_toggles,
+    gather_visible_tokens,
+    group_indices_by_shape,
     require_timm_vit,
 )
 from pipeline.searches.probes.kv_frozen import KvFrozen
 
-LEAST = 1e-3
-"""Of a query's attention stays at the least: what is left is divided by it."""
+MIN_REMAINING_ATTENTION = 1e-3
+"""The lower bound on a query's attention weight after a removal, which is used as a divisor."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FirstOrder(KvFrozen):
-    """As `KvFrozen`, and where players are taken away of first order; `share` is of the passes for
-    players that are added."""
+    """Estimates removals by attribution patching (Nanda, 2023), and additions as `KvFrozen` does.
+
+    The inherited `share` setting applies only to the passes for added players.
+
+    Attributes:
+        whole: The number of initial steps that evaluate all candidates exactly, unless the
+            prediction is already saturated. A first-order estimate can rank exactly that player
+            last whose removal changes the model's interpretation of the image.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.probes.first_order.FirstOrder"
 
-    # steps at first in which all players are verified, if not yet saturated: it may rank the very
-    # one last without whom the model sees the image otherwise
+    # The number of initial steps that evaluate all candidates exactly, unless the prediction is
+    # saturated. The estimate can miss a player whose removal changes the prediction completely.
     whole: int = setting(0, at_least(0), later=True)
 
     def verifies_all(self, step: int) -> bool:
+        """Return True for the first `whole` steps."""
         return step < self.whole
 
     def forwards(self, n_players: int) -> int:
+        """Count each pass twice, because it includes a backward pass."""
         return 2 * super().forwards(n_players)
 
-    def ask(self, asked: Coalitions) -> Query:
-        return FirstOrderQuery(asked, self.share)
+    def ask(self, coalitions: Coalitions) -> Query:
+        """Return a query for first-order estimates of the coalitions."""
+        return FirstOrderQuery(coalitions, self.share)
 
 
 @dataclass(frozen=True)
 class FirstOrderQuery:
-    """A question: what coalitions are answered, about; counted as a forward and a backward."""
+    """A query for estimated outputs of coalitions. It counts as a forward and a backward pass.
 
-    asked: Coalitions
+    Attributes:
+        coalitions: Coalitions that each differ from one common set by one player.
+        share: The fraction of the blocks with frozen tokens, if the players are added.
+    """
+
+    coalitions: Coalitions
     share: float
     sets = 2
 
     def at(self, context: GameContext) -> Request:
-        """Raises UsageError for maskings but token_drop, and where more than log-odds is asked."""
-        request = context.request(self.asked)
-        hands: Any = request.rows
+        """Build a request for first-order estimates, or for frozen tokens if players are added.
+
+        Raises:
+            UsageError: If the masking is not `token_drop`, or if the score needs more than the
+                log-odds of removals.
+        """
+        request = context.request(self.coalitions)
         if not isinstance(request.program.masking, TokenDrop):
-            raise UsageError("first-order answers need masking=token_drop")
-        found = find_toggles(*hands[:2])
-        if found.added:
-            return FrozenTokenQuery(self.asked, self.share).at(context)
-        if hands.readout.entropy or hands.readout.features:
-            raise UsageError("first-order answers are log-odds: the score reads something else")
-        return Request(RemovalProgram(), ObjectRows([RemovalRow(hands, found)]))
+            raise UsageError(
+                "First-order estimates need masking=token_drop. Set that masking, or use a method "
+                "for any masking, such as moxi_fast."
+            )
+        rows: Any = request.rows
+        toggles = find_toggles(rows.prepared, rows.coalitions_CN)
+        if toggles.added:
+            return FrozenTokenQuery(self.coalitions, self.share).at(context)
+        if rows.readout.entropy or rows.readout.features:
+            raise UsageError(
+                "First-order estimates provide only log-odds, but the score needs the entropy or "
+                "the features. Use another probe, or a score that reads only the target's output."
+            )
+        return Request(RemovalProgram(), ObjectRows([RemovalRow(rows, toggles)]))
 
 
 class RemovalRow(NamedTuple):
-    """An image's coalitions, and the set that each is a player less of."""
+    """All removals of one image, which form a single row for the engine.
 
-    hands: CoalitionRows
+    Attributes:
+        coalition_rows: The embedded image, its coalitions, and the classes to read.
+        toggles: The common set, and the patches that each coalition removes from it.
+    """
+
+    coalition_rows: CoalitionRows
     toggles: Toggles
 
 
-@dataclass(frozen=True)
-class RemovalProgram:
-    """An image's removals: log-odds of the target. Predictions are the set's, all else NaN."""
-
-    def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Of a forward and a backward, which for tokens alone costs as much."""
-        prefix = require_timm_vit(model).num_prefix_tokens
-        return 2 * (prefix + int(rows[0].toggles.visible_L.sum()))
-
-    def launch(
-        self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter
-    ) -> list["RemovalValues"]:
-        """Images whose removals are alike in number share a forward; a backward counts as one."""
-        rows: list[RemovalRow] = [row for piece in pieces for row in piece]
-        numbered = sorted(range(len(rows)), key=lambda i: _shape(rows[i]))
-        found: list[Any] = [None] * len(rows)
-        for _, alike in groupby(numbered, key=lambda i: _shape(rows[i])):
-            places = list(alike)
-            value_BC, prediction_B, n_classes = estimate_removals(model, [rows[i] for i in places])
-            for b, place in enumerate(places):
-                found[place] = RemovalValues(value_BC[b], prediction_B[b], n_classes)
-        spent(2 * len(rows))
-        return found
-
-    def answer(self, landed: list["RemovalValues"], pieces: list[ObjectRows]) -> list[Outputs]:
-        found = []
-        for (value_C, prediction, n_classes), piece in zip(landed, pieces, strict=True):
-            classes = piece[0].hands.readout.classes
-            read_CR = np.full((len(value_C), 2 * len(classes) + 2), np.nan, dtype=np.float32)
-            read_CR[:, len(classes)], read_CR[:, -2] = value_C.numpy(), float(prediction)
-            found.append(Outputs(classes, read_CR, n_classes))
-        return found
-
-    def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
-        (outputs,) = answers  # one row cannot come in parts
-        return outputs
-
-
 class RemovalValues(NamedTuple):
-    """Log-odds of an image's removals (C,), the set's prediction, both on the host."""
+    """The estimates for one image, or for a batch with a leading dimension B. They are on the host.
+
+    Attributes:
+        value_C: The estimated log-odds of the target after each removal.
+        prediction: The model's prediction for the common set.
+        n_classes: The number of classes of the model.
+    """
 
     value_C: Tensor
     prediction: Tensor
     n_classes: int
 
 
-def _shape(row: RemovalRow) -> tuple[int, int]:
-    return len(row.toggles.toggled_CL), int(row.toggles.visible_L.sum())
+@dataclass(frozen=True)
+class RemovalProgram:
+    """An engine program that answers a `RemovalRow` with the estimated outputs of its removals.
+
+    Only the target's log-odds are estimated. Every removal gets the prediction of the common set,
+    and all other outputs are NaN.
+    """
+
+    def lengths(self, model: Model, rows: ObjectRows) -> int:
+        """Count the set's tokens twice, because a backward pass to the tokens costs as much."""
+        n_prefix = require_timm_vit(model).num_prefix_tokens
+        return 2 * (n_prefix + int(rows[0].toggles.visible_L.sum()))
+
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
+    ) -> list[RemovalValues]:
+        """Run one forward and one backward pass for each group of images with equal shapes."""
+        rows: list[RemovalRow] = [row for piece in pieces for row in piece]
+        results: list[Any] = [None] * len(rows)
+        for indices in group_indices_by_shape([_get_shape(row.toggles) for row in rows]):
+            value_BC, prediction_B, n_classes = estimate_removals(model, [rows[i] for i in indices])
+            for position, index in enumerate(indices):
+                results[index] = RemovalValues(
+                    value_BC[position], prediction_B[position], n_classes
+                )
+        count_forwards(2 * len(rows))
+        return results
+
+    def answer(self, outputs: list[RemovalValues], pieces: list[ObjectRows]) -> list[Outputs]:
+        """Put each image's estimates into the column layout of `Outputs`."""
+        answers = []
+        for (value_C, prediction, n_classes), piece in zip(outputs, pieces, strict=True):
+            classes = piece[0].coalition_rows.readout.classes
+            read_CR = np.full((len(value_C), 2 * len(classes) + 2), np.nan, dtype=np.float32)
+            read_CR[:, len(classes)] = value_C.numpy()  # The column of the target's log-odds.
+            read_CR[:, -2] = float(prediction)
+            answers.append(Outputs(classes, read_CR, n_classes))
+        return answers
+
+    def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
+        """Return the only answer, because a request with a single row is never split."""
+        (outputs,) = answers
+        return outputs
+
+
+class _AttentionRecord(NamedTuple):
+    """One block's attention output, which retains its gradient, and its weights and values."""
+
+    output_BHQd: Tensor
+    weight_BHQS: Tensor
+    value_BHSd: Tensor
+
+
+def _get_shape(toggles: Toggles) -> tuple[int, int]:
+    """Return the numbers of removals and visible patches, which must be equal within a batch."""
+    return len(toggles.toggled_CL), int(toggles.visible_L.sum())
 
 
 def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
-    """Of images of one shape, (B, C) and (B,)."""
+    """Estimate the target's log-odds after each removal, for a batch of images.
+
+    Args:
+        model: A model that `require_timm_vit` accepts.
+        rows: B images with the same numbers of removals and visible patches.
+
+    Returns:
+        The estimated log-odds (B, C) and the predictions (B,) of the common sets.
+    """
     vit = require_timm_vit(model)
-    targets_B1 = torch.tensor([row.hands.readout.classes[:1] for row in rows])
+    targets_B1 = torch.tensor([row.coalition_rows.readout.classes[:1] for row in rows])
     with torch.inference_mode(False), torch.enable_grad():
-        x_BSD, member_BCS = _tokens(vit, rows)
-        caught: list[tuple[Tensor, Tensor, Tensor]] = []
+        x_BSD, removed_BCS = _gather_tokens(vit, rows)
+        records: list[_AttentionRecord] = []
         for block in vit.blocks[:-1]:
-            x_BSD = _block(block, x_BSD, caught)
-        x_BPD = _block(vit.blocks[-1], x_BSD, caught, first=vit.num_prefix_tokens)
-        logits_BK = model.classify(vit.forward_head(vit.norm(x_BPD))).float()
+            x_BSD = _run_block(block, x_BSD, records)
+        prefix_BPD = _run_block(vit.blocks[-1], x_BSD, records, n_queries=vit.num_prefix_tokens)
+        logits_BK = model.classify(vit.forward_head(vit.norm(prefix_BPD))).float()
         _, value_B, prediction_B, _ = compute_readout(logits_BK, targets_B1, output=model.output).T
-        # autograd.grad and the engine's count of FLOPs exclude each other
-        value_B.sum().backward()
-        value_BC = value_B[:, None] + sum(_change(*one, member_BCS) for one in caught)
+        value_B.sum().backward()  # `autograd.grad` does not work with the engine's FLOP counter.
+        change_BC = sum(_estimate_block_effect(record, removed_BCS) for record in records)
+        value_BC = value_B[:, None] + change_BC
     return RemovalValues(
         to_host(value_BC.detach()), to_host(prediction_B.detach()), logits_BK.shape[1]
     )
 
 
-def _tokens(vit: Any, rows: list[RemovalRow]) -> tuple[Tensor, Tensor]:
-    """Tokens (B, S, D) of the sets, with a graph; which of them each removal takes (B, C, S)."""
-    prefix, images, members = vit.num_prefix_tokens, [], []
-    for hands, (visible_L, own_CL, _) in rows:
-        prepared: EmbeddedImage = hands.prepared
-        device = prepared.tokens_LD.device
-        seen_S = to_device(torch.from_numpy(np.flatnonzero(visible_L)), device)
-        images.append(torch.cat([prepared.tokens_LD[:prefix], prepared.tokens_LD[prefix:][seen_S]]))
-        members.append(np.pad(own_CL[:, visible_L], ((0, 0), (prefix, 0))))
-    member_BCS = to_device(torch.from_numpy(np.stack(members)), device)
-    x_BSD = torch.stack(images).requires_grad_(True)
-    return x_BSD, member_BCS.to(x_BSD.dtype)
+def _gather_tokens(vit: Any, rows: list[RemovalRow]) -> tuple[Tensor, Tensor]:
+    """Collect the tokens of each image's common set.
+
+    Returns:
+        The tokens (B, S, D), which require a gradient, and a mask (B, C, S) that is 1 for the
+        tokens that each removal takes away.
+    """
+    n_prefix = vit.num_prefix_tokens
+    tokens = []
+    masks = []
+    for coalition_rows, (visible_L, toggled_CL, _) in rows:
+        image: EmbeddedImage = coalition_rows.prepared
+        tokens.append(gather_visible_tokens(image, visible_L, n_prefix))
+        masks.append(np.pad(toggled_CL[:, visible_L], ((0, 0), (n_prefix, 0))))
+    x_BSD = torch.stack(tokens).requires_grad_(True)
+    removed_BCS = to_device(torch.from_numpy(np.stack(masks)), x_BSD.device)
+    return x_BSD, removed_BCS.to(x_BSD.dtype)
 
 
-def _block(block: Any, x_BSD: Tensor, caught: list, first: int | None = None) -> Tensor:
-    """A block in eval mode; its attention, values and what it mixes of them are `caught`. The last
-    one is needed of its `first` tokens alone."""
-    attn = block.attn
-    qkv = attn.qkv(block.norm1(x_BSD)).unflatten(2, (3, attn.num_heads, -1))
-    q, k, v = qkv.permute(2, 0, 3, 1, 4)  # (B, H, S, d) each
-    q, k = attn.q_norm(q[:, :, :first]), attn.k_norm(k)
-    weight_BHQS = (q @ k.transpose(-1, -2) * q.shape[-1] ** -0.5).softmax(-1)
-    mixed_BHQd = weight_BHQS @ v
-    mixed_BHQd.retain_grad()
-    caught.append((mixed_BHQd, weight_BHQS.detach(), v.detach()))
-    x_BQD = x_BSD[:, :first]
-    x_BQD = x_BQD + block.ls1(attn.proj(attn.norm(mixed_BHQd.transpose(1, 2).flatten(2))))
+def _run_block(
+    block: Any, x_BSD: Tensor, records: list[_AttentionRecord], n_queries: int | None = None
+) -> Tensor:
+    """Run a timm block in eval mode, and append its attention to `records`.
+
+    With `n_queries`, only that many leading tokens are computed, which suffices for the last block.
+    """
+    attention = block.attn
+    qkv = attention.qkv(block.norm1(x_BSD)).unflatten(2, (3, attention.num_heads, -1))
+    query_BHSd, key_BHSd, value_BHSd = qkv.permute(2, 0, 3, 1, 4)
+    query_BHQd = attention.q_norm(query_BHSd[:, :, :n_queries])
+    key_BHSd = attention.k_norm(key_BHSd)
+    scale = query_BHQd.shape[-1] ** -0.5
+    weight_BHQS = (query_BHQd @ key_BHSd.transpose(-1, -2) * scale).softmax(-1)
+    output_BHQd = weight_BHQS @ value_BHSd
+    output_BHQd.retain_grad()
+    records.append(_AttentionRecord(output_BHQd, weight_BHQS.detach(), value_BHSd.detach()))
+    x_BQD = x_BSD[:, :n_queries]
+    x_BQD = x_BQD + block.ls1(
+        attention.proj(attention.norm(output_BHQd.transpose(1, 2).flatten(2)))
+    )
     return x_BQD + block.ls2(block.mlp(block.norm2(x_BQD)))
 
 
-def _change(mixed_BHQd: Tensor, weight_BHQS: Tensor, v_BHSd: Tensor, member_BCS: Tensor) -> Tensor:
-    """Of the log-odds by each removal (B, C), through one block's attention.
+def _estimate_block_effect(record: _AttentionRecord, removed_BCS: Tensor) -> Tensor:
+    """Estimate how each removal changes the log-odds through one block's attention (B, C).
 
-    A query that gave the player w and mixes m without it mixes m - w / (1 - w) (v - m).
+    Suppose that a query has the output m and gives the weight w to a player with the value v.
+    Without the player, its output is m - w / (1 - w) (v - m).
     """
-    assert mixed_BHQd.grad is not None
-    slope_BHQd = mixed_BHQd.grad
-    pull_BHQS = slope_BHQd @ v_BHSd.transpose(-1, -2)
-    pull_BHQS = weight_BHQS * (pull_BHQS - (slope_BHQd * mixed_BHQd.detach()).sum(-1, keepdim=True))
-    member_B1SC = member_BCS.transpose(1, 2)[:, None]
-    left_BHQC = (1 - weight_BHQS @ member_B1SC).clamp_min(LEAST)
-    change_BHQC = -(pull_BHQS @ member_B1SC) / left_BHQC
-    stays_B1QC = 1 - member_B1SC[:, :, : change_BHQC.shape[2]]  # its own queries go with it
-    return (change_BHQC * stays_B1QC).sum((1, 2)).float()
+    output_BHQd, weight_BHQS, value_BHSd = record
+    gradient_BHQd = output_BHQd.grad
+    assert gradient_BHQd is not None
+    value_effect_BHQS = gradient_BHQd @ value_BHSd.transpose(-1, -2)
+    output_effect_BHQ1 = (gradient_BHQd * output_BHQd.detach()).sum(-1, keepdim=True)
+    token_effect_BHQS = weight_BHQS * (value_effect_BHQS - output_effect_BHQ1)
+    removed_B1SC = removed_BCS.transpose(1, 2)[:, None]
+    remaining_weight_BHQC = (1 - weight_BHQS @ removed_B1SC).clamp_min(MIN_REMAINING_ATTENTION)
+    change_BHQC = -(token_effect_BHQS @ removed_B1SC) / remaining_weight_BHQC
+    # The queries of the removed player's tokens disappear together with the player.
+    is_remaining_B1QC = 1 - removed_B1SC[:, :, : change_BHQC.shape[2]]
+    return (change_BHQC * is_remaining_B1QC).sum((1, 2)).float()

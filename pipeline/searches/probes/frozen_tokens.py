@@ -1,12 +1,20 @@
-"""A Vision Transformer's answers to all toggles of one player, from one masked pass.
+"""Estimate a Vision Transformer's outputs for all single-player changes in one masked pass.
 
-Rows are a set and one player more (or less) each. The set's tokens attend to each other and are
-frozen: what a candidate would change in them is left out. Each candidate's tokens and prefix tokens
-of its own (class, registers) attend to them and to each other; where players are taken away, prefix
-tokens of their own skip the player's. Behind the first blocks, a `share` of them, each row goes on
-with copies of the tokens that it sees. From the empty set nothing is left out: the answer is exact.
+Each coalition is a common set with one player toggled, which means added or removed. The tokens of
+the common set attend to each other and are frozen: the pass ignores how a candidate would change
+them. Each candidate has a private group of tokens, which holds copies of the prefix tokens (class
+and register tokens) and, for an added player, the player's patches. A group attends to itself and
+to the set's patches, except for the patches of a removed player.
+
+The tokens are frozen only in the first blocks. After them, each candidate continues with its own
+copy of the tokens that it sees. If the common set is empty, nothing is ignored and the result is
+exact.
+
+In tensor names, C counts the candidates, S the tokens of the set, G the tokens of a group, P the
+prefix tokens, L the patches, H the heads and d the width of a head.
 """
 
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from math import ceil
@@ -30,43 +38,69 @@ from pipeline.models.tokens.timm import run_block_on_first_tokens
 
 @dataclass(frozen=True)
 class FrozenTokenQuery:
-    """A question: what a probe thinks that coalitions are answered, counted as one."""
+    """A query for estimated outputs of coalitions. It counts as one forward pass.
 
-    asked: Coalitions
+    Attributes:
+        coalitions: Coalitions that each differ from one common set by one player.
+        share: The fraction of the blocks, counted from the input, with frozen tokens.
+    """
+
+    coalitions: Coalitions
     share: float = 1.0
     sets = 1
 
     def at(self, context: GameContext) -> Request:
-        """The same rows of another program. Raises UsageError for maskings but token_drop."""
-        request = context.request(self.asked)
+        """Build a request that holds all coalitions as one row of a `FrozenTokenProgram`.
+
+        Raises:
+            UsageError: If the masking is not `token_drop`.
+        """
+        request = context.request(self.coalitions)
         if not isinstance(request.program.masking, TokenDrop):
-            raise UsageError("frozen keys and values need masking=token_drop")
-        return Request(
-            FrozenTokenProgram(FrozenTokenMasking(self.share)), ObjectRows([request.rows])
-        )
+            raise UsageError(
+                "Frozen keys and values need masking=token_drop. Set that masking, or use a method "
+                "for any masking, such as moxi_fast."
+            )
+        program = FrozenTokenProgram(FrozenTokenMasking(self.share))
+        return Request(program, ObjectRows([request.rows]))
 
 
 @dataclass(frozen=True)
 class FrozenTokenProgram(CoalitionProgram):
-    """An image's coalitions are one row, a `SetRows`, and cost one forward."""
+    """An engine program in which all coalitions of an image are one row and one forward pass."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        return self.masking.tokens(model, *rows[0][:2])  # type: ignore[attr-defined]
+        """Return the number of tokens of the pass over all coalitions of the image."""
+        (row,) = rows
+        masking: Any = self.masking
+        return masking.count_tokens(model, row.prepared, row.coalitions_CN)
 
-    def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> BatchReadout:
-        return super().launch(model, _hands(pieces), lambda rows: spent(len(pieces)))
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
+    ) -> BatchReadout:
+        """Evaluate the coalitions of all images, and count one forward pass per image."""
+        return super().launch(
+            model, _unwrap_rows(pieces), lambda n_rows: count_forwards(len(pieces))
+        )
 
-    def answer(self, landed: BatchReadout, pieces: list[ObjectRows]) -> list[Outputs | UsageError]:
-        return super().answer(landed, _hands(pieces))
+    def answer(self, outputs: BatchReadout, pieces: list[ObjectRows]) -> list[Outputs | UsageError]:
+        """Split the batch's outputs into the outputs of each image's coalitions."""
+        return super().answer(outputs, _unwrap_rows(pieces))
 
 
-def _hands(pieces: list[ObjectRows]) -> list[CoalitionRows]:
-    return [hands for (hands,) in pieces]
+def _unwrap_rows(pieces: list[ObjectRows]) -> list[CoalitionRows]:
+    """Return the `CoalitionRows` that each piece holds as its only row."""
+    return [coalition_rows for (coalition_rows,) in pieces]
 
 
 class Toggles(NamedTuple):
-    """A set that coalitions differ from by a player each: its visible patches (L,), the patches of
-    each row's player (C, L), and whether it is added."""
+    """Describes coalitions as a common set with one player added or removed in each coalition.
+
+    Attributes:
+        visible_L: True for the patches that are visible in the common set.
+        toggled_CL: True for the patches of the player that each coalition toggles.
+        added: True if the players are added, and False if they are removed.
+    """
 
     visible_L: np.ndarray
     toggled_CL: np.ndarray
@@ -75,143 +109,273 @@ class Toggles(NamedTuple):
 
 @dataclass(frozen=True)
 class FrozenTokenMasking(TokenDrop):
-    """The masking's stand-in. `share`: of the blocks, the first ones, with frozen tokens."""
+    """Replaces `TokenDrop` in a probe's pass, and encodes all coalitions of an image together.
+
+    Attributes:
+        share: The fraction of the blocks, counted from the input, with frozen tokens.
+    """
 
     share: float = 1.0
 
-    def tokens(self, model: Model, prepared: EmbeddedImage, coalitions_CN: Tensor) -> int:
-        """Of all rows; the set's are shared between them where they are frozen."""
+    def count_tokens(self, model: Model, prepared: EmbeddedImage, coalitions_CN: Tensor) -> int:
+        """Count the tokens of one image's pass, for the engine's budget.
+
+        Args:
+            model: A model that `require_timm_vit` accepts.
+            prepared: The embedded image.
+            coalitions_CN: Coalitions that each differ from one common set by one player.
+
+        Returns:
+            The mean number of tokens per block. Frozen tokens count once for all coalitions.
+        """
         vit = require_timm_vit(model)
-        prefix, depth = vit.num_prefix_tokens, len(vit.blocks)
-        found = find_toggles(prepared, coalitions_CN)
-        own, visible = int(found.toggled_CL[0].sum()), int(found.visible_L.sum())
-        frozen = self._frozen(depth) / depth
-        group = prefix + (own if found.added else 0)
-        copied = (visible if found.added else visible - own) * (1 - frozen)
-        shared = (prefix + visible) * frozen
-        return ceil(len(coalitions_CN) * (group + copied) + shared - 1e-9)
+        n_prefix = vit.num_prefix_tokens
+        toggles = find_toggles(prepared, coalitions_CN)
+        n_toggled = int(toggles.toggled_CL[0].sum())
+        n_visible = int(toggles.visible_L.sum())
+        frozen_fraction = self._count_frozen_blocks(vit) / len(vit.blocks)
+        group_size = n_prefix + n_toggled if toggles.added else n_prefix
+        n_copied = n_visible if toggles.added else n_visible - n_toggled
+        tokens_per_coalition = group_size + n_copied * (1 - frozen_fraction)
+        shared_tokens = (n_prefix + n_visible) * frozen_fraction
+        return ceil(len(coalitions_CN) * tokens_per_coalition + shared_tokens - 1e-9)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Features of each row; images whose rows are alike in number share a pass."""
+        """Estimate the features of all coalitions. Images with equal shapes share a pass."""
         vit = require_timm_vit(model)
-        found = [find_toggles(*part) for part in parts]
-        numbered = sorted(range(len(parts)), key=lambda i: _shape(found[i]))
+        toggles = [find_toggles(*part) for part in parts]
         features: list[Any] = [None] * len(parts)
-        for _, alike in groupby(numbered, key=lambda i: _shape(found[i])):
-            places = list(alike)
-            images = [(parts[i].prepared, found[i]) for i in places]
-            rows_BCD = _passed(vit, images, self._frozen(len(vit.blocks)))
-            for place, rows_CD in zip(places, rows_BCD, strict=True):
-                features[place] = rows_CD
+        for indices in group_indices_by_shape([_get_shape(entry) for entry in toggles]):
+            images = [(parts[index].prepared, toggles[index]) for index in indices]
+            features_BCD = _run_frozen_pass(vit, images, self._count_frozen_blocks(vit))
+            for index, features_CD in zip(indices, features_BCD, strict=True):
+                features[index] = features_CD
         return torch.cat(features)
 
-    def _frozen(self, depth: int) -> int:
-        return round(self.share * depth)
+    def _count_frozen_blocks(self, vit: Any) -> int:
+        """Return the number of leading blocks in which the set's tokens are frozen."""
+        return round(self.share * len(vit.blocks))
 
 
 def require_timm_vit(model: Model) -> Any:
-    """The network. Raises UsageError for one whose blocks or pooling are of another kind."""
+    """Check that the probes can run the model's blocks themselves.
+
+    Args:
+        model: The model to explain.
+
+    Returns:
+        The model's timm `VisionTransformer`.
+
+    Raises:
+        UsageError: If the model has another kind of blocks or pooling.
+    """
     if not supports_frozen_tokens(model):
         raise UsageError(
-            "frozen keys and values need timm's plain VisionTransformer whose class token is read"
+            "Frozen keys and values need timm's plain VisionTransformer with a head that reads the "
+            "class token. For this model, use a method without such a probe, such as moxi_fast."
         )
     return model.body
 
 
 def find_toggles(prepared: EmbeddedImage, coalitions_CN: Tensor) -> Toggles:
-    """The set that all rows are nearest to. Raises ValueError where there is none."""
-    rows_CN, player_L = coalitions_CN.numpy(), prepared.host_player_L
-    if len(rows_CN) == 1:  # nothing is toggled, nothing left out
-        visible_L = rows_CN[0, player_L]
-        return Toggles(visible_L, np.zeros_like(visible_L)[None], True)
-    sizes = rows_CN.sum(1)
-    common_N, any_N = np.asarray(rows_CN.all(0)), np.asarray(rows_CN.any(0))
-    added = bool((sizes == common_N.sum() + 1).all())
-    if not added and not (sizes == any_N.sum() - 1).all():
-        raise ValueError("frozen keys and values: coalitions differ by more than one player")
-    base_N = common_N if added else any_N
-    own_CL = (rows_CN ^ base_N)[:, player_L]
-    if len(set(own_CL.sum(1).tolist())) > 1:
-        raise UsageError("frozen keys and values need players of the same number of patches")
-    return Toggles(base_N[player_L], own_CL, added)
+    """Find the common set from which each coalition differs by one player.
+
+    Args:
+        prepared: The embedded image, which maps patches to players.
+        coalitions_CN: The coalitions.
+
+    Returns:
+        The common set and the toggled patches. A single coalition is its own common set, so nothing
+        is toggled and its result is exact.
+
+    Raises:
+        ValueError: If there is no such common set.
+        UsageError: If the toggled players have different numbers of patches.
+    """
+    visible_CN = coalitions_CN.numpy()
+    player_L = prepared.host_player_L
+    if len(visible_CN) == 1:
+        visible_L = visible_CN[0, player_L]
+        return Toggles(visible_L, np.zeros_like(visible_L)[None], added=True)
+    size_C = visible_CN.sum(1)
+    intersection_N = np.asarray(visible_CN.all(0))
+    union_N = np.asarray(visible_CN.any(0))
+    added = bool((size_C == intersection_N.sum() + 1).all())
+    if not added and not (size_C == union_N.sum() - 1).all():
+        raise ValueError(
+            "Frozen keys and values need coalitions that each add, or each remove, one player of a "
+            "common set. Use a score that evaluates one coalition per set, or use the Stale probe."
+        )
+    common_N = intersection_N if added else union_N
+    toggled_CL = (visible_CN ^ common_N)[:, player_L]
+    if len(set(toggled_CL.sum(1).tolist())) > 1:
+        raise UsageError(
+            "Frozen keys and values need players with the same number of patches. Use a patch "
+            "grid, or use the Stale probe."
+        )
+    return Toggles(common_N[player_L], toggled_CL, added)
 
 
-def _shape(one: Toggles) -> tuple[int, int, bool, int]:
-    return len(one.toggled_CL), int(one.visible_L.sum()), one.added, int(one.toggled_CL[0].sum())
+def group_indices_by_shape(shapes: Sequence[tuple[Any, ...]]) -> Iterator[list[int]]:
+    """Group the images that can be stacked into one batch.
+
+    Args:
+        shapes: A sortable description of each image's tensor sizes.
+
+    Yields:
+        The indices of the images with one shape, in ascending order of the shapes.
+    """
+    indices = sorted(range(len(shapes)), key=lambda index: shapes[index])
+    for _, group in groupby(indices, key=lambda index: shapes[index]):
+        yield list(group)
 
 
-def _passed(vit: Any, images: list[tuple[EmbeddedImage, Toggles]], frozen: int) -> Tensor:
-    """Features (B, C, D) of images with as many rows, visible and own patches each; the set's
-    tokens are shared in the first `frozen` blocks."""
-    prefix, added = vit.num_prefix_tokens, images[0][1].added
-    device = images[0][0].tokens_LD.device
-    base, groups, skipped = [], [], []
-    for (tokens_LD, *_), (visible_L, own_CL, _) in images:
-        first_PD, patches_LD = tokens_LD[:prefix], tokens_LD[prefix:]
-        seen_S = to_device(torch.from_numpy(np.flatnonzero(visible_L)), device)
-        base.append(torch.cat([first_PD, patches_LD[seen_S]]))
-        firsts_CPD = first_PD.expand(len(own_CL), -1, -1)
-        own_CT = torch.from_numpy(np.nonzero(own_CL)[1]).view(len(own_CL), -1)
-        if added:
-            own_CTD = patches_LD[to_device(own_CT, device)]
-            firsts_CPD = torch.cat([firsts_CPD, own_CTD], 1)
-        else:
-            skipped.append(own_CL[:, visible_L])
-        groups.append(firsts_CPD)
-    x_BSD, g_BCGD = torch.stack(base), torch.stack(groups)
-    skip_BCS = to_device(torch.from_numpy(np.stack(skipped)), device) if skipped else None
-    for block in vit.blocks[: min(frozen, len(vit.blocks) - 1)]:
-        x_BSD, g_BCGD = _block(block, x_BSD, g_BCGD, skip_BCS, prefix)
-    if frozen < len(vit.blocks):
-        (B, C), seen_BSD = g_BCGD.shape[:2], x_BSD[:, prefix:]
-        own_BCSD = seen_BSD[:, None].expand(-1, C, -1, -1)
-        if skipped:  # each row without its player's
-            kept_BCS = np.nonzero(~np.stack(skipped))[2].reshape(B, C, -1)
-            kept_BCS = to_device(torch.from_numpy(kept_BCS), device)
-            own_BCSD = own_BCSD.gather(2, kept_BCS[..., None].expand(-1, -1, -1, x_BSD.shape[2]))
-        rows_RLD = vit.blocks[frozen:-1](torch.cat([g_BCGD, own_BCSD], 2).flatten(0, 1))
-        rows_RPD = run_block_on_first_tokens(vit.blocks[-1], rows_RLD, prefix)
+def gather_visible_tokens(image: EmbeddedImage, visible_L: np.ndarray, n_prefix: int) -> Tensor:
+    """Select the tokens that the model receives for a set of visible patches.
+
+    Args:
+        image: The embedded image.
+        visible_L: True for the visible patches.
+        n_prefix: The number of class and register tokens.
+
+    Returns:
+        The prefix tokens followed by the visible patch tokens (S, D).
+    """
+    tokens_LD = image.tokens_LD
+    indices = to_device(torch.from_numpy(np.flatnonzero(visible_L)), tokens_LD.device)
+    return torch.cat([tokens_LD[:n_prefix], tokens_LD[n_prefix:][indices]])
+
+
+def _get_shape(toggles: Toggles) -> tuple[int, int, bool, int]:
+    """Return the sizes and the direction of the toggles, which must be equal within a batch."""
+    n_visible = int(toggles.visible_L.sum())
+    n_toggled = int(toggles.toggled_CL[0].sum())
+    return len(toggles.toggled_CL), n_visible, toggles.added, n_toggled
+
+
+def _build_groups(image: EmbeddedImage, toggles: Toggles, n_prefix: int) -> Tensor:
+    """Build each candidate's private tokens (C, G, D): the prefix tokens and any added patches."""
+    tokens_LD = image.tokens_LD
+    n_candidates = len(toggles.toggled_CL)
+    prefix_CPD = tokens_LD[:n_prefix].expand(n_candidates, -1, -1)
+    if not toggles.added:
+        return prefix_CPD
+    patch_indices = torch.from_numpy(np.nonzero(toggles.toggled_CL)[1]).view(n_candidates, -1)
+    added_patches = tokens_LD[n_prefix:][to_device(patch_indices, tokens_LD.device)]
+    return torch.cat([prefix_CPD, added_patches], 1)
+
+
+def _run_frozen_pass(
+    vit: Any, images: list[tuple[EmbeddedImage, Toggles]], n_frozen: int
+) -> Tensor:
+    """Estimate the features (B, C, D) of images with equal shapes, freezing `n_frozen` blocks."""
+    n_prefix = vit.num_prefix_tokens
+    shared_BSD = torch.stack(
+        [gather_visible_tokens(image, toggles.visible_L, n_prefix) for image, toggles in images]
+    )
+    groups_BCGD = torch.stack(
+        [_build_groups(image, toggles, n_prefix) for image, toggles in images]
+    )
+    host_removed_BCS = removed_BCS = None
+    if not images[0][1].added:
+        host_removed_BCS = np.stack(
+            [toggles.toggled_CL[:, toggles.visible_L] for _, toggles in images]
+        )
+        removed_BCS = to_device(torch.from_numpy(host_removed_BCS), shared_BSD.device)
+
+    for block in vit.blocks[: min(n_frozen, len(vit.blocks) - 1)]:
+        shared_BSD, groups_BCGD = _run_frozen_block(
+            block, shared_BSD, groups_BCGD, removed_BCS, n_prefix
+        )
+    # From here on, each pair of an image and a candidate is one row.
+    if n_frozen < len(vit.blocks):
+        rows = _build_private_sequences(shared_BSD[:, n_prefix:], groups_BCGD, host_removed_BCS)
+        rows = vit.blocks[n_frozen:-1](rows)
+        prefix_rows = run_block_on_first_tokens(vit.blocks[-1], rows, n_prefix)
     else:
-        _, g_BCGD = _block(vit.blocks[-1], x_BSD, g_BCGD, skip_BCS, prefix, last=True)
-        rows_RPD = g_BCGD[:, :, :prefix].flatten(0, 1)
-    return vit.forward_head(vit.norm(rows_RPD)).unflatten(0, g_BCGD.shape[:2])
+        _, groups_BCGD = _run_frozen_block(
+            vit.blocks[-1], shared_BSD, groups_BCGD, removed_BCS, n_prefix, is_last=True
+        )
+        prefix_rows = groups_BCGD[:, :, :n_prefix].flatten(0, 1)
+    return vit.forward_head(vit.norm(prefix_rows)).unflatten(0, groups_BCGD.shape[:2])
 
 
-def _block(
+def _build_private_sequences(
+    patches_BSD: Tensor, groups_BCGD: Tensor, removed_BCS: np.ndarray | None
+) -> Tensor:
+    """Give each candidate its own copy of the set's patches, without the patches that it removes.
+
+    Returns:
+        One token sequence for each image and candidate (B * C, tokens, D).
+    """
+    n_images, n_candidates, _, width = groups_BCGD.shape
+    copies_BCSD = patches_BSD[:, None].expand(-1, n_candidates, -1, -1)
+    if removed_BCS is not None:
+        remaining = np.nonzero(~removed_BCS)[2].reshape(n_images, n_candidates, -1)
+        indices = to_device(torch.from_numpy(remaining), patches_BSD.device)
+        copies_BCSD = copies_BCSD.gather(2, indices[..., None].expand(-1, -1, -1, width))
+    return torch.cat([groups_BCGD, copies_BCSD], 2).flatten(0, 1)
+
+
+def _run_frozen_block(
     block: Any,
-    x_BSD: Tensor,
-    g_BCGD: Tensor,
-    skip_BCS: Tensor | None,
-    prefix: int,
+    shared_BSD: Tensor,
+    groups_BCGD: Tensor,
+    removed_BCS: Tensor | None,
+    n_prefix: int,
     *,
-    last: bool = False,
+    is_last: bool = False,
 ) -> tuple[Tensor, Tensor]:
-    """A block in eval mode; the last one is not needed of the frozen tokens."""
-    attn, shared = block.attn, x_BSD.shape[1]
-    (B, C, G), D = g_BCGD.shape[:3], g_BCGD.shape[3]
-    tokens_BLD = torch.cat([x_BSD, g_BCGD.flatten(1, 2)], 1)
-    qkv = attn.qkv(block.norm1(tokens_BLD)).unflatten(2, (3, attn.num_heads, -1))
-    q, k, v = qkv.permute(2, 0, 3, 1, 4)
-    q, k = attn.q_norm(q), attn.k_norm(k)
-    own_q, own_k, own_v = (t[:, :, shared:].unflatten(2, (C, G)) for t in (q, k, v))
-    seen_k, seen_v = (t[:, :, None, prefix:shared] for t in (k, v))
-    scale = q.shape[-1] ** -0.5
-    toward = own_q @ seen_k.transpose(-1, -2) * scale  # (B, H, C, G, S)
-    if skip_BCS is not None:
-        toward = toward.masked_fill(skip_BCS[:, None, :, None], -torch.inf)
-    among = own_q @ own_k.transpose(-1, -2) * scale  # (B, H, C, G, G)
-    weight = torch.cat([toward, among], -1).softmax(-1)
-    S = toward.shape[-1]
-    mixed = weight[..., :S] @ seen_v + weight[..., S:] @ own_v
-    mixed_BLD = mixed.permute(0, 2, 3, 1, 4).reshape(B, C * G, D)
-    kept_BLD = tokens_BLD
-    if last:
-        kept_BLD = tokens_BLD[:, shared:]
+    """Run a timm block in eval mode, and return the new shared tokens and the new groups.
+
+    The last block does not update the shared tokens, because nothing reads them afterwards.
+    """
+    attention = block.attn
+    n_shared = shared_BSD.shape[1]
+    group_shape = groups_BCGD.shape[1:3]
+    tokens = torch.cat([shared_BSD, groups_BCGD.flatten(1, 2)], 1)
+    qkv = attention.qkv(block.norm1(tokens)).unflatten(2, (3, attention.num_heads, -1))
+    queries, keys, values = qkv.permute(2, 0, 3, 1, 4)  # Each is (B, H, S + C * G, d).
+    heads = (attention.q_norm(queries), attention.k_norm(keys), values)
+    attended = _attend_from_groups(
+        [tensor[:, :, n_shared:].unflatten(2, group_shape) for tensor in heads],
+        [tensor[:, :, None, n_prefix:n_shared] for tensor in heads[1:]],
+        removed_BCS,
+    )
+    if is_last:
+        tokens = tokens[:, n_shared:]
     else:
-        base = scaled_dot_product_attention(q[:, :, :shared], k[:, :, :shared], v[:, :, :shared])
-        mixed_BLD = torch.cat([base.transpose(1, 2).flatten(2), mixed_BLD], 1)
-    kept_BLD = kept_BLD + block.ls1(attn.proj(attn.norm(mixed_BLD)))
-    kept_BLD = kept_BLD + block.ls2(block.mlp(block.norm2(kept_BLD)))
-    if last:
-        return x_BSD, kept_BLD.unflatten(1, (C, G))
-    return kept_BLD[:, :shared], kept_BLD[:, shared:].unflatten(1, (C, G))
+        queries, keys, values = (tensor[:, :, :n_shared] for tensor in heads)
+        shared_BHSd = scaled_dot_product_attention(queries, keys, values)
+        attended = torch.cat([shared_BHSd.transpose(1, 2).flatten(2), attended], 1)
+    tokens = tokens + block.ls1(attention.proj(attention.norm(attended)))
+    tokens = tokens + block.ls2(block.mlp(block.norm2(tokens)))
+    if is_last:
+        return shared_BSD, tokens.unflatten(1, group_shape)
+    return tokens[:, :n_shared], tokens[:, n_shared:].unflatten(1, group_shape)
+
+
+def _attend_from_groups(
+    group_qkv: list[Tensor], patch_kv: list[Tensor], removed_BCS: Tensor | None
+) -> Tensor:
+    """Let each group attend to the set's patches and to itself.
+
+    Args:
+        group_qkv: The queries, keys and values of the groups, each (B, H, C, G, d).
+        patch_kv: The keys and values of the set's patches, each (B, H, 1, S, d).
+        removed_BCS: True for the patches that a candidate must not attend to.
+
+    Returns:
+        The attention output of the group tokens, with the heads concatenated (B, C * G, D).
+    """
+    group_queries, group_keys, group_values = group_qkv
+    patch_keys, patch_values = patch_kv
+    scale = group_queries.shape[-1] ** -0.5
+    to_patches_BHCGS = group_queries @ patch_keys.transpose(-1, -2) * scale
+    if removed_BCS is not None:
+        to_patches_BHCGS = to_patches_BHCGS.masked_fill(removed_BCS[:, None, :, None], -torch.inf)
+    within_group_BHCGG = group_queries @ group_keys.transpose(-1, -2) * scale
+    weights = torch.cat([to_patches_BHCGS, within_group_BHCGG], -1).softmax(-1)
+    n_patches = to_patches_BHCGS.shape[-1]
+    output_BHCGd = weights[..., :n_patches] @ patch_values + weights[..., n_patches:] @ group_values
+    return output_BHCGd.permute(0, 2, 3, 1, 4).flatten(3).flatten(1, 2)

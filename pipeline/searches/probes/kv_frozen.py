@@ -1,4 +1,4 @@
-"""Frozen keys and values: a Vision Transformer's answers to all candidates from one masked pass."""
+"""A probe that estimates all candidates of a Vision Transformer in one masked forward pass."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -10,70 +10,121 @@ from pipeline.components.limits import Component, at_least, between, setting
 from pipeline.engine import map_requests
 from pipeline.game import Coalitions, Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Walk, build_candidate_sets
-from pipeline.searches.probes import get_current_value
+from pipeline.searches.candidates import build_candidate_sets
+from pipeline.searches.probes.base import get_current_value
 from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
+from pipeline.searches.walk import Walk
 
-T = TypeVar("T")
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, kw_only=True)
 class KvFrozen(Component, place="search.probe"):
-    """The first pass is exact for insertion. Between passes a candidate is expected to add what it
-    added in the last."""
+    """Estimates all candidates in one pass that freezes the keys and values of the current set.
+
+    `frozen_tokens` describes the pass. For insertion, the first pass is exact. Between passes, a
+    candidate is expected to add what it added in the last pass. The probe needs a Vision
+    Transformer and `masking=token_drop`.
+
+    Attributes:
+        first: The number of initial steps that each run a pass.
+        refresh: The number of steps from one later pass to the next, or None for no later passes.
+        share: The fraction of the blocks, counted from the input, in which the set's tokens are
+            frozen. In the later blocks, each candidate has its own copy of these tokens.
+    """
 
     component_id: ClassVar[str] = "pipeline.searches.probes.kv_frozen.KvFrozen"
 
-    first: int = setting(1, at_least(1))  # steps at first with a pass each
-    # steps from one pass to the next after that; null: not again
+    first: int = setting(1, at_least(1))  # The number of initial steps that each run a pass.
+    # The number of steps from one later pass to the next. null means no later passes.
     refresh: int | None = setting(None, at_least(1))
-    # of the blocks, the first ones, in which the set's tokens are frozen; in others each candidate
-    # has its own
+    # The fraction of the blocks, counted from the input, in which the set's tokens are frozen. In
+    # the later blocks, each candidate has its own copy of these tokens.
     share: float = setting(1.0, between(0, 1))
 
     def forwards(self, n_players: int) -> int:
-        first = min(self.first, n_players)
-        return first + (0 if self.refresh is None else (n_players - first) // self.refresh)
+        """Count one forward pass for each initial step and for each refresh."""
+        n_initial = min(self.first, n_players)
+        n_refreshes = 0 if self.refresh is None else (n_players - n_initial) // self.refresh
+        return n_initial + n_refreshes
 
-    def due(self, step: int, age: int) -> bool:
-        """Whether there is a pass, `age` steps after the last one."""
-        return step < self.first or (self.refresh is not None and age >= self.refresh)
+    def is_pass_due(self, step: int, steps_since_pass: int) -> bool:
+        """Decide whether a step computes fresh estimates.
+
+        Args:
+            step: The number of players that are already picked.
+            steps_since_pass: The number of steps since the last pass.
+
+        Returns:
+            True for the initial steps, and whenever the last pass is `refresh` steps old.
+        """
+        return step < self.first or (self.refresh is not None and steps_since_pass >= self.refresh)
 
     def verifies_all(self, step: int) -> bool:
+        """Return False, because every step can rely on the estimates."""
         return False
 
-    def ask(self, asked: Coalitions) -> Query:
-        return FrozenTokenQuery(asked, self.share)
+    def ask(self, coalitions: Coalitions) -> Query:
+        """Turn a query for exact outputs into a query for this probe's estimates.
+
+        Args:
+            coalitions: Coalitions that each differ from one common set by one player.
+
+        Returns:
+            The query to yield instead. Its answer has the same form.
+        """
+        return FrozenTokenQuery(coalitions, self.share)
 
     def open(self, value: SetFunction, game: Game) -> "KvFrozenEstimator":
+        """Return an estimator that remembers the gains of its last pass."""
         return KvFrozenEstimator(self, value, game.n_players)
 
 
 class KvFrozenEstimator:
-    """See `KvFrozen`."""
+    """Estimates the candidates of one image from the gains in the probe's last pass.
+
+    Args:
+        probe: The probe that schedules the passes and builds their queries.
+        value: The set function F to estimate.
+        n_players: The number of players of the image.
+    """
 
     renewed = False
 
     def __init__(self, probe: KvFrozen, value: SetFunction, n_players: int):
-        self._probe, self._value = probe, value
+        self._probe = probe
+        self._set_function = value
         self._gain_N = np.zeros(n_players)
-        self._last = 0
+        self._last_pass_step = 0
 
     def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
-        rest, step = walk.rest, len(walk.order)
-        self.renewed = ask and self._probe.due(step, step - self._last)
+        """Run a pass if it is due and allowed, and return F(S) plus each candidate's last gain."""
+        candidates = walk.rest
+        step = len(walk.order)
+        self.renewed = ask and self._probe.is_pass_due(step, step - self._last_pass_step)
         if self.renewed:
-            self._last = step
-            asked = self._value(build_candidate_sets(walk.picked_N, rest))
-            scored = yield from run_with_probe(asked, self._probe)
-            self._gain_N[rest] = scored.value_C.numpy() - get_current_value(walk)
-        return get_current_value(walk) + self._gain_N[rest]
+            self._last_pass_step = step
+            evaluation = self._set_function(build_candidate_sets(walk.picked_N, candidates))
+            estimates = yield from run_with_probe(evaluation, self._probe)
+            self._gain_N[candidates] = estimates.value_C.numpy() - get_current_value(walk)
+        return get_current_value(walk) + self._gain_N[candidates]
 
 
-def run_with_probe(coroutine: Generator[Query, Any, T], probe: KvFrozen) -> Generator[Any, Any, T]:
-    """Coroutine: the same, but coalitions are answered by the probe."""
+def run_with_probe(
+    coroutine: Generator[Query, Any, Result], probe: KvFrozen
+) -> Generator[Any, Any, Result]:
+    """Wrap a coroutine so that a probe estimates its coalitions instead of evaluating them.
 
-    def instead(ask: Any) -> Any:
-        return probe.ask(ask) if isinstance(ask, Coalitions) else ask
+    Args:
+        coroutine: The coroutine to wrap. Queries other than `Coalitions` are not changed.
+        probe: The probe that provides the estimates.
 
-    return map_requests(coroutine, instead)
+    Returns:
+        A coroutine that returns the result of the wrapped coroutine.
+    """
+
+    def convert(query: Any) -> Any:
+        """Replace a query for coalitions with the probe's query."""
+        return probe.ask(query) if isinstance(query, Coalitions) else query
+
+    return map_requests(coroutine, convert)

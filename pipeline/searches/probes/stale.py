@@ -1,4 +1,4 @@
-"""Stale gains: a candidate is expected to add what it added when it was last verified."""
+"""A probe that reuses the gains of earlier steps, and therefore works with any model."""
 
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -9,36 +9,50 @@ import numpy as np
 from pipeline.components.limits import Component, at_least, setting
 from pipeline.game import Game, Query
 from pipeline.scores import SetFunction
-from pipeline.searches import Walk
-from pipeline.searches.probes import get_current_value
+from pipeline.searches.probes.base import get_current_value
+from pipeline.searches.walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)
 class Stale(Component, place="search.probe"):
+    """Expects a candidate to add what it added when it was last evaluated exactly.
+
+    Attributes:
+        first: The number of initial steps that evaluate all candidates exactly.
+        refresh: The number of steps from one such complete step to the next, or None for no more.
+    """
+
     component_id: ClassVar[str] = "pipeline.searches.probes.stale.Stale"
 
-    first: int = setting(1, at_least(1))  # steps at first in which all players are verified
-    # steps from one such step to the next; null: not again
+    # The number of initial steps that evaluate all candidates exactly.
+    first: int = setting(1, at_least(1))
+    # The number of steps from one such complete step to the next. null means no more of them.
     refresh: int | None = setting(None, at_least(1))
 
     def forwards(self, n_players: int) -> int:
+        """Return 0, because this probe never runs the model."""
         return 0
 
     def verifies_all(self, step: int) -> bool:
-        """Whether all candidates of a step are verified."""
-        due = self.refresh is not None and (step - self.first + 1) % self.refresh == 0
-        return step < self.first or due
+        """Return True for the `first` steps and for every `refresh`-th step after them."""
+        is_refresh = self.refresh is not None and (step - self.first + 1) % self.refresh == 0
+        return step < self.first or is_refresh
 
     def open(self, value: SetFunction, game: Game) -> "StaleEstimator":
-        """Knows nothing: what players add is what it is wrong by, which the search remembers."""
+        """Return an estimator that needs no information about the image."""
         return StaleEstimator()
 
 
 class StaleEstimator:
-    """See `Stale`."""
+    """Estimates a gain of 0 for every candidate.
+
+    A candidate's real gain is then the probe's error. The search remembers these errors, which
+    gives the stale gains.
+    """
 
     renewed = False
 
     def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
+        """Return F(S) as the estimate of every candidate."""
         yield from ()
         return np.full(len(walk.rest), get_current_value(walk))

@@ -1,0 +1,159 @@
+"""Compute gradients with respect to the image, at one point or summed over many points.
+
+Some methods need gradients at many modified copies ("points") of an image. A batch holds the points
+of many images, and the gradients are summed on the device. The engine's budget therefore bounds the
+memory, however many points a method uses.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from pipeline.engine import ForwardCounter, Request
+from pipeline.engine.device import to_host
+from pipeline.errors import UsageError
+from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine
+from pipeline.methods.image_copies import (
+    ImageCopies,
+    SummingProgram,
+    TargetOutput,
+    select_target_outputs,
+    split_into_requests,
+)
+from pipeline.models import Model
+
+
+class MultiPointGradientMethod(HeatMap):
+    """The base class of methods that average gradients over `forwards` modified copies of an image.
+
+    Attributes:
+        read: The output of the target class that is differentiated.
+    """
+
+    read: TargetOutput
+
+    def points(self, model: Model, rows: ImageCopies) -> Tensor:
+        """Build the inputs at which gradients are computed.
+
+        Args:
+            model: The model to explain.
+            rows: The image and the indices of the points to build.
+
+        Returns:
+            Normalised images (B, C, H, W) on the model's device, one for each index.
+
+        Raises:
+            NotImplementedError: If the subclass does not override this method.
+        """
+        raise NotImplementedError
+
+    def summed(self, model: Model, rows: ImageCopies, gradients_BCHW: Tensor) -> Tensor:
+        """Sum the contributions of several points of one image.
+
+        Args:
+            model: The model to explain.
+            rows: The image and the indices of the points.
+            gradients_BCHW: The gradient at each of these points.
+
+        Returns:
+            The sum over the points. The subclass chooses the shape.
+
+        Raises:
+            NotImplementedError: If the subclass does not override this method.
+        """
+        raise NotImplementedError
+
+    def mean(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Average the contributions of all points of one image.
+
+        Args:
+            image_CHW: The normalised image.
+            target: The class to explain.
+
+        Yields:
+            Requests to the engine.
+
+        Returns:
+            The total of the results of `summed`, divided by the number of points.
+        """
+        total: Any = 0.0
+        for copies in split_into_requests(image_CHW, target, self.forwards):
+            partial_sum = yield Request(GradientSumProgram(self), copies)
+            total = total + partial_sum
+        return total / self.forwards
+
+
+@dataclass(frozen=True)
+class GradientSumProgram(SummingProgram):
+    """An engine program that answers `ImageCopies` with a sum over the gradients at the copies.
+
+    Attributes:
+        method: The method that builds the points and sums their gradients.
+    """
+
+    method: MultiPointGradientMethod
+    gradients = True
+
+    def launch(
+        self, model: Model, pieces: list[ImageCopies], count_forwards: ForwardCounter
+    ) -> list[Tensor]:
+        """Run one forward and one backward pass per point, and return one sum per piece."""
+        points_BCHW = torch.cat([self.method.points(model, piece) for piece in pieces])
+        targets = [piece.target for piece in pieces for _ in range(len(piece))]
+        gradients_BCHW = compute_input_gradients(model, points_BCHW, targets, self.method.read)
+        gradients_by_piece = gradients_BCHW.split([len(piece) for piece in pieces])
+        count_forwards(len(targets))
+        return [
+            to_host(self.method.summed(model, piece, gradients))
+            for piece, gradients in zip(pieces, gradients_by_piece, strict=True)
+        ]
+
+
+def compute_input_gradients(
+    model: Model, x_BCHW: Tensor, targets: list[int], read: TargetOutput
+) -> Tensor:
+    """Compute the gradient of each image's target output with respect to the image.
+
+    Args:
+        model: The model to differentiate.
+        x_BCHW: Normalised images on the model's device.
+        targets: The target class of each image.
+        read: Whether the target's logit or its probability is differentiated.
+
+    Returns:
+        The gradients (B, C, H, W) in fp32.
+
+    Raises:
+        UsageError: If the model is not differentiable.
+    """
+    with torch.enable_grad():
+        x_BCHW = x_BCHW.detach().to(model.dtype).requires_grad_(True)
+        logits_BK = require_gradient(model.module(x_BCHW))
+        outputs_B = select_target_outputs(model, logits_BK, targets, read)
+        # `autograd.grad` does not work with the engine's FLOP counter. The weights are frozen, so
+        # `backward` computes only the gradient of the input.
+        outputs_B.sum().backward()
+    assert x_BCHW.grad is not None
+    return x_BCHW.grad.float()
+
+
+def require_gradient(logits_BK: Tensor) -> Tensor:
+    """Check that the model's output can be differentiated.
+
+    Args:
+        logits_BK: The output of a forward pass on an input that requires a gradient.
+
+    Returns:
+        The same tensor.
+
+    Raises:
+        UsageError: If the tensor is not part of an autograd graph.
+    """
+    if not logits_BK.requires_grad:
+        raise UsageError(
+            "This method needs gradients, but the model's output is not differentiable. Choose a "
+            "method that hides parts of the image, such as moxi_insertion, rise or lime."
+        )
+    return logits_BK

@@ -1,0 +1,36 @@
+"""Compute MoXI's interactions along an order (MoXI, CVPR 2024, Sec. 3)."""
+
+import torch
+from torch import Tensor
+
+from pipeline.game import Objective, Outputs
+
+
+def compute_interactions(
+    order: list[int], objective: Objective, path_values: Tensor, singles_N: Tensor, ends: Outputs
+) -> Tensor:
+    """Compute how much more each player adds together with the earlier players than alone.
+
+    S is the set of the earlier players of the order, and b is the next player.
+
+    - Insertion uses the self-context: I0(S, b) = v(S+b) - v(S) - v(b) + v(empty).
+    - Deletion uses the full context: I_d(S, b) = [v(N) - v(N-S) - v(N-b) + v(N-S-b)] / (n - |S|).
+
+    Args:
+        order: The players in the order in which they are inserted or deleted.
+        objective: Whether the players are inserted or deleted.
+        path_values: The value v after each player of the order.
+        singles_N: The value v with a single player visible (insertion) or hidden (deletion).
+        ends: The outputs of the empty and the full coalition.
+
+    Returns:
+        One interaction for each player of the order, in log-odds. The first interaction is 0.
+    """
+    empty, full = ends.value_C
+    start = empty if objective == "insertion" else full
+    previous_values = torch.cat([start[None], path_values[:-1]])
+    interactions = path_values - previous_values - singles_N[order] + start
+    if objective == "deletion":
+        interactions = interactions / (len(singles_N) - torch.arange(len(order)))
+    interactions[0] = 0.0  # The first player has no earlier players to interact with.
+    return interactions

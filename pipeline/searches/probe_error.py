@@ -1,0 +1,89 @@
+"""Track how wrong a probe is about each player, with a Kalman filter."""
+
+import numpy as np
+
+SHARED_VARIANCE_FRACTION = 0.3
+"""The fraction of the variance of an error's change that all players have in common."""
+
+OBSERVATIONS_FOR_FULL_UPDATE = 16
+"""With this many observations in a step, the variance per step adapts at its full speed."""
+
+
+class ProbeErrorFilter:
+    """Estimates the error of a probe for each player of one image.
+
+    The errors follow a random walk from step to step, and each exact evaluation observes one error.
+    The variance per step is learned from how far the observations were from their predictions. Part
+    of that variance is common to all players, so an observation also informs about other players.
+    The players that were not evaluated for the longest time are the most uncertain.
+
+    Args:
+        n_players: The number of players of the image.
+
+    Attributes:
+        mean_N: The expected error for each player, in units of F. The best estimate of a
+            candidate's value is the probe's estimate plus this error.
+    """
+
+    def __init__(self, n_players: int):
+        self.mean_N = np.zeros(n_players)
+        self._covariance_NN = np.zeros((n_players, n_players))
+        self._step_correlation_NN = np.full((n_players, n_players), SHARED_VARIANCE_FRACTION)
+        np.fill_diagonal(self._step_correlation_NN, 1)
+        self._step_variance: float | None = None
+        self._squared_z_scores: list[float] = []
+
+    def get_std(self, players: np.ndarray) -> np.ndarray:
+        """Return the uncertainty of the errors of some players.
+
+        Args:
+            players: The player indices.
+
+        Returns:
+            The standard deviation of each player's error, in units of F.
+        """
+        return np.sqrt(np.maximum(self._covariance_NN[players, players], 0))
+
+    def advance(self, expected_C: np.ndarray) -> None:
+        """Move to the next step of the search, which makes all errors more uncertain.
+
+        Args:
+            expected_C: The expected values of the step's candidates. On the first call, their
+                variance becomes the initial variance per step.
+        """
+        if self._step_variance is None:
+            self._step_variance = float(np.var(expected_C)) + 1e-9
+        elif self._squared_z_scores:
+            exponent = min(len(self._squared_z_scores) / OBSERVATIONS_FOR_FULL_UPDATE, 1) / 2
+            variance_ratio = float(np.clip(np.mean(self._squared_z_scores), 0.1, 10))
+            self._step_variance *= variance_ratio**exponent
+        self._squared_z_scores.clear()
+        self._covariance_NN += self._step_variance * self._step_correlation_NN
+
+    def copy_estimate_from(self, other: "ProbeErrorFilter") -> None:
+        """Take over another filter's mean and covariance, but keep the learned variance per step.
+
+        Args:
+            other: The filter to copy from.
+        """
+        self.mean_N = other.mean_N.copy()
+        self._covariance_NN = other._covariance_NN.copy()
+
+    def observe(self, players: np.ndarray, errors_C: np.ndarray) -> None:
+        """Update the estimate with the results of exact evaluations.
+
+        Args:
+            players: The players that were evaluated.
+            errors_C: The exact value minus the probe's estimate, for each of these players.
+        """
+        for player, error in zip(players, errors_C, strict=True):
+            residual = error - self.mean_N[player]
+            variance = self._covariance_NN[player, player]
+            if variance > 1e-12:
+                self._squared_z_scores.append(residual**2 / variance)
+                kalman_gain_N = self._covariance_NN[:, player] / variance
+                self.mean_N += kalman_gain_N * residual
+                self._covariance_NN -= np.outer(kalman_gain_N, self._covariance_NN[player])
+            self.mean_N[player] = error
+            self._covariance_NN[player] = 0
+            self._covariance_NN[:, player] = 0
