@@ -1,3 +1,5 @@
+"""Test Chefer's attention relevance against a direct implementation of its equations."""
+
 import pytest
 import torch
 
@@ -110,5 +112,7 @@ def test_batch_equals_single(vit):
 
 def test_models_without_attention_over_all_tokens_are_refused():
     model = TimmModel(name="resnet10t", weights="random").load()
-    with pytest.raises(UsageError, match=r"chefer: .* no plain Vision Transformer.*gradcam"):
+    with pytest.raises(
+        UsageError, match=r"chefer: .* not a supported plain Vision Transformer.*gradcam"
+    ):
         AttentionRelevance().heatmaps(model, images(model), [0, 0])

@@ -1,4 +1,4 @@
-"""CAMs against grad-cam's, on real photographs and on tiny models: CNN, ViT, dual encoder."""
+"""Compare the CAM methods with pytorch-grad-cam, on real images and on tiny models."""
 
 import numpy as np
 import pytest
@@ -172,5 +172,5 @@ def test_maps_are_their_definition(kind, tiny):
 
 
 def test_settings_that_cannot_be_are_named():
-    with pytest.raises(UsageError, match=r"cam\.kind='cam': give one of gradcam_pp"):
+    with pytest.raises(UsageError, match=r"cam\.kind='cam': The value must be one of gradcam_pp"):
         Cam(kind="cam")

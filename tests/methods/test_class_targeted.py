@@ -1,3 +1,5 @@
+"""Test the two phases of class-targeted deletion on games with known logits."""
+
 import torch
 
 from pipeline.game import Coalitions, Game, Outputs, drive_coroutine

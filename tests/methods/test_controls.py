@@ -1,3 +1,5 @@
+"""Test the control methods, which ignore the model."""
+
 import numpy as np
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""moxi_fast: for each model, masking and number of players the search that suits it."""
+"""Test that moxi_fast chooses the right search for each model, masking and number of players."""
 
 from dataclasses import replace
 from typing import get_args
@@ -17,10 +17,14 @@ from pipeline.methods import play
 from pipeline.methods.fast import MAX_PLAYERS_FOR_GREEDY, Fast, Quality, select_search
 from pipeline.searches.greedy import Greedy
 from pipeline.searches.probes.stale import Stale
-from tests.searches.test_backward import SCORES, agrees_with_greedy, is_of_its_order
-from tests.searches.test_screened import small_vit
-from tests.searches.test_searches import Curved
 from tests.support.games import moxi
+from tests.support.searches import (
+    MOXI_SCORES,
+    NonlinearGame,
+    assert_matches_greedy,
+    assert_path_matches_order,
+    build_small_vit,
+)
 
 ENDS = Outputs.from_tensors((0,), torch.zeros(2, 1), torch.zeros(2, 1), torch.zeros(2), 2)
 
@@ -54,20 +58,20 @@ def test_it_is_the_preset_that_benchmarks_recommend(settings, n_players, objecti
     assert select_search(game(n_players, **settings), objective, "good") == expected
 
 
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 @pytest.mark.parametrize("quality", get_args(Quality))
 def test_orders_are_whole_and_agree_with_greedy_search_where_that_is_right(quality, objective):
     method = Fast(quality=quality)
-    agrees_with_greedy(method, objective)
+    assert_matches_greedy(method, objective)
     for n_players in (MAX_PLAYERS_FOR_GREEDY + 1, 23):
-        played = Curved(n_players, 3, once=False)
+        played = NonlinearGame(n_players, 3, once=False)
         found = play(method, played, n_players)
-        is_of_its_order(found[objective], played, objective)
+        assert_path_matches_order(found[objective], played, objective)
         assert sum(one.evaluations for one in found.values()) <= method.most_forwards(n_players)
 
 
 def test_few_players_are_searched_exactly():
-    played = Curved(9, 0, once=False)
+    played = NonlinearGame(9, 0, once=False)
     found = play(Fast(), played, 9)["insertion"]
     assert found.order == play(moxi("insertion"), played, 9)["insertion"].order
     assert isinstance(select_search(game(MAX_PLAYERS_FOR_GREEDY), "insertion", "good"), Greedy)
@@ -75,7 +79,7 @@ def test_few_players_are_searched_exactly():
 
 @pytest.mark.thorough
 def test_a_vision_transformer_is_probed_where_its_tokens_are_dropped():
-    vit = small_vit()
+    vit = build_small_vit()
     image_CHW = torch.randn(3, *vit.input_hw, generator=torch.Generator().manual_seed(0))
     backward = build_preset("methods", "moxi_backward")
     backward = replace(backward, search=replace(backward.search, risk=0.002))
@@ -98,7 +102,9 @@ def test_rows_are_known_by_the_searches_that_made_them(monkeypatch):
 
 
 def test_an_unknown_quality_is_refused():
-    with pytest.raises(UsageError, match="quality='best': give one of draft, good, exact"):
+    with pytest.raises(
+        UsageError, match="quality='best': The value must be one of draft, good, exact"
+    ):
         Fast(quality="best")
 
 

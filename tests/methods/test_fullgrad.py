@@ -1,4 +1,4 @@
-"""FullGrad: image and biases add up to the logit; the map is the authors'."""
+"""Test that FullGrad's terms add up to the logit, and that its heatmap matches the authors'."""
 
 import pytest
 import torch
@@ -70,7 +70,7 @@ def test_a_network_of_tokens_is_told_what_to_use(tiny_model):
     vit = {"img_size": 32, "patch_size": 8, "embed_dim": 32, "depth": 1, "num_heads": 2}
     from timm.models.vision_transformer import VisionTransformer
 
-    with pytest.raises(UsageError, match="choose libragrad or chefer"):
+    with pytest.raises(UsageError, match="Choose libragrad or chefer"):
         explain(
             VisionTransformer(num_classes=3, **vit), torch.randn(1, 3, 32, 32), method="fullgrad"
         )

@@ -1,3 +1,5 @@
+"""Test Grad-ECLIP's heatmaps and the models that it refuses."""
+
 import pytest
 import torch
 from torch.nn.functional import cosine_similarity
@@ -38,5 +40,7 @@ def test_heat_is_what_the_class_token_takes():
 
 @pytest.mark.parametrize("name", ["timm SigLIP", "timm Eva, average", "transformers DINOv2"])
 def test_heads_that_read_patches_are_refused(name):
-    with pytest.raises(UsageError, match=r"^grad_eclip: the head of [^\n]*patches[^\n]*legrad\]$"):
+    with pytest.raises(
+        UsageError, match=r"^grad_eclip: The head of [^\n]*patches[^\n]*legrad\]\.$"
+    ):
         GradEclip().heatmaps(wrap_as_model(build_family(name).module), make_images(1), [0])

@@ -1,3 +1,5 @@
+"""Test Grad-CAM and its smoothing options on convolutional networks and Vision Transformers."""
+
 import pytest
 import torch
 from torch.nn.functional import interpolate

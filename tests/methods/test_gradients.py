@@ -1,4 +1,4 @@
-"""Gradient methods on a linear model, where all is known, and against captum."""
+"""Test the gradient methods on a linear model with known gradients, and against captum."""
 
 import numpy as np
 import pytest
@@ -10,10 +10,9 @@ from captum.attr import Saliency as CaptumSaliency
 from torch import nn
 from torch.testing import assert_close
 
-from pipeline import methods
 from pipeline.errors import UsageError
 from pipeline.masking.black import Black
-from pipeline.methods import GradientSumProgram
+from pipeline.methods import GradientSumProgram, gradients
 from pipeline.methods.image_copies import ImageCopies
 from pipeline.methods.input_x_gradient import InputXGradient
 from pipeline.methods.integrated_gradients import IntegratedGradients
@@ -152,7 +151,7 @@ def test_no_batch_is_larger_than_the_budget(curved, images):
             return super().launch(model, pieces, spent)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(methods, "GradientSumProgram", Watched)
+        patch.setattr(gradients, "GradientSumProgram", Watched)
         heats(curved, IntegratedGradients(), images, [0, 1, 2], tokens_per_batch=30)
     assert max(asked) == 10 and sum(asked) == 3 * 80  # three tokens a row
 

@@ -1,4 +1,4 @@
-"""Every method of conf that draws a heat map, through the engine, on each kind of model."""
+"""Run the heatmap methods of conf/methods through the engine, on each kind of model."""
 
 import pytest
 import torch

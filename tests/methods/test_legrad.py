@@ -1,3 +1,5 @@
+"""Test LeGrad against a direct implementation of its formula."""
+
 import pytest
 import torch
 from torchcam.methods import LeGrad as TorchcamLeGrad

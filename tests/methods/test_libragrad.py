@@ -1,4 +1,4 @@
-"""Gradients that keep the balance of a transformer's layers: they sum up to the logit."""
+"""Test that balanced gradients of a transformer attribute exactly the target's logit."""
 
 import pytest
 import timm

@@ -1,4 +1,4 @@
-"""Layer-wise relevance propagation: its rules, and what they promise of the sum."""
+"""Test the rules of layer-wise relevance propagation and the conservation of relevance."""
 
 import pytest
 import torch

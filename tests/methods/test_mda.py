@@ -1,4 +1,4 @@
-"""MDA on a game whose two maskings disagree, and the curve that its magnitudes follow."""
+"""Test MDA on a game whose two maskings disagree, and test the concave curve of its scores."""
 
 import numpy as np
 import pytest

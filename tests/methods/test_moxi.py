@@ -1,3 +1,5 @@
+"""Test MoXI's greedy search and MoXI(-) on toy games."""
+
 import pytest
 import torch
 

@@ -1,3 +1,5 @@
+"""Test the pairwise interactions and the order that is derived from them."""
+
 import torch
 
 from pipeline.methods import play

@@ -1,4 +1,4 @@
-"""LIME, KernelSHAP, RISE and HSIC on games whose answer is known; players of their own."""
+"""Test LIME, KernelSHAP, RISE and HSIC on games with known answers, and test OwnPlayers."""
 
 import numpy as np
 import pytest
@@ -73,10 +73,12 @@ def test_shapley_values_agree_however_they_are_found():
 
     value, n = table_game(10), 10
     exact = scores(ShapleyExact(), value, n)
-    sampled = scores(ShapleyPermutation(forwards=40_000), value, n)
+    # At this budget, the standard error of each estimate is about 0.04 of the spread. The bound of
+    # 0.15 is then more than three standard errors, so it does not depend on a lucky seed.
+    sampled = scores(ShapleyPermutation(forwards=160_000), value, n)
     regression = scores(KernelShap(forwards=900, **ODDS), value, n)
     spread = float(exact.std())
-    assert float((sampled - exact).abs().max()) < 0.2 * spread
+    assert float((sampled - exact).abs().max()) < 0.15 * spread
     assert float((regression - exact).abs().max()) < 0.25 * spread
     assert float(regression.sum()) == pytest.approx(float(exact.sum()))  # efficiency, exactly
 
@@ -95,7 +97,7 @@ def test_hsic_finds_the_only_player_that_matters():
         scores_N = found["insertion"].scores_N
         assert found["insertion"].order[0] == 3
         assert float(scores_N[3]) > 20 * float(scores_N[[0, 1, 2, 4, 5, 6, 7]].abs().max())
-    with pytest.raises(ValueError, match="whatever is visible"):
+    with pytest.raises(ValueError, match="the output is the same for all coalitions"):
         play(Hsic(forwards=8), lambda c: torch.zeros(len(c)), 4)
 
 

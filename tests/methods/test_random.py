@@ -1,3 +1,5 @@
+"""Test that a random order depends only on the seed and the sample key."""
+
 from pipeline.methods import play
 from pipeline.methods.random import Random
 from tests.support.games import table_game

@@ -1,3 +1,5 @@
+"""Test attention rollout and the models that it refuses."""
+
 import pytest
 import torch
 
@@ -116,5 +118,7 @@ def test_the_model_is_left_as_it_was(fails):
 @pytest.mark.parametrize("name", ["resnet10t", "swin_tiny_patch4_window7_224", "test_vit_relpos"])
 def test_models_without_attention_over_all_tokens_are_refused(name):
     model = TimmModel(name=name, weights="random").load()
-    with pytest.raises(UsageError, match=r"rollout: .* no plain Vision Transformer.*gradcam"):
+    with pytest.raises(
+        UsageError, match=r"rollout: .* not a supported plain Vision Transformer.*gradcam"
+    ):
         Rollout().heatmaps(model, images(model), [0, 0])

@@ -1,4 +1,4 @@
-"""Saliency against gradients by hand, RISE against its definition; both through the engine."""
+"""Test saliency against known gradients and RISE against its definition, through the engine."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""Score-CAM and occlusion: against torchcam and captum, however their rows are batched."""
+"""Compare Score-CAM with torchcam and occlusion with captum, for different batch sizes."""
 
 import numpy as np
 import pytest
@@ -107,7 +107,7 @@ def test_score_cam_leaves_constant_channels_out_and_looks_at_those_that_vary_mos
     most = int(maps_Dhw.flatten(1).var(1).argmax())
     expected = interpolate(maps_Dhw[most].relu()[None, None], (16, 16), mode="bilinear")[0, 0]
     assert_close(heat_HW, expected)
-    with pytest.raises(ValueError, match="every channel of the feature map is constant"):
+    with pytest.raises(ValueError, match="Every channel of the feature map is constant"):
         heats(dots, ScoreCam(), [torch.zeros(3, 16, 16)], [0])
 
 
@@ -217,7 +217,7 @@ def test_occlusion_reads_probabilities_in_any_batch(linear):
         (lambda: Occlusion(read="odds"), r"occlusion\.read='odds'"),
         (
             lambda: next(Occlusion().heat(torch.zeros(3, 384, 384), 0)),
-            r"occlusion\.forwards=2048: 384x384 pixels take 5777",
+            r"occlusion\.forwards=2048: An image of 384x384 pixels needs 5777",
         ),
     ],
 )

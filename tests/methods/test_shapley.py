@@ -1,3 +1,5 @@
+"""Test the exact Shapley values and the two sampling estimators."""
+
 from itertools import permutations
 
 import pytest
@@ -186,7 +188,7 @@ def test_scores_belong_to_seed_and_sample(kind):
 
 
 def test_what_cannot_be_served_is_refused():
-    with pytest.raises(ValueError, match=r"n=17 .* use shapley_permutation"):
+    with pytest.raises(ValueError, match=r"n=17 .* Use shapley_permutation"):
         play(ShapleyExact(), lambda c: c.double().sum(1), 17)
     with pytest.raises(UsageError, match="forwards=0"):
         ShapleyPermutation(forwards=0)

@@ -1,4 +1,4 @@
-"""Scores and searches: one of each of one's own, and all of the tree with one another."""
+"""Test every combination of a score and a search, including a plugin's score and search."""
 
 import dataclasses
 import itertools

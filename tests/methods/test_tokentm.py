@@ -1,3 +1,5 @@
+"""Test TokenTM against a direct implementation of its formula."""
+
 import pytest
 import torch
 
@@ -58,5 +60,7 @@ def test_blocks_of_another_order_are_refused():
     found = wrap_as_model(build_family("timm ViT").module)
     assert found.transformer is not None
     del found.transformer.network.blocks[1].norm2  # type: ignore[union-attr]
-    with pytest.raises(UsageError, match=r"^tokentm: Block is no block of [^\n]*chefer\]$"):
+    with pytest.raises(
+        UsageError, match=r"^tokentm: Block is not a supported block of [^\n]*chefer\]\.$"
+    ):
         TokenTM().heatmaps(found, make_images(1), [0])

@@ -1,4 +1,4 @@
-"""Terms of the submodular score against their definitions, and a game of three regions by hand."""
+"""Test the submodular terms against their definitions and on a game of three regions."""
 
 import itertools
 import math

@@ -1,4 +1,4 @@
-"""Core search: whose order the first players have, what it costs, and where it may end."""
+"""Test which search orders the core, what core search costs, and where it stops."""
 
 import numpy as np
 import pytest
@@ -9,11 +9,16 @@ from pipeline.methods.subset import Subset
 from pipeline.players import build_prefix_coalitions
 from pipeline.searches.core import Core
 from pipeline.searches.greedy import Greedy
-from tests.searches.test_backward import SCORES, agrees_with_greedy, is_of_its_order
-from tests.searches.test_searches import BOTH, Curved
+from tests.support.searches import (
+    MOXI_SCORES,
+    TWO_SIDED_SCORE,
+    NonlinearGame,
+    assert_matches_greedy,
+    assert_path_matches_order,
+)
 
 
-def core(score=BOTH, stop=None, **settings):
+def core(score=TWO_SIDED_SCORE, stop=None, **settings):
     return Subset(score=score, search=Core(**settings), **(stop or {}))
 
 
@@ -23,23 +28,27 @@ def worth(order, game):
     return (game(sets_CN).probability_C + 1 - game(~sets_CN).probability_C).numpy()
 
 
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 def test_in_an_additive_game_there_is_one_order(objective):
-    agrees_with_greedy(core(SCORES[objective]), objective)
+    assert_matches_greedy(core(MOXI_SCORES[objective]), objective)
 
 
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 def test_what_it_says_of_an_order_is_that_order_s(objective):
-    game = Curved(13, 1, once=False)
-    is_of_its_order(play(core(SCORES[objective]), game, 13)[objective], game, objective)
+    game = NonlinearGame(13, 1, once=False)
+    assert_path_matches_order(
+        play(core(MOXI_SCORES[objective]), game, 13)[objective], game, objective
+    )
 
 
 def test_the_core_has_the_better_of_two_orders():
     """Elimination's, or that of greedy search among the same players."""
     whose = set()
     for seed in range(12):
-        game = Curved(15, seed, once=False)
-        behind = play(Subset(score=BOTH, search=Core().behind), game, 15)["insertion"].order
+        game = NonlinearGame(15, seed, once=False)
+        behind = play(Subset(score=TWO_SIDED_SCORE, search=Core().behind), game, 15)[
+            "insertion"
+        ].order
         found = play(core(share=0.4, exchange=None), game, 15)["insertion"]
         assert set(found.order[:6]) == set(behind[:6]) and found.order[6:] == behind[6:]
         left, picked = set(behind[:6]), list[int]()
@@ -57,7 +66,7 @@ def test_the_core_has_the_better_of_two_orders():
 def test_neighbours_that_change_places_take_nothing_from_the_curve():
     gained = 0.0
     for seed in range(6):
-        game = Curved(15, seed, once=False)
+        game = NonlinearGame(15, seed, once=False)
         plain, mended = (
             worth(play(core(exchange=least), game, 15)["insertion"].order, game)
             for least in (None, 0.0)
@@ -71,9 +80,9 @@ def test_neighbours_that_change_places_take_nothing_from_the_curve():
 def test_it_is_as_good_as_greedy_search_for_two_fifths_of_its_forwards():
     areas, forwards = [], []
     for seed in range(8):
-        game = Curved(49, seed, once=False)
+        game = NonlinearGame(49, seed, once=False)
         found = [
-            play(Subset(score=BOTH, search=search), game, 49)["insertion"]
+            play(Subset(score=TWO_SIDED_SCORE, search=search), game, 49)["insertion"]
             for search in (Core(), Greedy())
         ]
         areas.append([worth(one.order, game).mean() for one in found])
@@ -85,7 +94,7 @@ def test_it_is_as_good_as_greedy_search_for_two_fifths_of_its_forwards():
 
 @pytest.mark.parametrize("budget", [1, 4, 9])
 def test_an_early_end_is_the_head_of_the_order(budget):
-    game = Curved(13, 2, once=False)
+    game = NonlinearGame(13, 2, once=False)
     full = play(core(), game, 13)["insertion"]
     head = play(core(stop={"stop": "budget", "budget": budget}), game, 13)["insertion"]
     assert head.order == full.order[:budget]

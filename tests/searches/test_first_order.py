@@ -1,4 +1,4 @@
-"""First-order answers to removals: what they are, what they cost, who is refused."""
+"""Test the accuracy, the cost and the errors of first-order estimates of removals."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -18,11 +18,11 @@ from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.searches.probes.first_order import FirstOrder, FirstOrderQuery
 from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
-from tests.searches.test_screened import screened, small_vit
 from tests.support.games import moxi
+from tests.support.searches import build_screened_method, build_small_vit
 
 pytestmark = pytest.mark.usefixtures("one_thread")
-MODEL = small_vit()
+MODEL = build_small_vit()
 EYE = torch.eye(25, dtype=torch.bool)
 MASKING = TokenDrop()
 
@@ -135,12 +135,14 @@ def test_the_first_steps_ask_everybody_whatever_the_probe_says():
         return [order[:3] for order in found.order], spent
 
     exact, _ = heads(moxi("deletion"))
-    method = screened("deletion", probe=FirstOrder(refresh=1, whole=2), sets=2 * 2 + 25 + 24)
+    method = build_screened_method(
+        "deletion", probe=FirstOrder(refresh=1, whole=2), sets=2 * 2 + 25 + 24
+    )
     found, spent = heads(replace(method, stop="budget", budget=2))
     assert spent == 53 and [head[:2] for head in exact] == found, "looks of two steps, no more"
     for whole, agree in ((0, [3, 1, 0, 3]), (1, [3, 1, 1, 3]), (2, [3, 3, 3, 3])):
         probe = FirstOrder(refresh=1, whole=whole)
-        found, spent = heads(screened("deletion", probe=probe, risk=0.0, most=1))
+        found, spent = heads(build_screened_method("deletion", probe=probe, risk=0.0, most=1))
         assert spent == 3 * 25 + sum(24 - step for step in range(whole))
         pairs = zip(found, exact, strict=True)
         assert [[*np.equal(*pair), False].index(False) for pair in pairs] == agree
@@ -151,5 +153,5 @@ def test_the_first_steps_ask_everybody_whatever_the_probe_says():
 def test_what_cannot_be_answered_is_refused():
     with pytest.raises(UsageError, match="need masking=token_drop"):
         solved(FirstOrderQuery(Coalitions(~EYE), 1.0), masking=Zero())
-    with pytest.raises(UsageError, match="the score reads something else"):
+    with pytest.raises(UsageError, match="the score needs the entropy or the features"):
         solved(FirstOrderQuery(Coalitions(~EYE, features=True), 1.0))

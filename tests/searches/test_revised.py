@@ -1,6 +1,4 @@
-"""An order looked at again: what is gained, what stays, and for which price."""
-
-from types import SimpleNamespace
+"""Test what revising an order gains, what it preserves, and what it costs."""
 
 import numpy as np
 import pytest
@@ -11,58 +9,56 @@ from pipeline.game import drive_coroutine
 from pipeline.methods import play
 from pipeline.methods.subset import Subset
 from pipeline.players import build_prefix_coalitions
-from pipeline.scores import SetValues
 from pipeline.scores.target import Target
 from pipeline.searches.backward import Backward
 from pipeline.searches.greedy import Greedy
 from pipeline.searches.revised import Revised, swap_neighbours
-from tests.searches.test_backward import SCORES, agrees_with_greedy, along, is_of_its_order
-from tests.searches.test_searches import Curved
 from tests.support.games import moxi
+from tests.support.searches import (
+    MOXI_SCORES,
+    LogOddsSetFunction,
+    NonlinearGame,
+    RecordingSetFunction,
+    assert_matches_greedy,
+    assert_path_matches_order,
+    baited_game,
+    get_path_values,
+    index_sum_game,
+    sum_curve_heights,
+)
 
 
 def revised(objective="insertion", stop=None, search=None, **settings):
     search = Revised(search=search or Greedy(), **settings)
-    return Subset(score=SCORES[objective], search=search, **(stop or {}))
+    return Subset(score=MOXI_SCORES[objective], search=search, **(stop or {}))
 
 
-def area(found, objective="insertion"):
-    """In probability of the target, or of the others."""
-    return float(((1 if objective == "insertion" else -1) * along(found)).sigmoid().sum())
-
-
-def baited(coalitions_CN):
-    """Three players count only together, two others a little each."""
-    together_C = coalitions_CN[:, [1, 4, 6]].all(1).double()
-    return 6 * together_C + coalitions_CN[:, [0, 2]].double().sum(1) - 3
-
-
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 def test_in_an_additive_game_nothing_is_to_be_revised(objective):
-    agrees_with_greedy(revised(objective, first=5, exchange=0.0), objective)
+    assert_matches_greedy(revised(objective, first=5, exchange=0.0), objective)
 
 
 @pytest.mark.parametrize("search", [Greedy(), Backward(share=0.8, risk=1.0)])
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 def test_no_area_is_lost_by_it_and_some_is_gained(objective, search):
     gained = 0.0
     for seed in range(6):
-        game = Curved(13, seed, once=False)
-        plain = play(Subset(score=SCORES[objective], search=search), game, 13)[objective]
+        game = NonlinearGame(13, seed, once=False)
+        plain = play(Subset(score=MOXI_SCORES[objective], search=search), game, 13)[objective]
         method = revised(objective, search=search, first=8, exchange=0.0)
         found = play(method, game, 13)[objective]
-        is_of_its_order(found, game, objective)
-        assert area(found, objective) >= area(plain, objective)
+        assert_path_matches_order(found, game, objective)
+        assert sum_curve_heights(found, objective) >= sum_curve_heights(plain, objective)
         assert found.evaluations <= method.most_forwards(13)
-        gained += area(found, objective) - area(plain, objective)
+        gained += sum_curve_heights(found, objective) - sum_curve_heights(plain, objective)
     assert gained > 0
 
 
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 def test_no_set_is_worth_less_by_exchange_and_some_are_worth_more(objective):
     sign, gained = (1 if objective == "insertion" else -1), 0.0
     for seed in range(6):
-        game = Curved(13, seed, once=False)
+        game = NonlinearGame(13, seed, once=False)
         plain, mended = (
             play(
                 revised(objective, search=Backward(share=0.8, risk=1.0), first=0, exchange=least),
@@ -71,7 +67,7 @@ def test_no_set_is_worth_less_by_exchange_and_some_are_worth_more(objective):
             )[objective]
             for least in (None, 0.0)
         )
-        gain_C = sign * (along(mended) - along(plain))
+        gain_C = sign * (get_path_values(mended) - get_path_values(plain))
         assert gain_C.min() >= 0
         assert mended.evaluations <= plain.evaluations + 12
         gained += float(gain_C.sum())
@@ -81,37 +77,41 @@ def test_no_set_is_worth_less_by_exchange_and_some_are_worth_more(objective):
 def test_who_counts_only_together_comes_first_after_all():
     """If all of them are among those who are looked at again."""
     greedy = [0, 2, 1, 3, 4, 6, 5, 7]
-    assert play(moxi("insertion"), baited, 8)["insertion"].order == greedy
-    assert play(revised(first=5), baited, 8)["insertion"].order == greedy
-    assert set(play(revised(first=6), baited, 8)["insertion"].order[:3]) == {1, 4, 6}
+    assert play(moxi("insertion"), baited_game, 8)["insertion"].order == greedy
+    assert play(revised(first=5), baited_game, 8)["insertion"].order == greedy
+    assert set(play(revised(first=6), baited_game, 8)["insertion"].order[:3]) == {1, 4, 6}
 
 
 def test_where_the_area_cannot_rise_enough_nobody_is_asked():
     """With the trio whole p is nearly 1; each of five before it stands on an eighth of the axis."""
-    greedy = play(moxi("insertion"), baited, 8)["insertion"]
-    top_C = along(greedy)[:6].sigmoid()
+    greedy = play(moxi("insertion"), baited_game, 8)["insertion"]
+    top_C = get_path_values(greedy)[:6].sigmoid()
     may_rise = float((top_C[-1] - top_C).sum()) / 8
     for rise, asked in ((may_rise - 1e-6, True), (may_rise + 1e-6, False)):
-        found = play(revised(first=6, rise=rise), baited, 8)["insertion"]
+        found = play(revised(first=6, rise=rise), baited_game, 8)["insertion"]
         assert (found.evaluations > greedy.evaluations) == asked
         assert (found.order != greedy.order) == asked
 
 
 def test_an_early_end_keeps_its_players():
-    game = Curved(11, 3, once=False)
+    game = NonlinearGame(11, 3, once=False)
     stop = {"stop": "budget", "budget": 6}
-    plain = play(Subset(score=SCORES["insertion"], search=Greedy(), **stop), game, 11)["insertion"]
+    plain = play(Subset(score=MOXI_SCORES["insertion"], search=Greedy(), **stop), game, 11)[
+        "insertion"
+    ]
     found = play(revised(stop=stop, exchange=0.0), game, 11)["insertion"]
     assert set(found.order) == set(plain.order)
-    assert along(found)[-1] == along(plain)[-1]
+    assert get_path_values(found)[-1] == get_path_values(plain)[-1]
 
 
 @pytest.mark.parametrize("stop", [{"stop": "flip"}, {"reach": 2.0}])
 def test_whoever_stands_behind_what_was_to_be_reached_goes(stop):
     """The bait was picked before the trio, and is not needed once the trio comes first."""
-    plain = play(Subset(score=SCORES["insertion"], search=Greedy(), **stop), baited, 8)["insertion"]
+    plain = play(Subset(score=MOXI_SCORES["insertion"], search=Greedy(), **stop), baited_game, 8)[
+        "insertion"
+    ]
     assert plain.order == [0, 2, 1, 3, 4, 6]
-    assert set(play(revised(stop=stop, first=7), baited, 8)["insertion"].order) == {1, 4, 6}
+    assert set(play(revised(stop=stop, first=7), baited_game, 8)["insertion"].order) == {1, 4, 6}
 
 
 def test_a_search_that_ended_without_a_gain_keeps_its_players():
@@ -129,42 +129,16 @@ def test_a_search_that_ended_without_a_gain_keeps_its_players():
 
 def test_areas_are_of_f_where_that_is_no_log_odds():
     score = Target(read="probability")
-    greedy = play(Subset(score=score, search=Greedy()), baited, 8)["insertion"]
-    height_C = along(greedy)[:6].sigmoid()
+    greedy = play(Subset(score=score, search=Greedy()), baited_game, 8)["insertion"]
+    height_C = get_path_values(greedy)[:6].sigmoid()
     below = float((height_C[-1] - height_C).sum()) / 8
     for rise, moved in ((below - 1e-6, True), (below + 1e-6, False)):
         search = Revised(search=Greedy(), first=6, rise=rise)
-        found = play(Subset(score=score, search=search), baited, 8)["insertion"]
+        found = play(Subset(score=score, search=search), baited_game, 8)["insertion"]
         assert (found.order != greedy.order) == moved
 
 
-class Toy:
-    """A set function that answers at once, and which sets it was asked of."""
-
-    tie = 0.0
-
-    def __init__(self, game, start):
-        self.game, self.start, self.asked = game, start, []
-
-    def __call__(self, picked_CN):
-        self.asked.append(picked_CN)
-        value_C = self.game(picked_CN).value_C
-        return SetValues(value_C, torch.zeros(len(value_C), dtype=torch.bool))
-        yield
-
-
-class Likely(Toy):
-    """Whose values are log-odds."""
-
-    def chance(self, scored):
-        return float(scored.value_C[0].sigmoid())
-
-    def __call__(self, picked_CN):
-        scored = yield from super().__call__(picked_CN)
-        return SetValues(scored.value_C + self.start, scored.reached_C)
-
-
-def mended(order, game, promised=0.0, start=0.0, kind=Toy):
+def mended(order, game, promised=0.0, start=0.0, kind=RecordingSetFunction):
     """An order after exchange, and the sets that it asked of."""
     value, tail = kind(game, start), list(order)
     path = drive_coroutine(value(build_prefix_coalitions(order, len(order))), pytest.fail)
@@ -176,17 +150,12 @@ def mended(order, game, promised=0.0, start=0.0, kind=Toy):
 def test_greedy_search_leaves_nothing_to_exchange():
     asked = 0
     for seed in range(4):
-        game = Curved(9, seed, once=False)
+        game = NonlinearGame(9, seed, once=False)
         order = play(moxi("insertion"), game, 9)["insertion"].order
         after, sets = mended(order, game)
         assert after == order
         asked += len(sets)
     assert asked > 0, "some promise more than they keep"
-
-
-def weighed(sets_CN):
-    """Each player adds its number to F."""
-    return SimpleNamespace(value_C=sets_CN.double() @ torch.arange(4.0).double())
 
 
 @pytest.mark.parametrize(
@@ -201,16 +170,19 @@ def weighed(sets_CN):
 )
 def test_who_promises_most_is_asked_first(order, promised, after, sets):
     """In an additive game what is promised is kept; no more sets than pairs are asked of."""
-    assert mended(order, weighed, promised) == (after, sets)
+    assert mended(order, index_sum_game, promised) == (after, sets)
 
 
 def test_of_the_first_two_nothing_is_known_without_a_value_before_them():
-    assert mended([0, 1, 3, 2], weighed, start=None) == ([0, 3, 2, 1], [{0, 3}, {0, 2, 3}])
+    assert mended([0, 1, 3, 2], index_sum_game, start=None) == ([0, 3, 2, 1], [{0, 3}, {0, 2, 3}])
 
 
 def test_where_f_is_log_odds_probability_is_promised():
     """Each player promises F one more than the one before it, the first two from p = .88 on."""
-    assert mended([0, 1, 2, 3], weighed, 0.05, 2.0, Likely) == ([1, 0, 2, 3], [{1}])
+    assert mended([0, 1, 2, 3], index_sum_game, 0.05, 2.0, LogOddsSetFunction) == (
+        [1, 0, 2, 3],
+        [{1}],
+    )
 
 
 @pytest.mark.parametrize(

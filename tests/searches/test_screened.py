@@ -1,4 +1,4 @@
-"""Screened search: exact where its probe is, within its price, and what frozen tokens leave out."""
+"""Test the accuracy and the cost of screened search, and the estimates from frozen tokens."""
 
 import numpy as np
 import pytest
@@ -12,11 +12,8 @@ from pipeline.game.session import ImageSession
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
 from pipeline.methods import play
-from pipeline.methods.subset import Subset
-from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.scores.target import Target
 from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
 from pipeline.searches.probes.kv_frozen import KvFrozen
 from pipeline.searches.probes.stale import Stale
@@ -26,26 +23,21 @@ from pipeline.searches.screened import (
     Screened,
     compute_expected_improvement,
 )
-from tests.support.games import moxi, sharpened
+from tests.support.games import moxi
+from tests.support.searches import MOXI_SCORES, build_screened_method, build_small_vit
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 WEIGHTS = torch.tensor([0.3, -1.0, 2.0, 0.7, 2.5, -0.2, 0.1, 1.1]).double()
-SCORES = {"insertion": Target(), "deletion": Target(visible="others", sign=-1)}
 
 
 def additive(coalitions_CN):
     return coalitions_CN.double() @ WEIGHTS - 1.5
 
 
-def screened(objective="insertion", **settings):
-    settings = {"probe": Stale(), "saturated": None, "verify": 1} | settings
-    return Subset(score=SCORES[objective], search=Screened(**settings))
-
-
-@pytest.mark.parametrize("objective", SCORES)
+@pytest.mark.parametrize("objective", MOXI_SCORES)
 def test_gains_of_an_additive_game_are_never_stale(objective):
     """What players add is known after the first step, and that it does not change soon after."""
-    method = screened(objective, risk=0.01)
+    method = build_screened_method(objective, risk=0.01)
     found = play(method, additive, 8)[objective]
     assert found.order == torch.argsort(WEIGHTS, descending=True).tolist()
     assert found.order == play(moxi(objective), additive, 8)[objective].order
@@ -69,7 +61,7 @@ def test_verifying_everybody_is_greedy_search():
         {"risk": 0.0, "most": 8},
         {"verify": 8, "most": 8},
     ):
-        found = play(screened(**settings), value, 8)["insertion"]
+        found = play(build_screened_method(**settings), value, 8)["insertion"]
         assert (found.order, found.evaluations) == (exact.order, 36)
 
 
@@ -77,7 +69,7 @@ def test_verifying_everybody_is_greedy_search():
 def test_a_smaller_risk_is_a_larger_price():
     spent, lost = [], []
     for risk in (1e3, 0.03, 0.0):
-        method = screened(risk=risk, most=8, verify=1)
+        method = build_screened_method(risk=risk, most=8, verify=1)
         games = range(20)
         found = [play(method, any_game(seed), 8)["insertion"] for seed in games]
         exact = [play(moxi("insertion"), any_game(seed), 8)["insertion"] for seed in games]
@@ -87,7 +79,7 @@ def test_a_smaller_risk_is_a_larger_price():
     assert spent == sorted(spent)
     assert spent[0] == 20 * (8 + 7)
     assert lost[0] > lost[1] > lost[2] == 0
-    capped = screened(risk=0.0, most=3, verify=2)
+    capped = build_screened_method(risk=0.0, most=3, verify=2)
     assert play(capped, any_game(), 8)["insertion"].evaluations == 8 + 5 * 3 + 2 + 1
     assert capped.most_forwards(8) == 8 + 5 * 3 + 2 + 1
     with pytest.raises(UsageError, match="risk=-1"):
@@ -101,7 +93,9 @@ def test_no_order_takes_more_sets_than_it_may(probe, saturated):
     """From one for each player, which makes the probe's order, to what greedy search takes."""
     spent = []
     for sets in (1, 8, 12, 20, 36):
-        method = screened(probe=probe, risk=0.0, most=8, saturated=saturated, sets=sets)
+        method = build_screened_method(
+            probe=probe, risk=0.0, most=8, saturated=saturated, sets=sets
+        )
         assert method.most_forwards(8) == max(8, min(sets, 36 if saturated is None else 44))
         found = [play(method, any_game(seed), 8)["insertion"] for seed in range(20)]
         assert all(sorted(one.order) == list(range(8)) for one in found)
@@ -155,7 +149,7 @@ def test_nobody_else_is_verified_where_nothing_is_left_to_win():
     def value(coalitions_CN):
         return coalitions_CN.double() @ large - 12
 
-    method = screened(probe=Stale(refresh=1), saturated=0.99, patience=3)
+    method = build_screened_method(probe=Stale(refresh=1), saturated=0.99, patience=3)
     found = play(method, value, 8)["insertion"]
     steps = int((found.path.probability_C >= 0.99).int().argmax()) + 3
     assert found.order == play(moxi("insertion"), value, 8)["insertion"].order
@@ -167,7 +161,9 @@ def test_nobody_else_is_verified_where_nothing_is_left_to_win():
     def falls(coalitions_CN):  # the third of the rest is the one that must come last
         return value(coalitions_CN) - 20 * (coalitions_CN[:, 5] & ~coalitions_CN.all(1))
 
-    method = screened(probe=Stale(first=3), saturated=0.99, patience=3, risk=0.0, most=8)
+    method = build_screened_method(
+        probe=Stale(first=3), saturated=0.99, patience=3, risk=0.0, most=8
+    )
     found = play(method, falls, 8)["insertion"]
     assert found.order[-1] == 5
     assert found.evaluations <= method.most_forwards(8)
@@ -175,15 +171,10 @@ def test_nobody_else_is_verified_where_nothing_is_left_to_win():
         Screened(probe=Stale(), saturated=0.3)
 
 
-def small_vit():
-    spec = {"name": "test_vit", "weights": "random", "kwargs": {"num_classes": 5}}
-    return sharpened(TimmModel(**spec).load())
-
-
 @pytest.fixture(scope="module")
 def seen():
     """Answers of a small ViT, exact ones and the probe's, to one image's coalitions."""
-    model = small_vit()
+    model = build_small_vit()
     image_CHW = torch.randn(3, *model.input_hw, generator=torch.Generator().manual_seed(0))
     regions_HW = PatchGrid(grid=5).cut(*model.input_hw)
 
@@ -237,10 +228,10 @@ def test_frozen_tokens_know_about_who_matters(seen):
 @pytest.mark.thorough
 def test_a_screened_search_on_a_vision_transformer(seen):
     """As any method, through the engine, at a fraction of the price."""
-    model = small_vit()
+    model = build_small_vit()
     x_BCHW = torch.randn(2, 3, *model.input_hw, generator=torch.Generator().manual_seed(1))
     for probe in (KvFrozen(), KvFrozen(first=3, refresh=4, share=0.5)):
-        method = screened(probe=probe, risk=0.03)
+        method = build_screened_method(probe=probe, risk=0.03)
         found = explain(model, x_BCHW, method=method, grid=5, masking="token_drop")
         assert all(sorted(order) == list(range(25)) for order in found.order)
         spent = [one["insertion"].evaluations for one in found.attributions]

@@ -1,4 +1,4 @@
-"""Searches against one another, on games whose best order is known, and their exact prices."""
+"""Compare the searches on games whose best order is known, and check their exact costs."""
 
 import numpy as np
 import pytest
@@ -6,14 +6,12 @@ import torch
 
 from pipeline.api.presets import build_preset
 from pipeline.errors import UsageError
-from pipeline.game import Coalitions, Outputs, build_toy_game, drive_coroutine
+from pipeline.game import Coalitions, build_toy_game, drive_coroutine
 from pipeline.methods.moxi_minus import MoxiMinus
 from pipeline.methods.random import Random
 from pipeline.methods.subset import Subset
 from pipeline.scores.submodular import Submodular
 from pipeline.scores.target import Target
-from pipeline.scores.terms.collaboration import Collaboration
-from pipeline.scores.terms.consistency import Consistency
 from pipeline.searches.beam import Beam
 from pipeline.searches.bidirectional import Bidirectional
 from pipeline.searches.greedy import Greedy
@@ -21,11 +19,11 @@ from pipeline.searches.joint import Joint
 from pipeline.searches.phase_window import PhaseWindow
 from pipeline.searches.stale_scope import StaleScope
 from pipeline.searches.windowed import Windowed
+from tests.support.searches import TWO_SIDED_SCORE, NonlinearGame
 
 INSERTION = Target()
 DELETION = Target(visible="others", sign=-1)
 SMDL = Submodular()
-BOTH = Submodular(terms={"consistency": Consistency(), "collaboration": Collaboration()})
 SEARCHES = [
     *(Greedy(), Bidirectional(pending=3), StaleScope(scope=3, pending=2, update=4)),
     *(PhaseWindow(), PhaseWindow(bend=None), Joint(), Joint(r=3, top=5), Beam(), Windowed()),
@@ -33,38 +31,10 @@ SEARCHES = [
 ]
 
 
-class Curved:
-    """Log-odds of a random game of n players with strong interactions; features and entropy too.
-    Counts what it is asked, and refuses to be asked twice."""
-
-    def __init__(self, n: int, seed: int = 0, once: bool = True):
-        rng = np.random.default_rng(seed)
-        self.n, self.once = n, once
-        self._in_NH = 3 * torch.from_numpy(rng.normal(size=(n, 64)))
-        self._out_H = torch.from_numpy(rng.normal(size=64)) / 4
-        self.asked: set[bytes] = set()
-        self.forwards = 0
-
-    def __call__(self, coalitions_CN: torch.Tensor) -> Outputs:
-        for row in coalitions_CN:
-            key = row.numpy().tobytes()
-            assert key not in self.asked or not self.once, "asked twice"
-            self.asked.add(key)
-        self.forwards += len(coalitions_CN)
-        features_CH = torch.tanh(coalitions_CN.double() @ self._in_NH / self.n**0.5)
-        value_C1 = features_CH @ self._out_H[:, None]
-        p_C2 = torch.cat([value_C1, -value_C1], 1).sigmoid()
-        entropy_C = -(p_C2 * p_C2.log()).sum(1)
-        prediction_C = (value_C1[:, 0] <= 0).long()
-        return Outputs.from_tensors(
-            (0,), value_C1, value_C1, prediction_C, 2, entropy_C, features_CH
-        )
-
-
 def explain(method, value, n):
     """What a method finds, and the forwards spent beside the end points."""
     game, answer = build_toy_game(value, n)
-    if isinstance(value, Curved):
+    if isinstance(value, NonlinearGame):
         value.forwards = 0
         if isinstance(method, Subset) and len(method.objectives) == 1:
             value.asked = set()  # the last step of a search of one side is asked for, as printed
@@ -80,7 +50,7 @@ def explain(method, value, n):
 def test_searches_are_greedy_where_they_have_no_more_freedom(search, score):
     for seed in range(3):
         found, expected = (
-            explain(Subset(score=score, search=s), Curved(12, seed, once=s == Greedy()), 12)
+            explain(Subset(score=score, search=s), NonlinearGame(12, seed, once=s == Greedy()), 12)
             for s in (search, Greedy())
         )
         for objective, attribution in expected.items():
@@ -90,7 +60,7 @@ def test_searches_are_greedy_where_they_have_no_more_freedom(search, score):
             )
 
 
-@pytest.mark.parametrize("score", [INSERTION, DELETION, BOTH], ids=["in", "de", "both"])
+@pytest.mark.parametrize("score", [INSERTION, DELETION, TWO_SIDED_SCORE], ids=["in", "de", "both"])
 @pytest.mark.parametrize("search", SEARCHES, ids=str)
 def test_every_search_sorts_an_additive_game(search, score):
     for seed in range(3):
@@ -98,7 +68,9 @@ def test_every_search_sorts_an_additive_game(search, score):
         method = Subset(score=score, search=search)
         found = explain(method, lambda c, w=weights_N: c.double() @ w, 11)
         for attribution in found.values():
-            if score is BOTH and isinstance(search, PhaseWindow | StaleScope | Bidirectional):
+            if score is TWO_SIDED_SCORE and isinstance(
+                search, PhaseWindow | StaleScope | Bidirectional
+            ):
                 continue  # probabilities are not additive; these trust older values
             assert attribution.order == torch.argsort(-weights_N).tolist()
 
@@ -107,7 +79,7 @@ def test_every_search_sorts_an_additive_game(search, score):
 @pytest.mark.parametrize("search", SEARCHES, ids=str)
 def test_no_coalition_is_asked_for_twice_and_all_are_counted(search, score):
     n = 13
-    value = Curved(n, once=getattr(search, "prior", None) is None)
+    value = NonlinearGame(n, once=getattr(search, "prior", None) is None)
     method = Subset(score=score, search=search)
     found = explain(method, value, n)
     for attribution in found.values():
@@ -132,17 +104,19 @@ def test_forwards_are_those_published_less_what_the_authors_ask_for_twice(
     search, n, published, repeated
 ):
     """The ends; where few or nearly all are picked, what another side or round has shown."""
-    found = explain(Subset(score=BOTH, search=search), Curved(n), n)
+    found = explain(Subset(score=TWO_SIDED_SCORE, search=search), NonlinearGame(n), n)
     spent = {attribution.evaluations for attribution in found.values()}
     assert spent == {published - repeated}
 
 
 def test_areas_and_targets_end_a_search():
-    full = explain(Subset(score=INSERTION, search=Greedy()), Curved(12), 12)["insertion"]
-    half = explain(Subset(score=INSERTION, search=Greedy(), area=0.5), Curved(12), 12)["insertion"]
+    full = explain(Subset(score=INSERTION, search=Greedy()), NonlinearGame(12), 12)["insertion"]
+    half = explain(Subset(score=INSERTION, search=Greedy(), area=0.5), NonlinearGame(12), 12)[
+        "insertion"
+    ]
     assert half.order == full.order[:6]
     goal = float(full.path.value_C[2])
-    found = explain(Subset(score=INSERTION, search=Greedy(), reach=goal), Curved(12), 12)
+    found = explain(Subset(score=INSERTION, search=Greedy(), reach=goal), NonlinearGame(12), 12)
     first = int((full.path.value_C >= goal).nonzero()[0])
     assert found["insertion"].order == full.order[: first + 1]
     with pytest.raises(UsageError, match="area=0"):
@@ -151,7 +125,7 @@ def test_areas_and_targets_end_a_search():
 
 @pytest.mark.parametrize("search", SEARCHES, ids=str)
 def test_a_budget_is_a_prefix_s_length_and_cheaper(search):
-    value = Curved(13, once=False)
+    value = NonlinearGame(13, once=False)
     full = explain(Subset(score=SMDL, search=search), value, 13)["insertion"]
     few = explain(Subset(score=SMDL, search=search, stop="budget", budget=3), value, 13)
     assert len(few["insertion"].order) == 3
@@ -180,7 +154,9 @@ def test_a_wider_beam_s_orders_are_worth_more_on_average():
             [
                 float(
                     explain(
-                        Subset(score=INSERTION, search=Beam(width=w)), Curved(10, s, False), 10
+                        Subset(score=INSERTION, search=Beam(width=w)),
+                        NonlinearGame(10, s, False),
+                        10,
                     )["insertion"].path.value_C.mean()
                 )
                 for s in range(12)
@@ -192,9 +168,9 @@ def test_a_wider_beam_s_orders_are_worth_more_on_average():
 
 
 def test_a_windowed_search_follows_its_prior():
-    random = explain(Random(seed=3), Curved(12), 12)["insertion"].order
+    random = explain(Random(seed=3), NonlinearGame(12), 12)["insertion"].order
     search = Windowed(window=1, prior=Random(seed=3))
-    found = explain(Subset(score=INSERTION, search=search), Curved(12), 12)["insertion"]
+    found = explain(Subset(score=INSERTION, search=search), NonlinearGame(12), 12)["insertion"]
     assert found.order == random and found.evaluations == 12
 
 
@@ -207,7 +183,7 @@ def test_phase_window_finds_the_orders_of_its_authors_code():
     ]
     search = build_preset("methods", "smdl_phasewin").search
     for seed, order in enumerate(recorded):
-        found = explain(Subset(score=BOTH, search=search), Curved(12, seed), 12)
+        found = explain(Subset(score=TWO_SIDED_SCORE, search=search), NonlinearGame(12, seed), 12)
         assert found["insertion"].order == order
 
 
@@ -233,7 +209,7 @@ def test_settings_that_are_none_are_named(kind, wrong, named):
 
 def test_coalitions_are_asked_for_in_batches():
     """A search waits for the model once a step, not once a set."""
-    game, answer = build_toy_game(Curved(20, once=False), 20)
+    game, answer = build_toy_game(NonlinearGame(20, once=False), 20)
     steps = []
 
     def counted(ask):
@@ -241,5 +217,5 @@ def test_coalitions_are_asked_for_in_batches():
         steps.append(ask.sets)
         return answer(ask)
 
-    drive_coroutine(Subset(score=BOTH, search=Beam(width=4)).explain(game), counted)
+    drive_coroutine(Subset(score=TWO_SIDED_SCORE, search=Beam(width=4)).explain(game), counted)
     assert len(steps) <= 20

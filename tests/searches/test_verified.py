@@ -1,4 +1,4 @@
-"""Reduced precision ranks, fp32 decides."""
+"""Test that reduced precision only ranks the candidates, and that fp32 decides."""
 
 from dataclasses import replace
 
