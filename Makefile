@@ -13,7 +13,11 @@ unexport PYTHONDONTWRITEBYTECODE
 help: ## this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
 
-setup: $(VENV)/.ready ## a virtual environment with everything
+setup: $(VENV)/.ready build/typing/pixel_quorum ## a virtual environment with everything
+
+# The jobs import the folder pipeline/ as pixel_quorum. This link lets pyright follow those imports.
+build/typing/pixel_quorum:
+	@mkdir -p $(@D) && ln -sfn ../../pipeline $@
 
 $(VENV)/.demo: pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; assert sys.version_info >= (3, 11), "needs Python 3.11 or newer: make PYTHON=python3.11 ..."'
@@ -67,8 +71,6 @@ cluster: setup ## the cluster of docs/clusters.md on this machine: a head with a
 lint: setup ## ruff, pyright, import-linter
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-# The jobs import the folder pipeline/ as pixel_quorum. This link lets pyright follow those imports.
-	@mkdir -p build/typing && ln -sfn ../../pipeline build/typing/pixel_quorum
 	$(BIN)/pyright --pythonpath $(BIN)/python
 	$(BIN)/lint-imports
 
