@@ -111,10 +111,8 @@ def tab(browser, address, request):
     options = getattr(request, "param", {"viewport": {"width": 1440, "height": 900}})
     context = browser.new_context(**options)
     opened, said = context.new_page(), []
-    opened.add_to(
-        "console", lambda m: said.append(m.text) if m.type in ("error", "warning") else None
-    )
-    opened.add_to("pageerror", lambda error: said.append(str(error)))
+    opened.on("console", lambda m: said.append(m.text) if m.type in ("error", "warning") else None)
+    opened.on("pageerror", lambda error: said.append(str(error)))
     opened.goto(address)
     yield opened
     context.close()
