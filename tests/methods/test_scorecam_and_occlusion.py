@@ -13,7 +13,7 @@ from torchcam.methods import ScoreCAM
 from pipeline.errors import UsageError
 from pipeline.game import Game, Outputs, drive_coroutine
 from pipeline.masking.black import Black
-from pipeline.methods.gradcam import hooked
+from pipeline.methods.feature_layer import attach_cam_extractor
 from pipeline.methods.image_copies import TargetOutputProgram
 from pipeline.methods.occlusion import Occlusion
 from pipeline.methods.scorecam import ChannelMasks, FeatureMapProgram, ScoreCam
@@ -55,7 +55,7 @@ def scaled(map_HW: torch.Tensor) -> torch.Tensor:
 def test_score_cam_is_torchcams(tiny):
     x, targets = images(tiny), [1, 3]
     found, engine = heats(tiny, ScoreCam(), x, targets)
-    with torch.no_grad(), hooked(ScoreCAM, tiny) as cam:
+    with torch.no_grad(), attach_cam_extractor(ScoreCAM, tiny) as cam:
         tiny.module(torch.stack(x))
         (maps_Bhw,) = cam(targets)
         channels = cam.hook_a[0].shape[1]
