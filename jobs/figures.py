@@ -46,8 +46,8 @@ def main(settings: dict[str, Any]) -> None:
     from pipeline.storage import Storage
 
     config = read_options(FiguresConfig, settings)
-    check_choices("quantities", config.quantities, paper.SAID)
-    check_choices("formats", config.formats, paper.UNDATED)
+    check_choices("quantities", config.quantities, paper.Y_LABELS)
+    check_choices("formats", config.formats, paper.METADATA_WITHOUT_DATE)
     run = Storage(config.out)
     all_curves = paper.load_mean_curves(run)
     subsets = sorted({curve.subset for curve in all_curves})

@@ -45,13 +45,13 @@ PAPER_STYLE: dict[Any, Any] = {
     "svg.fonttype": "none",
     "svg.hashsalt": "pixel-quorum",
 }
-SAID = {
+Y_LABELS = {
     "probability": "probability of the target",
     "top1": "accuracy",
     "log_odds": "log-odds of the target",
 }
 PIXEL_ACTIONS = {"insertion": "inserted", "deletion": "deleted"}
-UNDATED = {"pdf": {"CreationDate": None}, "svg": {"Date": None}, "png": {}}
+METADATA_WITHOUT_DATE = {"pdf": {"CreationDate": None}, "svg": {"Date": None}, "png": {}}
 LEGEND_CHARACTERS_PER_INCH = 14
 LEGEND_ROW_HEIGHT_INCHES = 0.15
 
@@ -170,7 +170,7 @@ def render_figure_files(
     for extension in formats:
         buffer = io.BytesIO()
         with matplotlib.rc_context(PAPER_STYLE):
-            metadata = UNDATED[extension]
+            metadata = METADATA_WITHOUT_DATE[extension]
             figure.savefig(buffer, format=extension, dpi=dpi, metadata=metadata)
         yield extension, buffer.getvalue()
 
@@ -199,7 +199,7 @@ def _draw_figure(
         lines: dict[str, Artist] = {}
         for panel, (objective, curves) in zip(panels, curves_by_objective.items(), strict=True):
             lines |= _draw_panel(panel, objective, curves, styles)
-        panels[0].set_ylabel(SAID[quantity])
+        panels[0].set_ylabel(Y_LABELS[quantity])
         _add_legend(figure, lines, width_inches)
     return figure
 

@@ -20,9 +20,9 @@ import pytest
 import yaml
 
 from jobs.submit import _get_first_cell_overrides
+from pipeline.data import build_dataset
 from pipeline.evaluation.analysis import paper_tables
 from pipeline.run.progress import RateEstimator, Status, build_progress_record
-from pipeline.studies import work
 from tests.support.processes import ROOT
 from tests.support.synthetic import curve, made, seal
 
@@ -118,7 +118,7 @@ def test_the_tutorial_makes_images_and_a_checkpoint(tmp_path, monkeypatch):
     for code in blocks(DOCS / "tutorial.md", "python"):
         exec(code.replace("range(200)", "range(2)"), there)
     (evaluate, *_) = commands(DOCS / "tutorial.md")
-    digits = work.build_dataset(settings(evaluate))
+    digits = build_dataset(settings(evaluate))
     assert [digits.read(ref).label for ref in digits.index()] == [0, 1]
     assert (tmp_path / "data" / "digits.safetensors").exists()
 
