@@ -62,7 +62,7 @@ def test_blurred_noise_is_smooth_and_belongs_to_seed_and_key():
 def test_noise_is_blurred_as_by_torchvision():
     noise_HW = np.random.default_rng(0).standard_normal((40, 60))
     expected_1HW = gaussian_blur(torch.from_numpy(noise_HW)[None], [37, 25], [6.0, 4.0])
-    assert_close(BlurredRandom()._blurred(noise_HW), expected_1HW[0])
+    assert_close(BlurredRandom()._blur(noise_HW), expected_1HW[0])
 
 
 @pytest.mark.parametrize(

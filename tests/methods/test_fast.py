@@ -112,7 +112,7 @@ def test_smdl_is_searched_by_what_is_cheap_and_as_good():
     method, exact, cheap = (
         build_preset("methods", name) for name in ("smdl_fast", "smdl", "smdl_core")
     )
-    assert method.build_method(23) == cheap and method.method(MAX_PLAYERS_FOR_GREEDY) == exact
+    assert method.build_method(23) == cheap and method.build_method(MAX_PLAYERS_FOR_GREEDY) == exact
     assert replace(method, quality="exact").build_method(23) == exact
     assert method.objectives == ("insertion", "deletion")
     assert compute_fingerprint(describe_component(method)) != compute_fingerprint(

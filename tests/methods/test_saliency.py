@@ -32,7 +32,7 @@ def test_rise_is_its_definition_however_rows_are_batched(linear):
     images = list(torch.randn(2, 3, 12, 12, generator=torch.Generator().manual_seed(2)))
     maps, engine = heats(linear, rise, images, [1, 2])
     assert engine.counters.forwards == 2 * rise.most_forwards(9) == 300
-    masks_MHW = RiseProgram(rise)._masks(linear, np.arange(150))
+    masks_MHW = RiseProgram(rise)._build_masks(linear, np.arange(150))
     assert float(masks_MHW.min()) >= 0 and float(masks_MHW.max()) <= 1
     assert float(masks_MHW.mean()) == pytest.approx(0.5, abs=0.03)
     for image_CHW, target, heat_HW in zip(images, [1, 2], maps, strict=True):

@@ -181,7 +181,7 @@ def test_occlusion_is_captums(linear, patch, stride):
         torch.stack(x), (3, patch, patch), strides=(3, stride, stride), target=targets
     )
     assert_close(torch.stack(found), expected[:, 0], atol=1e-5, rtol=1e-4, check_dtype=False)
-    assert engine.counters.forwards == 2 * method._taken(x[0])
+    assert engine.counters.forwards == 2 * method._count_forwards(x[0])
 
 
 def test_occlusion_of_a_linear_model_is_the_sum_of_what_is_hidden(linear):

@@ -57,7 +57,7 @@ def test_an_answer_is_the_slope_towards_attention_without_the_player():
     rows_CN = (players != torch.tensor([[3], [11], [64]])) & (players != 20)
     found, _ = solved(FirstOrderQuery(Coalitions(rows_CN), 1.0), grid=10)
     (told,) = found.answers
-    prepared, vit = found.open_session._prepared[MASKING], MODEL.body.double()
+    prepared, vit = found.session._prepared[MASKING], MODEL.body.double()
     seen = [patch for patch in range(100) if patch != 20]
     tokens_1SD = prepared.tokens_LD.double()[[0, *(1 + p for p in seen)]][None]
 
@@ -110,7 +110,7 @@ def test_images_share_a_batch():
     asked = FirstOrderQuery(Coalitions(~EYE), 1.0)
     tasks = [task([asked], seed) for seed in range(3)]
     together = Engine(MODEL).run(tasks, in_flight=3)
-    together = {one.open_session.key: one.answers[0].value_C for one in together}
+    together = {one.session.key: one.answers[0].value_C for one in together}
     for seed in range(3):
         alone, _ = solved(asked, seed=seed)
         torch.testing.assert_close(together[str(seed)], alone.answers[0].value_C, atol=1e-4, rtol=0)

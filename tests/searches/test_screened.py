@@ -128,7 +128,7 @@ def test_doubt_is_what_a_gaussian_walk_leaves():
     seen, wrong = [], []
     for step in range(steps):
         if step:
-            doubt._off.clear()  # the rate stays
+            doubt._squared_z_scores.clear()  # the rate stays
             doubt.advance(np.zeros(1))
         players = rng.choice(n, 2, replace=False)
         off = rng.standard_normal(2)
