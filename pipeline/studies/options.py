@@ -58,13 +58,3 @@ class AggregationOptions:
             raise UsageError(
                 "A two-phase estimate needs two methods. Set both cheap and exact, or neither."
             )
-
-    # Temporary, until every study reads attributes.
-    def __getitem__(self, name: str):
-        return getattr(self, name)
-
-    def get(self, name: str, default=None):  # noqa: D102
-        return getattr(self, name, default)
-
-    def keys(self):  # noqa: D102
-        return vars(self).keys()
