@@ -178,7 +178,7 @@ class Explainer:
     ) -> EngineCoroutine[OrderResult]:
         """Run the metric on an order, and return the order with the metric's columns added."""
         attribution = order.attribution
-        is_fixed_heatmap = hasattr(method, "heat_HW")
+        is_fixed_heatmap = hasattr(method, "heatmap_HW")  # See pipeline/api/heatmaps.py.
         metric_input = replace(
             attribution,
             # The outputs that the search saw along its order are only valid under its own masking.

@@ -96,7 +96,7 @@ def test_mistakes_are_a_subset_of_their_own(tmp_path, subset, n):
 
 def test_a_subset_without_images_is_said(tmp_path):
     run = seal(tmp_path, ([curve("a", "f")], made("f")))
-    with pytest.raises(UsageError, match="subset=wrong: No image has a label that its"):
+    with pytest.raises(UsageError, match="subset=wrong: No image has a label that differs"):
         studies.summarize_run(SETTINGS | {"out": run.out, "subset": "wrong"})
 
 

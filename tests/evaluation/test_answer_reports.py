@@ -92,7 +92,7 @@ def test_the_report_shows_what_is_explained(run):
 
 def test_classes_are_named_by_the_model_that_answers(run, monkeypatch):
     named = lambda _, model: [f"{model['name']}-{i}" for i in range(9)]  # noqa: E731
-    monkeypatch.setattr(RunImageReader, "_given", named)
+    monkeypatch.setattr(RunImageReader, "_load_model_class_names", named)
     (found,) = studies.summarize_run(SETTINGS | {"out": run.out})
     said = {view["answer"]["title"] for view in list_views(found.build_section(9))}
     assert {"box: box-3 (3)", "region: mask-4 (4)"} < said

@@ -70,7 +70,7 @@ def test_what_works_passes(work):
         ({"methods": {"mine": Rollout()}}, "methods.mine: rollout: EfficientNet is no plain Vis"),
         ({"methods": {"mine": Broken()}}, "methods.mine: .* not implemented for BFloat16"),
         ({"judge": Broken()}, "judge: .* not implemented"),
-        ({"masking": TokenDrop()}, "masking: token_drop: EfficientNet is no plain Vision"),
+        ({"masking": TokenDrop()}, "masking: token_drop: EfficientNet is not a supported plain"),
         ({"curve_masking": TokenDrop()}, "curve_masking: token_drop: EfficientNet"),
         ({"players": PatchGrid(grid=9)}, "players.grid=9 does not divide"),
         ({"target": 10}, "target=10: The model has classes 0 to 9"),
@@ -91,7 +91,7 @@ def test_masks_are_tried_too(tiny_model, shards):
         fingerprints={},
     )
     work.check_settings()
-    with pytest.raises(UsageError, match=r"^target=10: The model has classes 0 to 9"):
+    with pytest.raises(UsageError, match=r"^target=10: The model has no such class.* 0 to 9"):
         replace(work, target=10).check_settings()
 
 

@@ -116,9 +116,9 @@ def test_an_image_is_drawn_with_all_its_orders(run, capsys):
 @pytest.mark.parametrize(
     ("overrides", "said"),
     [
-        (("key=z",), "key=z: the run has no such image; its report lists keys"),
-        (("key=a", "shard=t.tar"), "the run has no such image in shard=t.tar"),
-        (("key=b",), r"several images have it, in toy/s.tar, toy/t.tar; give shard=<one>"),
+        (("key=z",), "key=z: The run has no such image. Use a key that the run's report"),
+        (("key=a", "shard=t.tar"), "The run has no such image in shard=t.tar"),
+        (("key=b",), r"Several images have this key, in toy/s.tar, toy/t.tar. .* shard=<name>"),
         (("key=a", "only=[lime]"), "image a has no row of lime. Choose among gradcam, moxi"),
     ],
 )

@@ -164,7 +164,7 @@ def test_the_page_says_on_top_what_it_is_about(tmp_path):
     with open(page.write_report(run, sections, confidence=0.975)) as file:
         html = file.read()
     assert "<b>a&lt;b, c</b> on <b>toy</b>" in html
-    assert "97.5 % intervals over images" in html and "<run>" not in html
+    assert "97.5% confidence intervals over images" in html and "<run>" not in html
 
 
 def test_no_two_groups_look_alike_and_a_method_keeps_its_colour():
@@ -191,7 +191,7 @@ def test_failures_and_missing_photographs_are_said(tmp_path):
     assert "<code>toy/s.tar/b</code>, moxi: too &lt;dark&gt;" in html and "too <dark>" not in html
     (good, lost) = read_image_index(html)
     assert [len(entry["errors"]) for entry in (good, lost)] == [1, 2]
-    assert all("photograph not shown" in entry["errors"][-1] for entry in (good, lost))
+    assert all("The image is not shown" in entry["errors"][-1] for entry in (good, lost))
 
 
 def test_a_group_without_results_is_a_line_without_numbers(tmp_path):

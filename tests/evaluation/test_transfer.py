@@ -92,7 +92,7 @@ def run(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
     line.add_leases(worklist.build_leases(worklist.take_spans()))
     left, until = worklist.counts.missing_images, time.monotonic() + 60
     while left and time.monotonic() < until:
-        left -= len(line.wait_for_report(low=10**6, patience_s=0.2).done)
+        left -= len(line.wait_for_report(low_watermark=10**6, timeout_s=0.2).done)
     line.close()
     return place, worklist.counts.missing_rows, engine.counters.forwards
 
@@ -209,7 +209,7 @@ def test_a_lender_that_is_rewritten_meanwhile_fails_rows(shard, lender, tmp_path
     read = RunDir.read_rows
     monkeypatch.setattr(RunDir, "read_rows", lambda run, part, **w: read(run, f"x{part}", **w))
     errors = {r["error"] for r in run(there)[0].read().to_pylist() if r["key"] != "bad"}
-    assert len(errors) == 1 and "was rewritten meanwhile" in errors.pop()
+    assert len(errors) == 1 and "was rewritten during this run" in errors.pop()
 
 
 @pytest.mark.parametrize(
