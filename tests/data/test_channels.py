@@ -194,7 +194,7 @@ def test_a_mean_of_other_channels_than_the_models_is_refused():
         kwargs=kwargs,
         preprocessing={"mean": (0.1, 0.2, 0.3)},
     )
-    with pytest.raises(UsageError, match=r"preprocessing.mean has 3 values, the model reads 4"):
+    with pytest.raises(UsageError, match=r"preprocessing.mean has 3 values, but the model reads 4"):
         _ = made.load().transform
 
 

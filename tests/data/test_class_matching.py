@@ -173,7 +173,7 @@ def test_the_check_warns_and_takes_no_channels_for_it(named, model):
     data = named(["cat", "spoon"])
     found = check_model_and_data(model, data, data.index(), maskings=[Zero()], images=1)
     assert any("None of the dataset's 2 classes" in said for said in found.warnings)
-    assert "p of prediction" in found.tables[-1]
+    assert "probability of prediction" in found.tables[-1]
 
 
 def test_labels_may_be_names_that_only_the_model_knows(tmp_path, model):
