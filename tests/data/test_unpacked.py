@@ -179,7 +179,7 @@ def test_a_run_goes_on_when_the_folder_has_grown(folder, tmp_path, shared_ray):
     assert sorted(set(rows["key"].to_pylist())) == ["cat/0", "cat/2", "cat/4", "cat/new"] + [
         f"dog/{i}" for i in (1, 3, 5)
     ]
-    assert "rows of 1 changed samples will be computed again" in said.stderr + said.stdout
+    assert "1 of its 7 samples have different bytes" in said.stderr + said.stdout
 
 
 def _as_table(images, rows):
