@@ -196,9 +196,9 @@ def test_a_box_is_given_by_its_corners():
     assert found.said[0]["box"] == pytest.approx(drawn) and found.order[0][0] == 1 * 4 + 2
     with pytest.raises(ValueError, match=r"detects nothing in the box .* Give the class"):
         explain(network, image_CHW, box=(0, 60, 20, 90), grid=4)
-    with pytest.raises(UsageError, match=r"[Gg]ive left, top, right, bottom"):
+    with pytest.raises(UsageError, match="Give left, top, right, bottom"):
         explain(network, image_CHW, box=(20, 60, 20, 90), grid=4)
-    with pytest.raises(UsageError, match="it lies in one image"):
+    with pytest.raises(UsageError, match="A box belongs to a single image"):
         explain(network, images(), box=drawn, grid=4)
 
 

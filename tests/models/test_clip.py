@@ -281,7 +281,7 @@ def test_a_module_and_a_text_are_enough(package, models, open_model, hub_models,
     other = explain(module, image, grid=2, prompt="tree frog").curve[0].probability
     assert abs(other - found.curve[0].probability).max() > 1e-3
     assert before == {name: id(part) for name, part in module.named_modules()}
-    with pytest.raises(UsageError, match=r"phrase: .* answers no prompts"):
+    with pytest.raises(UsageError, match=r"phrase: .* does not reply to prompts"):
         explain(module, image, grid=2, prompt="a cat", phrase="cat")
 
 

@@ -21,7 +21,8 @@ from pipeline.models.prototypes import read_prototypes
 from pipeline.models.timm import TimmModel, find_quickgelu_architecture
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.studies import work
-from pipeline.training.features import compute_prototypes, extract_labelled_features
+from pipeline.training.features import extract_labelled_features
+from pipeline.training.prototypes import compute_prototypes
 from tests.support.files import encode, write_tar
 from tests.support.games import logits, prepared
 
@@ -254,7 +255,7 @@ def test_prototypes_of_images_recognise_their_crops(
     model = [f"model.{key}={str(value).lower()}" for key, value in encoder.items()]
     given = ["dataset.name=crops", f"dataset.shards={crops['train']}", f"out={out}"]
     main.job(main.settings([*model, *given, f"centre={str(centre).lower()}"]))
-    assert f"{out}: 8 classes of 512 numbers from 24 images\n" == capsys.readouterr().out
+    assert f"{out}: 8 prototypes of size 512 from 24 images\n" == capsys.readouterr().out
     classifier = DualEncoder(**encoder, prototypes=str(out)).load()
     test = extract_labelled_features(
         classifier, Shards(name="x", shards=crops["test"]), classifier.logits
@@ -283,16 +284,18 @@ def test_centred_prototypes_see_nothing_of_what_classes_share():
 
 
 def test_prototypes_need_every_class_and_a_dual_encoder(crops, tmp_path):
-    with pytest.raises(UsageError, match=r"1 of classes 0 to 2 have no image, such as 1;"):
+    with pytest.raises(UsageError, match=r"1 of classes 0 to 2 have no image, such as 1\."):
         compute_prototypes(torch.ones(2, 3), torch.tensor([0, 2]), centre=False)
-    with pytest.raises(UsageError, match="images of two classes"):
+    with pytest.raises(UsageError, match="images of at least two classes"):
         compute_prototypes(torch.ones(2, 3), torch.tensor([0, 0]), centre=False)
     given = ["dataset.name=x", f"dataset.shards={crops['test']}", "model.name=test_vit"]
     given += ["model.weights=random"]
-    with pytest.raises(UsageError, match=r"out=a\.npy: give the path of a \.safetensors file"):
+    with pytest.raises(
+        UsageError, match=r"out=a\.npy: The output must be the path of a \.safetensors file"
+    ):
         main.job(main.settings([*given, "out=a.npy"]))
     write_tar(tmp_path / "bare.tar", {"a.jpg": b"no image"})
-    with pytest.raises(UsageError, match="none of its 1 samples is an image with a label"):
+    with pytest.raises(UsageError, match="None of the 1 samples is a readable image with a label"):
         main.job(main.settings([*given[:1], *given[2:], f"dataset.shards={tmp_path}/bare.tar"]))
     two = {"name": "deit_tiny_distilled_patch16_224", "weights": "random", "kwargs": {"depth": 1}}
     with pytest.raises(

@@ -117,7 +117,7 @@ class Standardised(nn.Module):
 
 
 def test_a_coalition_without_a_value_is_named_with_another_masking():
-    said = "NaN where of 4 players none can be seen and masking=zero .* try masking=blur"
+    said = r"NaN when masking=zero .*visible players: none, out of 4\)\. Try masking=blur"
     with pytest.raises(UsageError, match=said):
         explain(small(Standardised()), torch.randn(3, SIDE, SIDE), grid=2)
     assert explain(small(Standardised()), torch.randn(3, SIDE, SIDE), grid=2, masking="blur").auc[0]

@@ -27,6 +27,7 @@ from pipeline.scores.submodular import Submodular
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy
 from pipeline.storage import RunDir, parts
+from pipeline.studies.options import AggregationOptions
 from tests.support.files import encode, write_tar
 from tests.support.games import moxi
 
@@ -99,7 +100,7 @@ def aggregated(out, rows):
     content = parts.serialize_table(parts.build_table(rows, made, SCHEMA))
     run.write(run.path("results", "x-0.parquet"), content)
     settings = {"subset": "all", "grid": 5, "resamples": 10, "seed": 0, "confidence": 0.9}
-    return summarize_curves(run, settings)
+    return summarize_curves(run, AggregationOptions(**settings))
 
 
 @pytest.mark.thorough
@@ -141,7 +142,11 @@ def test_a_scalar_output_has_curves_of_itself_and_no_probability(shard, tmp_path
     ("output", "method", "said"),
     [
         ("scalar", Rise(forwards=8), "number, not a probability"),
-        ("scalar", Subset(score=Target(read="probability"), search=Greedy()), "no probability"),
+        (
+            "scalar",
+            Subset(score=Target(read="probability"), search=Greedy()),
+            "output is not a probability",
+        ),
         ("sigmoid", Subset(score=Submodular(), search=Greedy()), "entropy needs"),
     ],
     ids=["rise", "probability", "entropy"],

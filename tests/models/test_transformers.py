@@ -241,7 +241,7 @@ def test_a_module_and_a_picture_are_enough(folder, vit):
         p_BK = module(**processor(image, return_tensors="pt")).logits.softmax(1)
     for whole in (found, explain(folder, image, target=1, grid=2)):
         assert whole.curve[0].probability[-1] == pytest.approx(float(p_BK[0, 1]), abs=1e-3)
-    with pytest.warns(UserWarning, match="no image processor was saved with it.* 64 x 64"):
+    with pytest.warns(UserWarning, match="no saved image processor.* 64 x 64"):
         found = explain(vit, image, target=1, grid=2)
     assert found.pixels[0].shape == (64, 64, 3)
 
