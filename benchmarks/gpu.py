@@ -38,7 +38,7 @@ from benchmarks.turns import (
     time_call,
 )
 from pipeline.engine import Engine
-from pipeline.engine.device import keep_freed_memory
+from pipeline.engine.memory import keep_freed_memory
 from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
 from pipeline.masking.token_drop import TokenDrop

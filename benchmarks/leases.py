@@ -22,14 +22,15 @@ import pyarrow as pa
 import ray
 
 from pipeline.counters import Counters
-from pipeline.data.tar_index import ShardIndex
+from pipeline.data.shard_index import ShardIndex
 from pipeline.evaluation.rows import CURVES
 from pipeline.run import actors, schedule
-from pipeline.run.cluster import connect_to_ray, plan_actor_layout
+from pipeline.run.cluster import connect_to_ray
 from pipeline.run.driver import Driver
-from pipeline.run.lock import StopSignal
+from pipeline.run.placement import plan_actor_layout
 from pipeline.run.schedule import ActorReport
 from pipeline.run.settings import ClusterSettings
+from pipeline.run.stopping import StopSignal
 from pipeline.run.worklist import Worklist
 from pipeline.storage import CommittedIndex
 

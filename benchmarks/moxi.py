@@ -40,7 +40,8 @@ from benchmarks.turns import (
     run_in_turns,
 )
 from pipeline.engine import Engine
-from pipeline.engine.device import interpolate_flops, keep_freed_memory
+from pipeline.engine.flops import interpolate_flops
+from pipeline.engine.memory import keep_freed_memory
 from pipeline.game import Coalitions, Objective, Outputs
 from pipeline.game.program import compute_readout
 from pipeline.game.session import EngineCoroutine, ImageSession

@@ -18,7 +18,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.evaluation.analysis.curve_sums import HIGHEST_COLUMNS, compute_highest_confidence
+from pipeline.evaluation.analysis.curve_readout import compute_highest_confidence
+from pipeline.evaluation.analysis.curve_sums import HIGHEST_COLUMNS
 from pipeline.evaluation.rows import CURVES
 from pipeline.report.tables import Table
 from pipeline.statistics.certainty import estimate_mean, estimate_proportion

@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from importlib.metadata import version
 from pathlib import Path
 
-from pipeline.system.terminal import guard_output
+from pixel_quorum.system.terminal import guard_output
 
 HELP = """\
 Find the pixels that carry an image model's decisions, and the method that finds them best.

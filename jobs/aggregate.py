@@ -14,19 +14,18 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import QUANTITIES, at_least, inside, one_of, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY, TrackingConfig
+from pixel_quorum.components.limits import QUANTITIES, at_least, inside, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY, TrackingConfig
 
 if TYPE_CHECKING:
-    from pipeline.report import Section
-    from pipeline.report.tables import Table
-    from pipeline.storage import Storage
-    from pipeline.studies import StudySummary
-    from pipeline.sweep import CellRecord
-    from pipeline.sweep.comparison import CellScores
+    from pixel_quorum.report import Section
+    from pixel_quorum.report.tables import Table
+    from pixel_quorum.storage import Storage
+    from pixel_quorum.studies import StudySummary
+    from pixel_quorum.sweep import CellRecord
+    from pixel_quorum.sweep.comparison import CellScores
 
 
 @dataclass
@@ -76,10 +75,11 @@ def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[
     Raises:
         UsageError: If the run has no matching rows, or if the tracker cannot be used.
     """
-    from pipeline import statistics, studies, tracking
-    from pipeline.report import page
-    from pipeline.storage import Storage
-    from pipeline.sweep import comparison, load_cell_records
+    from pixel_quorum.report import page
+    from pixel_quorum.storage import Storage
+    from pixel_quorum.sweep import comparison, load_cell_records
+
+    from pixel_quorum import statistics, studies, tracking
 
     config = read_options(AggregateConfig, settings)
     tracking.check_tracker_available(settings)
@@ -112,8 +112,9 @@ def _save_study_files(
     run: "Storage", summary: "StudySummary", sweep_cells: "Sequence[CellRecord]"
 ) -> None:
     """Write a study's summary, with a column for each swept setting, and its other tables."""
-    from pipeline import statistics
-    from pipeline.sweep import comparison
+    from pixel_quorum.sweep import comparison
+
+    from pixel_quorum import statistics
 
     rows = comparison.add_sweep_columns(summary.rows, sweep_cells)
     statistics.save_summary(run, summary.name, rows, summary.optional_columns)
@@ -125,8 +126,9 @@ def _save_study_files(
 
 def _save_sweep_table(run: "Storage", scored_cells: "Sequence[CellScores]") -> "Table":
     """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/."""
-    from pipeline import statistics
-    from pipeline.sweep import comparison
+    from pixel_quorum.sweep import comparison
+
+    from pixel_quorum import statistics
 
     table = comparison.build_sweep_table(scored_cells)
     statistics.save_summary(run, "sweep", table.records)

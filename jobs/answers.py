@@ -15,14 +15,15 @@ from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Any
 
-from jobs.evaluate import EvaluateConfig, report_row_counts
-from pipeline.components.limits import at_least, inside, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point, record_command
-from pipeline.errors import UsageError
+from pixel_quorum.components.limits import at_least, inside, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point, record_command
+from pixel_quorum.errors import UsageError
+
+from .evaluate import EvaluateConfig, report_row_counts
 
 if TYPE_CHECKING:
-    from pipeline.run.outcome import Outcome
+    from pixel_quorum.run.outcome import Outcome
 
 
 @dataclass
@@ -52,14 +53,13 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If a kind of answer is unknown, or `out` is not a local directory.
     """
     import numpy as np
-
-    from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.reproductions.digits import hit_rates
-    from pipeline.reproductions.digits.images import DigitImageSource, DigitPainter
-    from pipeline.reproductions.digits.networks import NETWORKS, prepare_network
-    from pipeline.reproductions.setsum.digits import load_digit_splits
-    from pipeline.storage import RunDir, Storage
+    from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.reproductions.digits import hit_rates
+    from pixel_quorum.reproductions.digits.images import DigitImageSource, DigitPainter
+    from pixel_quorum.reproductions.digits.networks import NETWORKS, prepare_network
+    from pixel_quorum.reproductions.setsum.digits import load_digit_splits
+    from pixel_quorum.storage import RunDir, Storage
 
     config = read_options(AnswersConfig, settings)
     for kind in config.explained:
@@ -109,8 +109,8 @@ def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> "dict[str, Ou
 
     The error that ends an evaluation early is raised at once.
     """
-    from pipeline.run.lock import listen_for_stop
-    from pipeline.run.session import RunSession
+    from pixel_quorum.run.session import RunSession
+    from pixel_quorum.run.stopping import listen_for_stop
 
     outcomes = {}
     with (

@@ -17,10 +17,11 @@ status.
 from dataclasses import dataclass
 from typing import Any
 
-from jobs.evaluate import EvaluateConfig
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+
+from .evaluate import EvaluateConfig
 
 
 @dataclass
@@ -38,12 +39,11 @@ def main(settings: dict[str, Any]) -> None:
         settings: The resolved settings, with the fields of `CheckConfig`.
     """
     import torch
-
-    from pipeline.answers import check_answer_fits_model
-    from pipeline.components import build_from_settings
-    from pipeline.data import build_dataset
-    from pipeline.preflight import check_model_and_data
-    from pipeline.studies.work import build_methods, load_configured_model
+    from pixel_quorum.answers import check_answer_fits_model
+    from pixel_quorum.components import build_from_settings
+    from pixel_quorum.data import build_dataset
+    from pixel_quorum.preflight import check_model_and_data
+    from pixel_quorum.studies.work import build_methods, load_configured_model
 
     config = read_options(CheckConfig, settings)
     device = "cuda" if torch.cuda.is_available() else "cpu"

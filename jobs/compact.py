@@ -10,15 +10,14 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import LockConfig
-from pipeline.errors import UsageError
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import LockConfig
+from pixel_quorum.errors import UsageError
 
 if TYPE_CHECKING:
-    from pipeline.storage import RunDir
+    from pixel_quorum.storage import RunDir
 
 
 @dataclass
@@ -40,10 +39,10 @@ def main(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If the directory holds no rows.
     """
-    from pipeline.run.lock import Lock
-    from pipeline.storage import RunDir, Storage
-    from pipeline.storage.writer import recover_staging
-    from pipeline.studies import load_row_kinds
+    from pixel_quorum.run.lock import Lock
+    from pixel_quorum.storage import RunDir, Storage
+    from pixel_quorum.storage.writer import recover_staging
+    from pixel_quorum.studies import load_row_kinds
 
     config = read_options(CompactConfig, settings)
     runs = [RunDir(config.out, kind) for kind in load_row_kinds()]
@@ -60,7 +59,7 @@ def main(settings: dict[str, Any]) -> None:
 
 def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object]) -> None:
     """Compact one table, checking after each rewrite that the lock is still held."""
-    from pipeline.storage.compaction import PartSizeLimit, compact_parts
+    from pixel_quorum.storage.compaction import PartSizeLimit, compact_parts
 
     parts_before, rows_before = count_parts_and_rows(run)
     for _ in compact_parts(run, PartSizeLimit(max_rows)):
@@ -81,7 +80,7 @@ def count_parts_and_rows(run: "RunDir") -> tuple[int, int]:
     Returns:
         The number of parts, and the number of rows in them including duplicates.
     """
-    from pipeline.storage.compaction import read_part_summary
+    from pixel_quorum.storage.compaction import read_part_summary
 
     summaries = run.map_part_paths(lambda path: read_part_summary(run, path))
     return len(summaries), sum(summary.rows for summary in summaries)

@@ -15,10 +15,9 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import at_least, between, inside, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
+from pixel_quorum.components.limits import at_least, between, inside, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
 
 THRESHOLD_EXIT_STATUS = 3
 
@@ -67,14 +66,14 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If the rows of the two runs cannot be paired.
         SystemExit: With status 3, if a threshold of `fail_if` is exceeded.
     """
-    from pipeline.comparison import agreement
-    from pipeline.comparison.drift import compute_drift
-    from pipeline.comparison.matching import match_rows
-    from pipeline.comparison.page import build_comparison_section
-    from pipeline.evaluation.report.image_figure import build_panels
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.report.page import write_report
-    from pipeline.storage import RunDir
+    from pixel_quorum.comparison import agreement
+    from pixel_quorum.comparison.drift import compute_drift
+    from pixel_quorum.comparison.matching import match_rows
+    from pixel_quorum.comparison.page import build_comparison_section
+    from pixel_quorum.evaluation.report.image_figure import build_panels
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.report.page import write_report
+    from pixel_quorum.storage import RunDir
 
     config = read_options(CompareConfig, settings)
     run = RunDir(config.out, CURVES)

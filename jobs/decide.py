@@ -14,8 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import (
+from pixel_quorum.components.limits import (
     AUC_COLUMNS,
     OBJECTIVES,
     at_least,
@@ -24,9 +23,9 @@ from pipeline.components.limits import (
     one_of,
     setting,
 )
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
@@ -53,15 +52,15 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The validated settings, with the fields of `DecideConfig`.
     """
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.statistics.decision import (
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.statistics.decision import (
         DecisionQuestion,
         PairedResults,
         build_decision_record,
         shuffle_images,
     )
-    from pipeline.statistics.directions import read_metric_directions
-    from pipeline.storage import RunDir
+    from pixel_quorum.statistics.directions import read_metric_directions
+    from pixel_quorum.storage import RunDir
 
     config = read_options(DecideConfig, settings)
     question = read_options(DecisionQuestion, settings)

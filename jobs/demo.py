@@ -12,11 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
 
 MODEL_PRESET = "resnet18"
 EXAMPLE_INPUT_SIZE = (3, 112, 112)
@@ -39,9 +38,9 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings, as `DemoConfig` defines them.
     """
-    from pipeline.data.packers.demo import Demo
-    from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.storage import Storage
+    from pixel_quorum.data.packers.demo import Demo
+    from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.storage import Storage
 
     config = read_options(DemoConfig, settings)
     plan = plan_packing(Demo(), name="demo", samples_per_shard=config.samples_per_shard)
@@ -66,9 +65,9 @@ def save_example_figure(image_path: str, figure_path: str) -> str:
     """
     if Path(figure_path).is_file():
         return figure_path
-    from pipeline.api import explain
-    from pipeline.api.presets import build_preset
-    from pipeline.methods.fast import Fast
+    from pixel_quorum.api import explain
+    from pixel_quorum.api.presets import build_preset
+    from pixel_quorum.methods.fast import Fast
 
     preset = build_preset("model", MODEL_PRESET)
     model = replace(preset, preprocessing={"input_size": EXAMPLE_INPUT_SIZE}).load()

@@ -18,10 +18,9 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import between, one_of, setting
-from pipeline.config import entry_point, record_command
-from pipeline.config.schema import (
+from pixel_quorum.components.limits import between, one_of, setting
+from pixel_quorum.config import entry_point, record_command
+from pixel_quorum.config.schema import (
     WRITABLE_DIRECTORY,
     ClusterConfig,
     EngineConfig,
@@ -29,15 +28,15 @@ from pipeline.config.schema import (
     TrackingConfig,
     UntilConfig,
 )
-from pipeline.sweep import Sweep
-from pipeline.system.error_messages import end_sentence
+from pixel_quorum.sweep import Sweep
+from pixel_quorum.system.error_messages import end_sentence
 
 if TYPE_CHECKING:
-    from pipeline.run.outcome import Outcome
-    from pipeline.run.session import Preview
-    from pipeline.run.worklist import Worklist
-    from pipeline.storage import RowKind
-    from pipeline.sweep.running import PrepareSettings
+    from pixel_quorum.run.outcome import Outcome
+    from pixel_quorum.run.session import Preview
+    from pixel_quorum.run.worklist import Worklist
+    from pixel_quorum.storage import RowKind
+    from pixel_quorum.sweep.running import PrepareSettings
 
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
@@ -111,11 +110,12 @@ def compute_missing_rows(
         UsageError: If the settings cannot work.
         RunError: If the run ends before all rows are stored.
     """
-    from pipeline import tracking
-    from pipeline.run.session import run_study
+    from pixel_quorum.run.session import run_study
+
+    from pixel_quorum import tracking
 
     if settings.get("orders"):  # Without orders, this import of PyTorch may be avoidable.
-        from pipeline.evaluation.stored_orders import resolve_stored_orders
+        from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
 
         settings = resolve_stored_orders(settings)
     with tracking.track_evaluation(settings) as log_outcome:
@@ -167,8 +167,9 @@ def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareS
     Returns:
         The exit status of the command.
     """
-    from pipeline import tracking
-    from pipeline.sweep.running import run_sweep
+    from pixel_quorum.sweep.running import run_sweep
+
+    from pixel_quorum import tracking
 
     def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
         """Verify that the cell's tracker can be used, and then prepare its settings."""
@@ -200,8 +201,8 @@ def run_curves_sweep(sweep: Sweep) -> int:
     Returns:
         The exit status of the command.
     """
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.evaluation.stored_orders import resolve_stored_orders
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
 
     return complete_sweep("curves", CURVES, sweep, resolve_stored_orders)
 

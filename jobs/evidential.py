@@ -14,11 +14,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import above, at_least, inside, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.errors import UsageError
+from pixel_quorum.components.limits import above, at_least, inside, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.errors import UsageError
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -59,12 +58,11 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If `out` is not the path of a .safetensors file.
     """
     import torch
-
-    from pipeline.components import build_from_settings
-    from pipeline.data import build_dataset
-    from pipeline.storage import Storage
-    from pipeline.training.evidential import HeadTraining, split_train_test
-    from pipeline.training.features import extract_labelled_features
+    from pixel_quorum.components import build_from_settings
+    from pixel_quorum.data import build_dataset
+    from pixel_quorum.storage import Storage
+    from pixel_quorum.training.evidential import HeadTraining, split_train_test
+    from pixel_quorum.training.features import extract_labelled_features
 
     config = read_options(EvidentialConfig, settings)
     out = Path(config.out)
@@ -88,7 +86,7 @@ def main(settings: dict[str, Any]) -> None:
 
 def _print_test_results(alpha_BK: "Tensor", labels_B: "Tensor") -> None:
     """Print the accuracy, and the mean uncertainty of all, correct and wrong predictions."""
-    from pipeline.training.evidential import compute_uncertainty
+    from pixel_quorum.training.evidential import compute_uncertainty
 
     is_correct_B = alpha_BK.argmax(1) == labels_B
     print(f"held out: {len(labels_B)} images, accuracy {is_correct_B.double().mean():.1%}")

@@ -14,13 +14,13 @@ from functools import partial
 from typing import Any
 
 from omegaconf import MISSING
+from pixel_quorum.components.limits import EXPORT_FORMATS, EXPORT_SIZES, at_least, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.errors import RunError
 
-from jobs.pack import show_progress
-from pipeline.components.limits import EXPORT_FORMATS, EXPORT_SIZES, at_least, one_of, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
-from pipeline.errors import RunError
+from .pack import show_progress
 
 ALL_FORMATS = dict.fromkeys(name for formats in EXPORT_FORMATS.values() for name in formats)
 
@@ -50,7 +50,7 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If the settings do not fit the run or the destination.
         RunError: If a map cannot be drawn or written.
     """
-    from pipeline.export import export
+    from pixel_quorum.export import export
 
     config = read_options(ExportConfig, settings)
     result = export(

@@ -14,9 +14,10 @@ from shlex import quote
 from statistics import fmean
 from typing import Any
 
-from jobs.evaluate import RETRY_HINT, EvaluateConfig
-from pipeline.components.options import read_options
-from pipeline.config import entry_point, record_command
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point, record_command
+
+from .evaluate import RETRY_HINT, EvaluateConfig
 
 
 @entry_point("fig5", EvaluateConfig)
@@ -26,11 +27,11 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings of `EvaluateConfig`.
     """
-    from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.reproductions.composites import Composites
-    from pipeline.run.session import run_study
-    from pipeline.storage import RunDir, Storage
+    from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.reproductions.composites import Composites
+    from pixel_quorum.run.session import run_study
+    from pixel_quorum.storage import RunDir, Storage
 
     config = read_options(EvaluateConfig, settings)
     shard_directory = Storage(str(Path(config.dataset["shards"]).parent))
@@ -73,7 +74,7 @@ def _print_results(rows: Sequence[dict[str, Any]]) -> None:
 
 def _format_rate(outcomes: list[bool]) -> str:
     """Return how many outcomes are true, as a count and in percent with Wilson's interval."""
-    from pipeline.statistics.certainty import estimate_proportion
+    from pixel_quorum.statistics.certainty import estimate_proportion
 
     if not outcomes:
         return "none"

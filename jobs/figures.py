@@ -12,11 +12,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import above, at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.errors import UsageError
+from pixel_quorum.components.limits import above, at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.errors import UsageError
 
 
 @dataclass
@@ -42,8 +41,8 @@ def main(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If a quantity or format is unknown, or the run has no curves of the subset.
     """
-    from pipeline.report import paper
-    from pipeline.storage import Storage
+    from pixel_quorum.report import paper
+    from pixel_quorum.storage import Storage
 
     config = read_options(FiguresConfig, settings)
     check_choices("quantities", config.quantities, paper.Y_LABELS)

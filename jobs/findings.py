@@ -17,18 +17,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
+from pixel_quorum.components.limits import at_least, inside, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.errors import UsageError
 
-from jobs.evaluate import report_row_counts
-from jobs.reevaluate import BoxesConfig
-from pipeline.components.limits import at_least, inside, one_of, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
-from pipeline.errors import UsageError
+from .evaluate import report_row_counts
+from .reevaluate import BoxesConfig
 
 if TYPE_CHECKING:
-    from pipeline.run.session import RunSession
-    from pipeline.storage import RunDir
+    from pixel_quorum.run.session import RunSession
+    from pixel_quorum.storage import RunDir
 
 PREFERRED_METHODS = ("moxi_fast", "moxi_insertion", "moxi_both_ends", "moxi_rivals")
 """Without the setting `method`, the first of these that the run has is used. Their orders reach the
@@ -57,14 +57,14 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings of `FindingsConfig`.
     """
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.findings.rows import EVIDENCE
-    from pipeline.findings.steps import run_steps
-    from pipeline.findings.study import summarise_findings
-    from pipeline.run.lock import listen_for_stop
-    from pipeline.run.session import RunSession
-    from pipeline.storage import RunDir
-    from pipeline.studies import AggregationOptions
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.findings.rows import EVIDENCE
+    from pixel_quorum.findings.steps import run_steps
+    from pixel_quorum.findings.study import summarise_findings
+    from pixel_quorum.run.session import RunSession
+    from pixel_quorum.run.stopping import listen_for_stop
+    from pixel_quorum.storage import RunDir
+    from pixel_quorum.studies import AggregationOptions
 
     config = read_options(FindingsConfig, settings)
     curves_run = RunDir(config.out, CURVES)
@@ -86,7 +86,7 @@ def main(settings: dict[str, Any]) -> None:
     options = AggregationOptions(confidence=config.confidence, plugins=config.plugins)
     print(f"\n{summarise_findings(run, options).terminal_text}")
     if config.to:
-        from pipeline.export.findings import export_findings
+        from pixel_quorum.export.findings import export_findings
 
         print(export_findings(run, settings))
 
@@ -99,7 +99,7 @@ def _read_evaluation_settings(
     Raises:
         UsageError: If the run is empty, lacks the method, or does not explain a classifier.
     """
-    from pipeline.verification import read_last_accepted_settings
+    from pixel_quorum.verification import read_last_accepted_settings
 
     stored = [metadata["config"] for metadata in run.read_all_metadata() if metadata.get("config")]
     if not stored:

@@ -20,12 +20,11 @@ from shlex import quote
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components import build_component
-from pipeline.components.limits import above, at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.components import build_component
+from pixel_quorum.components.limits import above, at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
 
 MAX_LISTED_FILES = 5
 """The number of skipped or unreadable files that are printed by name."""
@@ -54,8 +53,8 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings, as `PackConfig` defines them.
     """
-    from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.storage import Storage
+    from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.storage import Storage
 
     config = read_options(PackConfig, settings)
     reader = build_component(config.source, "source", config.plugins)

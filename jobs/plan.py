@@ -11,15 +11,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from jobs.evaluate import EvaluateConfig
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.system.error_messages import end_sentence
-from pipeline.system.failures import format_failure_reasons
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.system.error_messages import end_sentence
+from pixel_quorum.system.failures import format_failure_reasons
+
+from .evaluate import EvaluateConfig
 
 if TYPE_CHECKING:
-    from pipeline.preflight.plan import MethodCost
+    from pixel_quorum.preflight.plan import MethodCost
 
 TIMING_BUDGET_S = 30
 """The time for all measurements. With start-up and model loading, the command takes a minute."""
@@ -40,10 +41,9 @@ def main(settings: dict[str, Any]) -> None:
         settings: The resolved settings, with the fields of `PlanConfig`.
     """
     import torch
-
-    from pipeline.evaluation.build import build_curves_work
-    from pipeline.evaluation.stored_orders import resolve_stored_orders
-    from pipeline.preflight.plan import estimate_costs
+    from pixel_quorum.evaluation.build import build_curves_work
+    from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
+    from pixel_quorum.preflight.plan import estimate_costs
 
     config = read_options(PlanConfig, settings)
     device = "cuda" if torch.cuda.is_available() else "cpu"

@@ -14,10 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.errors import UsageError
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.errors import UsageError
 
 
 @dataclass
@@ -43,13 +42,12 @@ def main(settings: dict[str, Any]) -> None:
     """
     import safetensors.torch
     import torch
-
-    from pipeline.components import build_from_settings
-    from pipeline.data import build_dataset
-    from pipeline.models.dual_encoder import DualEncoder
-    from pipeline.storage import Storage
-    from pipeline.training.features import extract_labelled_features
-    from pipeline.training.prototypes import compute_prototypes
+    from pixel_quorum.components import build_from_settings
+    from pixel_quorum.data import build_dataset
+    from pixel_quorum.models.dual_encoder import DualEncoder
+    from pixel_quorum.storage import Storage
+    from pixel_quorum.training.features import extract_labelled_features
+    from pixel_quorum.training.prototypes import compute_prototypes
 
     config = read_options(PrototypesConfig, settings)
     dual_encoder = build_from_settings(settings, "model")

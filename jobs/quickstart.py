@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
 
-from jobs import demo, run
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
+from . import demo, run
 
 
 @dataclass

@@ -15,15 +15,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from jobs.evaluate import EvaluateConfig
-from pipeline.components.limits import between, inside, one_of, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point, record_command
-from pipeline.errors import UsageError
+from pixel_quorum.components.limits import between, inside, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point, record_command
+from pixel_quorum.errors import UsageError
+
+from .evaluate import EvaluateConfig
 
 if TYPE_CHECKING:
-    from pipeline.recommendation import Recommendation
-    from pipeline.run.session import RunSession
+    from pixel_quorum.recommendation import Recommendation
+    from pixel_quorum.run.session import RunSession
 
 MIN_FIRST_ROUND_IMAGES = 8
 """Each further round doubles the total number of images."""
@@ -53,9 +54,9 @@ def main(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If `dataset.slice` is set, or fewer than two methods are usable.
     """
-    from pipeline.recommendation import save_recommendation
-    from pipeline.run.lock import listen_for_stop
-    from pipeline.run.session import RunSession
+    from pixel_quorum.recommendation import save_recommendation
+    from pixel_quorum.run.session import RunSession
+    from pixel_quorum.run.stopping import listen_for_stop
 
     config = read_options(RecommendConfig, settings)
     if config.dataset.get("slice"):
@@ -122,9 +123,9 @@ def find_recommendation(
         UsageError: If fewer than two methods are usable.
         RunError: If rows are missing or too many rows failed in a round.
     """
-    from pipeline.data import build_dataset
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.recommendation import (
+    from pixel_quorum.data import build_dataset
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.recommendation import (
         RESULT_COLUMNS,
         Candidates,
         Race,
@@ -132,7 +133,7 @@ def find_recommendation(
         collect_measurements,
         list_undecided_methods,
     )
-    from pipeline.storage import RunDir
+    from pixel_quorum.storage import RunDir
 
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
     candidates = Candidates.from_settings(settings, objectives)

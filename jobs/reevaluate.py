@@ -18,17 +18,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
+from pixel_quorum.components import limits
+from pixel_quorum.components.limits import above, at_least, between, inside, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
 
-from jobs.evaluate import EvaluateConfig, complete_study
-from pipeline.components import limits
-from pipeline.components.limits import above, at_least, between, inside, one_of, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
+from .evaluate import EvaluateConfig, complete_study
 
 if TYPE_CHECKING:
-    from pipeline.reevaluation.baselines import Baseline
-    from pipeline.reevaluation.nightly import NightlyOptions
+    from pixel_quorum.reevaluation.baselines import Baseline
+    from pixel_quorum.reevaluation.nightly import NightlyOptions
 
 EXIT_STATUS_BY_VERDICT = {"pass": 0, "regression": 3, "inconclusive": 0}
 STRICT_INCONCLUSIVE_EXIT_STATUS = 4
@@ -104,12 +104,13 @@ def main(settings: dict[str, Any]) -> None:
     if config.promote:
         promote_baseline(settings)
         return
-    from pipeline import tracking
-    from pipeline.evaluation.report.image_figure import build_panels
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.evaluation.stored_orders import resolve_stored_orders
-    from pipeline.reevaluation.baselines import load_baseline
-    from pipeline.reevaluation.nightly import compare_with_baseline
+    from pixel_quorum.evaluation.report.image_figure import build_panels
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
+    from pixel_quorum.reevaluation.baselines import load_baseline
+    from pixel_quorum.reevaluation.nightly import compare_with_baseline
+
+    from pixel_quorum import tracking
 
     tracking.check_tracker_available(settings)
     baseline = load_baseline(config.baselines, config.baseline, CURVES, config.where)
@@ -137,9 +138,9 @@ def promote_baseline(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If the rows have several configurations or cannot be reproduced.
     """
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.reevaluation import baselines, nightly
-    from pipeline.storage import RunDir
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.reevaluation import baselines, nightly
+    from pixel_quorum.storage import RunDir
 
     config = read_options(ReevaluateConfig, settings)
     run = RunDir(config.out, CURVES)
@@ -171,9 +172,9 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
     Raises:
         UsageError: If the baseline cannot be reproduced, or a resulting setting is invalid.
     """
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.reevaluation import baselines
-    from pipeline.storage import Storage
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.reevaluation import baselines
+    from pixel_quorum.storage import Storage
 
     config = read_options(ReevaluateConfig, settings)
     # The defaults fill in the settings that the baseline's release did not have yet.
@@ -210,8 +211,8 @@ def _get_default(schema_field: Any) -> Any:
 
 def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
     """Select the settings that the comparison with the baseline needs."""
-    from pipeline.reevaluation.nightly import NightlyOptions
-    from pipeline.reevaluation.verdicts import DecisionRule
+    from pixel_quorum.reevaluation.nightly import NightlyOptions
+    from pixel_quorum.reevaluation.verdicts import DecisionRule
 
     rule = DecisionRule(
         confidence=config.confidence,

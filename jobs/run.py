@@ -20,15 +20,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from jobs import aggregate, evaluate
-from pipeline.components.options import read_options
-from pipeline.config import entry_point, history
-from pipeline.errors import RunError, UsageError
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point, history
+from pixel_quorum.errors import RunError, UsageError
+
+from . import aggregate, evaluate
 
 if TYPE_CHECKING:
-    from pipeline.data.shards import Shards
-    from pipeline.models import Model
-    from pipeline.run.worklist import ScanCounts, Worklist
+    from pixel_quorum.data.shards import Shards
+    from pixel_quorum.models import Model
+    from pixel_quorum.run.worklist import ScanCounts, Worklist
 
 PREVIEW_IMAGES = 8
 """The number of images that are checked for mistakes, and roughly the size of a preview."""
@@ -50,10 +51,10 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If the settings cannot work.
         RunError: If the run ends early, or too many rows have failed.
     """
-    from pipeline.data import build_dataset
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.run.session import Preview
-    from pipeline.storage import RunDir
+    from pixel_quorum.data import build_dataset
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.run.session import Preview
+    from pixel_quorum.storage import RunDir
 
     config = read_options(evaluate.EvaluateConfig, settings)
     check_run_directory(settings)
@@ -137,9 +138,9 @@ def check_run_directory(settings: dict[str, Any]) -> None:
     """
     if any(word.startswith("out=") for word in history.CURRENT_COMMAND):
         return
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.storage import RunDir
-    from pipeline.verification import read_last_accepted_settings
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.storage import RunDir
+    from pixel_quorum.verification import read_last_accepted_settings
 
     config = read_options(evaluate.EvaluateConfig, settings)
     new_roots = _list_image_roots(config.dataset)
@@ -221,7 +222,7 @@ class RunAnnouncer:
 
     def _print_warnings(self, model: "Model") -> None:
         """Run the model on the first images, and print a warning for each likely mistake."""
-        from pipeline.preflight import check_model_and_data
+        from pixel_quorum.preflight import check_model_and_data
 
         report = check_model_and_data(
             model, self.data, self.data.index(), maskings=(), images=PREVIEW_IMAGES, quick=True
@@ -231,8 +232,8 @@ class RunAnnouncer:
 
     def _print_duration(self, model: "Model", counts: "ScanCounts") -> None:
         """Time the model on this CPU, and set and print the estimated duration of the whole run."""
-        from pipeline.preflight import measure_seconds_per_forward
-        from pipeline.run.progress import format_duration_range
+        from pixel_quorum.preflight import measure_seconds_per_forward
+        from pixel_quorum.run.progress import format_duration_range
 
         worklist_fraction = counts.images / (self.total_images or counts.images)
         total_forwards = counts.forwards / worklist_fraction

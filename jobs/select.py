@@ -13,11 +13,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.errors import UsageError
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.errors import UsageError
 
 SampleId = tuple[str, str]
 """The shard and the key of a sample."""
@@ -45,10 +44,9 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If the run has no rows, or no image qualifies.
     """
     import fsspec
-
-    from pipeline.data.key_lists import format_key_list
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.storage import RunDir
+    from pixel_quorum.data.key_lists import format_key_list
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.storage import RunDir
 
     config = read_options(SelectConfig, settings)
     columns = ["shard", "key", "label", "prediction", "status"]

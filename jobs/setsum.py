@@ -15,15 +15,15 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from jobs.evaluate import EvaluateConfig, report_row_counts
-from pipeline.components.limits import above, at_least, inside, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point, record_command
+from pixel_quorum.components.limits import above, at_least, inside, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point, record_command
+
+from .evaluate import EvaluateConfig, report_row_counts
 
 if TYPE_CHECKING:
     import numpy as np
-
-    from pipeline.storage import RunDir
+    from pixel_quorum.storage import RunDir
 
 
 @dataclass
@@ -64,10 +64,10 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings of `SetSumConfig`.
     """
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.run.session import run_study
-    from pipeline.storage import RunDir
-    from pipeline.studies import build_work
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.run.session import run_study
+    from pixel_quorum.storage import RunDir
+    from pixel_quorum.studies import build_work
 
     config = read_options(SetSumConfig, settings)
     run = RunDir(config.out, CURVES)
@@ -86,10 +86,9 @@ def main(settings: dict[str, Any]) -> None:
 def _prepare_model_and_data(config: SetSumConfig, run: "RunDir") -> "np.ndarray":
     """Train the classifier, pack the test composites, and return their digits (n, 4)."""
     import numpy as np
-
-    from pipeline.data.packing import pack_shards, plan_packing
-    from pipeline.reproductions.setsum import digits, train
-    from pipeline.storage import Storage
+    from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.reproductions.setsum import digits, train
+    from pixel_quorum.storage import Storage
 
     test_share = config.composites.test_share
     train_digits, test_digits = digits.load_digit_splits(test_share=test_share, seed=config.seed)
@@ -118,7 +117,7 @@ def _report_accuracy(
     config: SetSumConfig, run: "RunDir", digits_n4: "np.ndarray", fingerprints: Mapping[str, str]
 ) -> None:
     """Print the table of each method's insertion accuracy, and write the figure."""
-    from pipeline.reproductions.setsum import figure
+    from pixel_quorum.reproductions.setsum import figure
 
     keys, curves = figure.collect_top1_curves(run.read(), fingerprints)
     result = figure.summarise_accuracy(

@@ -9,12 +9,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import at_least, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import end_sentence
+from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.errors import UsageError
+from pixel_quorum.system.error_messages import end_sentence
 
 
 @dataclass
@@ -40,12 +39,13 @@ def main(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If the run has no row of the image that can be drawn.
     """
-    from pipeline.evaluation.report.image_figure import build_panels, draw_image_figure
-    from pipeline.evaluation.rows import CURVES
-    from pipeline.report.gallery import Gallery, read_image_rows
-    from pipeline.report.tables import key_to_file_name
-    from pipeline.storage import RunDir, Storage
-    from pipeline.studies.titles import build_group_names
+    from pixel_quorum.evaluation.report.image_figure import build_panels, draw_image_figure
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.report.file_names import key_to_file_name
+    from pixel_quorum.report.gallery import Gallery
+    from pixel_quorum.report.image_rows import read_image_rows
+    from pixel_quorum.storage import RunDir, Storage
+    from pixel_quorum.studies.titles import build_group_names
 
     config = read_options(ShowConfig, settings)
     run = RunDir(config.out, CURVES)

@@ -21,17 +21,16 @@ from typing import TYPE_CHECKING, Any
 
 from hydra.core.override_parser.types import Quote, QuotedString
 from omegaconf import MISSING
-
-from pipeline.components import build_component, compute_fingerprint, suggest_names
-from pipeline.components.limits import above, one_of, setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.sweeps import get_first_cell_overrides
-from pipeline.errors import UsageError
-from pipeline.system.credentials import redact_secrets
+from pixel_quorum.components import build_component, compute_fingerprint, suggest_names
+from pixel_quorum.components.limits import above, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.sweeps import get_first_cell_overrides
+from pixel_quorum.errors import UsageError
+from pixel_quorum.system.credentials import redact_secrets
 
 if TYPE_CHECKING:
-    from pipeline.submission import Backend, Job
+    from pixel_quorum.submission import Backend, Job
 
 FLAG_OVERRIDES = {
     "--wait": "wait=true",
@@ -103,7 +102,7 @@ def main(settings: dict[str, Any]) -> None:
 
 def _submit(backend: "Backend", config: SubmitConfig) -> None:
     """Submit the command and wait for it if requested, or only print it for a dry run."""
-    from pipeline.submission import lifecycle
+    from pixel_quorum.submission import lifecycle
 
     job = compose_job(config.command, backend)
     id = config.id or _get_default_id(job, backend)
@@ -120,7 +119,7 @@ def _submit(backend: "Backend", config: SubmitConfig) -> None:
 
 def _print_status(backend: "Backend", config: SubmitConfig) -> None:
     """Print the state of the latest submission, and exit with its exit status."""
-    from pipeline.submission import lifecycle
+    from pixel_quorum.submission import lifecycle
 
     id, state = lifecycle.find_existing_submission(backend, _resolve_id(backend, config))
     print(lifecycle.format_state(id, state))
@@ -129,7 +128,7 @@ def _print_status(backend: "Backend", config: SubmitConfig) -> None:
 
 def _stop(backend: "Backend", config: SubmitConfig) -> None:
     """Stop the latest submission, and wait until it has ended."""
-    from pipeline.submission import lifecycle
+    from pixel_quorum.submission import lifecycle
 
     lifecycle.stop_job(backend, _resolve_id(backend, config), poll_s=config.poll_s, log=_log)
 
@@ -163,8 +162,8 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
     Raises:
         UsageError: If the job is unknown, or its settings are invalid or cannot work there.
     """
-    from pipeline.submission import Job
-    from pipeline.submission.git_state import describe_revision
+    from pixel_quorum.submission import Job
+    from pixel_quorum.submission.git_state import describe_revision
 
     name, overrides = _parse_command(command)
     job_command = importlib.import_module(f"{__package__}.{name}").main

@@ -8,11 +8,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
-
-from pipeline.components.limits import setting
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.config.schema import WRITABLE_DIRECTORY
+from pixel_quorum.components.limits import setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY
 
 
 @dataclass
@@ -35,7 +34,7 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If the directory has no offline runs, or there is no W&B login.
         RunError: If W&B did not accept all runs.
     """
-    from pipeline.tracking.sync import upload_offline_runs
+    from pixel_quorum.tracking.sync import upload_offline_runs
 
     config = read_options(SyncConfig, settings)
     n_uploaded, n_skipped = upload_offline_runs(settings)

@@ -12,18 +12,18 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
-
-from jobs.evaluate import complete_study, complete_sweep
-from pipeline.components.limits import MASK_CONTROLS, at_least, between, one_of, setting
-from pipeline.config import entry_point
-from pipeline.config.schema import (
+from pixel_quorum.components.limits import MASK_CONTROLS, at_least, between, one_of, setting
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import (
     WRITABLE_DIRECTORY,
     ClusterConfig,
     EngineConfig,
     LockConfig,
     TrackingConfig,
 )
-from pipeline.sweep import Sweep
+from pixel_quorum.sweep import Sweep
+
+from .evaluate import complete_study, complete_sweep
 
 
 @dataclass
@@ -57,7 +57,7 @@ def run_sweep(sweep: Sweep) -> int:
     Returns:
         The exit status of the command.
     """
-    from pipeline.undesirable.rows import MASKS
+    from pixel_quorum.undesirable.rows import MASKS
 
     return complete_sweep("masks", MASKS, sweep, dict)
 

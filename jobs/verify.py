@@ -19,13 +19,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-
-from pipeline.components.options import read_options
-from pipeline.config import entry_point
-from pipeline.errors import RunError, UsageError
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.errors import RunError, UsageError
 
 if TYPE_CHECKING:
-    from pipeline.verification import RowCheck
+    from pixel_quorum.verification import RowCheck
 
 
 @dataclass
@@ -47,9 +46,9 @@ def main(settings: dict[str, Any]) -> None:
         UsageError: If the directory has no rows, or one of its datasets cannot be opened.
         RunError: If the run has any problem.
     """
-    from pipeline.storage import RunDir
-    from pipeline.studies import load_row_kinds
-    from pipeline.verification import verify_run
+    from pixel_quorum.storage import RunDir
+    from pixel_quorum.studies import load_row_kinds
+    from pixel_quorum.verification import verify_run
 
     config = read_options(VerifyConfig, settings)
     checks = [verify_run(RunDir(config.out, kind), config.plugins) for kind in load_row_kinds()]

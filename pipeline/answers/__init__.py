@@ -5,8 +5,8 @@ as which box or which words to track. Every later request for that image carries
 engine. Images with different questions can thus share batches, and methods need no special code.
 """
 
-from pipeline.answers.base import Answer, AnswerInput, AnswerTarget, check_answer_fits_model
-from pipeline.answers.requests import attach_question, request_question
+from .base import Answer, AnswerInput, AnswerTarget, check_answer_fits_model
+from .requests import attach_question, request_question
 
 __all__ = [
     "Answer",

@@ -4,10 +4,10 @@ from typing import ClassVar, Literal, NamedTuple, Protocol
 
 from torch import Tensor
 
-from pipeline.data import Sample
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.questions import Question, QuestionNetwork
+from ..data import Sample
+from ..errors import UsageError
+from ..models import Model
+from ..models.questions import Question, QuestionNetwork
 
 AnswerTarget = Literal["prediction", "label"] | int
 """The answer to explain: the model's own answer, the labelled answer, or the answer for a class."""

@@ -9,13 +9,13 @@ import torch
 from torch import Tensor
 from torchvision.ops import box_iou
 
-from pipeline.answers.base import AnswerInput, AnswerTarget
-from pipeline.components import limits
-from pipeline.components.limits import at_least, between, setting
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.detectors import BoxQuestion, Proposals, split_prompt
-from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
+from ..components import limits
+from ..components.limits import at_least, between, setting
+from ..errors import UsageError
+from ..models import Model
+from ..models.detectors import BoxQuestion, Proposals, split_prompt
+from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from .base import AnswerInput, AnswerTarget
 
 
 @dataclass(frozen=True, kw_only=True)

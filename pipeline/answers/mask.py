@@ -8,14 +8,14 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.answers.base import AnswerInput
-from pipeline.components import limits
-from pipeline.components.limits import at_least, setting
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.segmenters import MaskQuestion, compute_cell_weights, predict_pixel_classes
-from pipeline.players import View
-from pipeline.players.label_maps import read_class_map
+from ..components import limits
+from ..components.limits import at_least, setting
+from ..errors import UsageError
+from ..models import Model
+from ..models.segmenters import MaskQuestion, compute_cell_weights, predict_pixel_classes
+from ..players import View
+from ..players.label_maps import read_class_map
+from .base import AnswerInput
 
 BACKGROUND_NAMES = ("background", "__background__", "unlabeled", "unlabelled", "void")
 """The usual names of the class that is not an object."""

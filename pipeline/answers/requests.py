@@ -8,9 +8,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.answers.base import Answer, AnswerInput, AnswerTarget
-from pipeline.data import Sample
-from pipeline.engine import (
+from ..data import Sample
+from ..engine import (
     ForwardCounter,
     ObjectRows,
     PerRowProgram,
@@ -19,10 +18,11 @@ from pipeline.engine import (
     Request,
     map_requests,
 )
-from pipeline.engine.device import to_device
-from pipeline.masking import count_image_tokens
-from pipeline.models import Model
-from pipeline.models.questions import Question, QuestionCountError
+from ..engine.device import to_device
+from ..masking import count_image_tokens
+from ..models import Model
+from ..models.questions import Question, QuestionCountError
+from .base import Answer, AnswerInput, AnswerTarget
 
 Result = TypeVar("Result")
 

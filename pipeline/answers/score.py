@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline.answers.base import AnswerInput
-from pipeline.models import Model
-from pipeline.models.questions import Question
+from ..models import Model
+from ..models.questions import Question
+from .base import AnswerInput
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,12 +9,12 @@ from typing import Any, ClassVar
 import fsspec
 from torch import Tensor
 
-from pipeline.answers.base import AnswerInput
-from pipeline.data.images import read_image
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.embedders import SimilarityQuestion
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..data.images import read_image
+from ..errors import UsageError
+from ..models import Model
+from ..models.embedders import SimilarityQuestion
+from ..system.error_messages import end_sentence, format_one_line
+from .base import AnswerInput
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,14 +8,14 @@ from typing import Any, ClassVar, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.answers.base import AnswerInput
-from pipeline.components import limits
-from pipeline.components.limits import at_least, inside, setting
-from pipeline.data.labels import PHRASE_SEPARATOR, find_phrase_span
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.language import DEFAULT_PROMPT, WordsQuestion
-from pipeline.models.language_inputs import LanguageInputs
+from ..components import limits
+from ..components.limits import at_least, inside, setting
+from ..data.reply_phrases import PHRASE_SEPARATOR, find_phrase_span
+from ..errors import UsageError
+from ..models import Model
+from ..models.language import DEFAULT_PROMPT, WordsQuestion
+from ..models.language_inputs import LanguageInputs
+from .base import AnswerInput
 
 
 class Dialogue(NamedTuple):

@@ -12,10 +12,10 @@ Example:
     >>> judge(result.heatmaps_BHW, "resnet18", "cat.jpg").auc
 """
 
-from pipeline.api.curve import Curve
-from pipeline.api.explanation import evaluate_heatmaps, explain, judge
-from pipeline.api.image_game import ValueFunction, value_function
-from pipeline.api.results import Explained
+from .curve import Curve
+from .explanation import evaluate_heatmaps, explain, judge
+from .image_game import ValueFunction, value_function
+from .results import Explained
 
 __all__ = [
     "Curve",

@@ -8,8 +8,8 @@ from typing import Any
 import torch
 from torch import nn
 
-from pipeline.models.layers import override_attribute
-from pipeline.models.loading import set_training_mode
+from ..models.layers import override_attribute
+from ..models.loading import set_training_mode
 
 MAX_RESTORED_BUFFER_SIZE = 2**16
 """Buffers with up to this many elements may be running statistics, so their values are restored."""

@@ -7,26 +7,26 @@ from typing import Any
 import numpy as np
 from torch import Tensor, nn
 
-from pipeline.answers import Answer
-from pipeline.api.heatmaps import PrecomputedHeatmaps
-from pipeline.api.images import Images, collect_images, iterate_images
-from pipeline.api.inputs import (
+from ..answers import Answer
+from ..errors import UsageError
+from ..masking import Masking
+from ..methods import Method
+from ..metrics import Judge
+from ..models import Model, OutputKind
+from ..players import Players
+from .heatmaps import PrecomputedHeatmaps
+from .images import Images, collect_images, iterate_images
+from .inputs import (
     get_input_channels,
     prepare_model_and_stream,
     resolve_model,
     zip_with_images,
 )
-from pipeline.api.presets import build_box_answer, resolve_component, select_answer
-from pipeline.api.results import Explained
-from pipeline.api.runner import explain_stream
-from pipeline.api.targets import find_class_names, parse_targets, resolve_target_names
-from pipeline.api.transforms import Transform
-from pipeline.errors import UsageError
-from pipeline.masking import Masking
-from pipeline.methods import Method
-from pipeline.metrics import Judge
-from pipeline.models import Model, OutputKind
-from pipeline.players import Players
+from .presets import build_box_answer, resolve_component, select_answer
+from .results import Explained
+from .runner import explain_stream
+from .targets import find_class_names, parse_targets, resolve_target_names
+from .transforms import Transform
 
 DEFAULT_METRIC = "regions"
 

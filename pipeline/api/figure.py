@@ -10,8 +10,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
-from pipeline.api.curve import Curve
-from pipeline.game import Objective
+from ..game import Objective
+from .curve import Curve
 
 HEATMAP_COLOURS = matplotlib.colormaps["turbo"]
 MAX_TITLE_LENGTH = 34

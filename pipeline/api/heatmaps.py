@@ -5,8 +5,8 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.methods import HeatMap, HeatmapCoroutine
+from ..errors import UsageError
+from ..methods import HeatMap, HeatmapCoroutine
 
 
 class PrecomputedHeatmaps(NamedTuple):

@@ -6,22 +6,22 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from pipeline.api.borrowing import borrow_module
-from pipeline.api.images import Images, collect_images, iterate_images
-from pipeline.api.inputs import get_input_channels, prepare_model_and_stream, resolve_model
-from pipeline.api.presets import resolve_component
-from pipeline.api.runner import open_image_game
-from pipeline.api.targets import find_class_names, parse_targets, resolve_target_names
-from pipeline.api.transforms import Transform
-from pipeline.engine import Engine
-from pipeline.errors import UsageError
-from pipeline.game import Coalitions, Read
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.masking import Masking
-from pipeline.methods.sampling import check_read
-from pipeline.models import Model, OutputKind
-from pipeline.players import Players
-from pipeline.players.patch_grid import choose_patch_grid
+from ..engine import Engine
+from ..errors import UsageError
+from ..game import Coalitions, Read
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import Masking
+from ..methods.sampling import check_read
+from ..models import Model, OutputKind
+from ..players import Players
+from ..players.patch_grid import choose_patch_grid
+from .borrowing import borrow_module
+from .images import Images, collect_images, iterate_images
+from .inputs import get_input_channels, prepare_model_and_stream, resolve_model
+from .presets import resolve_component
+from .runner import open_image_game
+from .targets import find_class_names, parse_targets, resolve_target_names
+from .transforms import Transform
 
 
 @dataclass(frozen=True, eq=False, repr=False)

@@ -13,16 +13,16 @@ import numpy as np
 from PIL import Image
 from torch import Tensor
 
-from pipeline.data.images import (
+from ..data.images import (
     check_image_file,
     decode_opened_image,
     read_image,
     read_opened_image,
 )
-from pipeline.data.packers.image_files import ImageFiles
-from pipeline.data.shard_listing import is_glob_pattern
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import translate_errors
+from ..data.packers.image_files import ImageFiles
+from ..data.patterns import is_glob_pattern
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
 
 Images = Any
 """One image or several images, in any form that `explain` accepts."""

@@ -16,27 +16,28 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
-from pipeline.api.borrowing import borrow_module
-from pipeline.api.caller_warnings import warn_caller
-from pipeline.api.images import InputImage
-from pipeline.api.modules import adapt_module, find_default_transform, get_module_class_names
-from pipeline.api.presets import build_model_component
-from pipeline.api.transforms import (
+from ..errors import UsageError
+from ..models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
+from ..models.examination import UnreadableInputError, describe_internal_normalisation
+from ..models.functions import FunctionOf
+from ..models.layers import get_module_device
+from ..models.loading import unwrap_module
+from ..models.logits_adapter import LogitsOf
+from ..models.text_models import is_multimodal_processor, wrap_text_model
+from ..models.timm import read_preprocessing
+from ..models.transformers import TransformersModel
+from ..models.transformers_utils import is_transformers_model
+from .borrowing import borrow_module
+from .caller_warnings import warn_caller
+from .images import InputImage
+from .modules import adapt_module, find_default_transform, get_module_class_names
+from .presets import build_model_component
+from .transforms import (
     Transform,
     check_transform_is_deterministic,
     measure_normalisation,
     transform_images,
 )
-from pipeline.errors import UsageError
-from pipeline.models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
-from pipeline.models.examination import UnreadableInputError, describe_internal_normalisation
-from pipeline.models.functions import FunctionOf
-from pipeline.models.layers import get_module_device
-from pipeline.models.loading import unwrap_module
-from pipeline.models.questions import LogitsOf
-from pipeline.models.text_models import is_multimodal_processor, wrap_text_model
-from pipeline.models.timm import read_preprocessing
-from pipeline.models.transformers import TransformersModel, is_transformers_model
 
 N_INSPECTED_IMAGES = 8
 """The number of images that are read before the model is first run on their size."""

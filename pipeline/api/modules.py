@@ -4,21 +4,22 @@ from collections.abc import Sequence
 
 from torch import Tensor, nn
 
-from pipeline.api.caller_warnings import warn_caller
-from pipeline.api.transforms import Transform
-from pipeline.models import (
+from ..models import (
     ImagePreprocessor,
     OutputKind,
     functions,
     torchvision_detectors,
     transformers,
+    transformers_utils,
 )
-from pipeline.models.examination import examine_network
-from pipeline.models.functions import FunctionOf, resize_for_patch_grids
-from pipeline.models.layers import make_example_image
-from pipeline.models.questions import QuestionNetwork
-from pipeline.models.torchvision import read_detector_preprocessing
-from pipeline.models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
+from ..models.examination import examine_network
+from ..models.functions import FunctionOf, resize_for_patch_grids
+from ..models.layers import make_example_image
+from ..models.questions import QuestionNetwork
+from ..models.torchvision import read_detector_preprocessing
+from ..models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
+from .caller_warnings import warn_caller
+from .transforms import Transform
 
 
 def adapt_module(
@@ -48,8 +49,8 @@ def adapt_module(
     question_network = wrap_non_classifier(module)
     if question_network is not None:
         return question_network, "softmax"
-    if output is None and transformers.is_transformers_model(module):
-        output = transformers.read_output_kind(module)
+    if output is None and transformers_utils.is_transformers_model(module):
+        output = transformers_utils.read_output_kind(module)
     return examine_network(module, image_CHW, output)
 
 
@@ -67,7 +68,7 @@ def wrap_non_classifier(module: nn.Module) -> QuestionNetwork | None:
         return module
     if isinstance(module, torchvision_detectors.DETECTOR_CLASSES):
         return torchvision_detectors.TorchvisionDetector(module)
-    task = find_network_task(module) if transformers.is_transformers_model(module) else None
+    task = find_network_task(module) if transformers_utils.is_transformers_model(module) else None
     if task is None:
         return None
     wrapped = task.wrap_network(module, None)
@@ -83,9 +84,9 @@ def get_module_class_names(module: nn.Module) -> Sequence[str]:
     Returns:
         The names by class index. The result is empty for modules from other libraries.
     """
-    if not transformers.is_transformers_model(module):
+    if not transformers_utils.is_transformers_model(module):
         return ()
-    return transformers.read_class_names(module.config)
+    return transformers_utils.read_class_names(module.config)
 
 
 def find_default_transform(module: nn.Module, has_pil_images: bool) -> Transform | None:
@@ -103,14 +104,14 @@ def find_default_transform(module: nn.Module, has_pil_images: bool) -> Transform
         return ImagePreprocessor(read_detector_preprocessing(module)) if has_pil_images else None
     if isinstance(module, FunctionOf):
         return resize_for_patch_grids if has_pil_images else None
-    if transformers.is_transformers_model(module):
+    if transformers_utils.is_transformers_model(module):
         return _find_transformers_transform(module, has_pil_images)
     return None
 
 
 def _find_transformers_transform(module: nn.Module, has_pil_images: bool) -> Transform | None:
     """Return the module's saved image processor, or else a default preprocessing with a warning."""
-    processor = transformers.load_image_processor(module)
+    processor = transformers_utils.load_image_processor(module)
     if processor is not None:
         task = find_network_task(module)
         if task is None or task == CLASSIFICATION_TASK:

@@ -9,14 +9,14 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
-from pipeline.answers import Answer, check_answer_fits_model
-from pipeline.answers.box import Box
-from pipeline.answers.similarity import Similarity
-from pipeline.answers.words import Words
-from pipeline.api.images import InputImage, get_image_size
-from pipeline.components import build_component
-from pipeline.errors import UsageError
-from pipeline.models import Model
+from ..answers import Answer, check_answer_fits_model
+from ..answers.box import Box
+from ..answers.similarity import Similarity
+from ..answers.words import Words
+from ..components import build_component
+from ..errors import UsageError
+from ..models import Model
+from .images import InputImage, get_image_size
 
 
 def load_preset_settings(group: str, name: str) -> dict[str, Any]:
@@ -29,7 +29,7 @@ def load_preset_settings(group: str, name: str) -> dict[str, Any]:
     Returns:
         The resolved settings. The settings of a method are nested under the method's name.
     """
-    from pipeline.config.composition import load_preset
+    from ..config.composition import load_preset
 
     return load_preset(group, name)
 
@@ -44,7 +44,7 @@ def build_preset(group: str, name: str) -> Any:
     Returns:
         The component, or None if there is no such preset.
     """
-    from pipeline.config.composition import list_presets
+    from ..config.composition import list_presets
 
     if name not in list_presets(group):
         return None
@@ -69,7 +69,7 @@ def resolve_component(group: str, component_or_name: Any) -> Any:
         return component_or_name
     component = build_preset(group, component_or_name)
     if component is None:
-        from pipeline.config.composition import list_presets
+        from ..config.composition import list_presets
 
         raise UsageError(
             f"{group}={component_or_name!r}: There is no preset with this name. Use one of "
@@ -89,7 +89,7 @@ def build_model_component(name: str) -> Any:
     """
     if component := build_preset("model", name):
         return component
-    from pipeline.config.shorthands import Shorthand, resolve_shorthand
+    from ..config.shorthands import Shorthand, resolve_shorthand
 
     preset_name, overrides = resolve_shorthand("model", name) or Shorthand("timm", {"name": name})
     return build_component(load_preset_settings("model", preset_name) | dict(overrides))

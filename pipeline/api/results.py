@@ -8,14 +8,14 @@ from typing import Any, Literal
 import numpy as np
 from matplotlib.figure import Figure
 
-from pipeline.api import display
-from pipeline.api.curve import Curve
-from pipeline.api.figure import FigureRow, draw_figure, overlay_heatmap
-from pipeline.errors import UsageError
-from pipeline.game import OBJECTIVES, Objective
-from pipeline.methods import Attribution
-from pipeline.players import compute_assigned_values, compute_rank_scores, compute_two_sided_values
-from pipeline.report import figures
+from ..errors import UsageError
+from ..game import OBJECTIVES, Objective
+from ..methods import Attribution
+from ..players import compute_assigned_values, compute_rank_scores, compute_two_sided_values
+from ..report import figures
+from . import display
+from .curve import Curve
+from .figure import FigureRow, draw_figure, overlay_heatmap
 
 MAX_FIGURE_ROWS = 200
 """The number of images in a figure. A figure with more would be too tall for matplotlib."""

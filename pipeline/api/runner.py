@@ -8,23 +8,23 @@ import numpy as np
 from torch import Tensor
 from tqdm import tqdm
 
-from pipeline.answers import Answer, attach_question, request_question
-from pipeline.api.curve import Curve
-from pipeline.api.presets import resolve_component
-from pipeline.api.result_arrays import ArrayBlocks, CompactRegions, compact_regions
-from pipeline.api.results import Explained
-from pipeline.engine import Engine
-from pipeline.errors import UsageError
-from pipeline.evaluation.work import Explainer, segment_by_heatmap
-from pipeline.game import OBJECTIVES, Game, Objective
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.masking import Masking
-from pipeline.masking.zero import Zero
-from pipeline.methods import Attribution
-from pipeline.models import Model
-from pipeline.models.questions import YES_CLASS
-from pipeline.players import Players, View
-from pipeline.players.patch_grid import choose_patch_grid
+from ..answers import Answer, attach_question, request_question
+from ..engine import Engine
+from ..errors import UsageError
+from ..evaluation.work import Explainer, segment_by_heatmap
+from ..game import OBJECTIVES, Game, Objective
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import Masking
+from ..masking.zero import Zero
+from ..methods import Attribution
+from ..models import Model
+from ..models.questions import YES_CLASS
+from ..players import Players, View
+from ..players.patch_grid import choose_patch_grid
+from .curve import Curve
+from .presets import resolve_component
+from .result_arrays import ArrayBlocks, CompactRegions, compact_regions
+from .results import Explained
 
 MAX_IN_FLIGHT_BY_DEVICE = {"cpu": 16}
 """The number of images that are processed at the same time, by device type."""

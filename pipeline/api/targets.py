@@ -9,12 +9,12 @@ from typing import Any
 import numpy as np
 from torch import Tensor, nn
 
-from pipeline.data.class_matching import load_imagenet_spellings
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.loading import unwrap_module
-from pipeline.models.questions import QuestionNetwork
-from pipeline.studies.work import resolve_target
+from ..data.class_matching import load_imagenet_spellings
+from ..errors import UsageError
+from ..models import Model
+from ..models.loading import unwrap_module
+from ..models.questions import QuestionNetwork
+from ..studies.work import resolve_target
 
 MAX_SUGGESTED_NAMES = 5
 

@@ -8,10 +8,10 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.api.images import USUAL_CHANNEL_COUNTS, InputImage, extract_batch_images
-from pipeline.errors import UsageError
-from pipeline.models.examination import UnreadableInputError
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..errors import UsageError
+from ..models.examination import UnreadableInputError
+from ..system.error_messages import end_sentence, format_one_line
+from .images import USUAL_CHANNEL_COUNTS, InputImage, extract_batch_images
 
 Transform = Callable[[Any], Any]
 """A function from a PIL image to a normalised tensor (C, H, W)."""

@@ -9,12 +9,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.comparison.drift import VARIABLE_COLUMNS
-from pipeline.comparison.matching import GAME_COLUMNS
-from pipeline.report.tables import Table, format_number
-from pipeline.statistics.attributes import get_difference_range, get_value_range
-from pipeline.statistics.certainty import compute_difference_interval
-from pipeline.storage import Storage, parts
+from ..report.tables import Table, format_number
+from ..statistics.certainty import compute_difference_interval
+from ..statistics.value_ranges import get_difference_range, get_value_range
+from ..storage import Storage, parts
+from .drift import VARIABLE_COLUMNS
+from .matching import GAME_COLUMNS
 
 GAME_LABEL_COLUMNS = tuple(column for column in GAME_COLUMNS if column != "n_players")
 LABEL_COLUMNS = (*GAME_LABEL_COLUMNS, *(f"against_{column}" for column in VARIABLE_COLUMNS))

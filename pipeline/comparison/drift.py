@@ -9,15 +9,15 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline.comparison.matching import (
+from ..metrics.direction import get_direction_sign, is_most_important_first
+from ..statistics.directions import read_metric_directions
+from .matching import (
     COLUMNS_BY_ACROSS_OPTION,
     GAME_COLUMNS,
     MatchedRows,
     RunRows,
 )
-from pipeline.comparison.order_similarity import compare_orders, compute_iou
-from pipeline.metrics.direction import get_direction_sign, is_most_important_first
-from pipeline.statistics.attributes import read_metric_directions
+from .order_similarity import compare_orders, compute_iou
 
 VARIABLE_COLUMNS = tuple(
     dict.fromkeys(column for columns in COLUMNS_BY_ACROSS_OPTION.values() for column in columns)

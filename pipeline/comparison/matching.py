@@ -13,9 +13,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components import suggest_names
-from pipeline.errors import UsageError
-from pipeline.storage import RunDir
+from ..components import suggest_names
+from ..errors import UsageError
+from ..storage import RunDir
 
 GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),

@@ -6,12 +6,12 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.comparison.agreement import Agreement, build_agreement_table
-from pipeline.comparison.drift import DriftedImage, find_most_drifted_images
-from pipeline.report import GroupName, Section, encoding
-from pipeline.report.gallery import DrawItems, Gallery
-from pipeline.report.templates import render_template
-from pipeline.storage import RunDir, parts
+from ..report import GroupName, Section, encoding
+from ..report.gallery import DrawItems, Gallery
+from ..report.templates import render_template
+from ..storage import RunDir, parts
+from .agreement import Agreement, build_agreement_table
+from .drift import DriftedImage, find_most_drifted_images
 
 MAX_ROWS_PER_IMAGE = 3
 """The number of an image's most drifted rows that are drawn."""

@@ -10,13 +10,13 @@ import torch
 from torch import Tensor
 from torchcam.methods.core import _CAM
 
-from pipeline.components import build_component, get_component_name
-from pipeline.game import Game
-from pipeline.methods import HeatMap, MultiPointGradientMethod, require_gradient
-from pipeline.methods.subset import Subset
-from pipeline.metrics.curves import compute_auc
-from pipeline.models import Model
-from pipeline.players import build_prefix_coalitions
+from ..components import build_component, get_component_name
+from ..game import Game
+from ..methods import HeatMap, MultiPointGradientMethod, require_gradient
+from ..methods.subset import Subset
+from ..metrics.curves import compute_auc
+from ..models import Model
+from ..players import build_prefix_coalitions
 
 
 def build_moxi(**settings: Any) -> Subset:

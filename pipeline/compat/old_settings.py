@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pipeline.compat.imports import resolve_class_path
+from .imports import resolve_class_path
 
 Arguments = Mapping[str, Any]
 """The settings of a component, without `_target_`."""

@@ -12,10 +12,10 @@ from typing import Any
 
 import timm
 
-from pipeline.compat.old_settings import upgrade_settings
-from pipeline.components import describe_component
-from pipeline.errors import UsageError
-from pipeline.studies.work import open_dataset_for_model
+from ..components import describe_component
+from ..errors import UsageError
+from ..studies.work import open_dataset_for_model
+from .old_settings import upgrade_settings
 
 MIGRATED_SCHEMA_VERSION = 3
 INITIAL_COMPONENT_VERSIONS = {"pipeline.methods.shapley.ShapleyPermutation": 2}

@@ -2,12 +2,12 @@
 
 from functools import lru_cache
 
-from pipeline.compat import version2
-from pipeline.compat.old_rows import RowMigration
-from pipeline.components import build_from_settings, get_component_name
-from pipeline.errors import UsageError
-from pipeline.evaluation.build import compute_order_fingerprints, compute_row_fingerprints
-from pipeline.studies.work import build_methods
+from ..components import build_from_settings, get_component_name
+from ..errors import UsageError
+from ..evaluation.build import compute_order_fingerprints, compute_row_fingerprints
+from ..studies.work import build_methods
+from . import version2
+from .old_rows import RowMigration
 
 VERSION2_METRIC = {"_target_": "pipeline.metrics.regions.Regions"}
 """Version 2 had only this metric, so its settings do not name one."""

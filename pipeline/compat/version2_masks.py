@@ -2,11 +2,11 @@
 
 from functools import lru_cache
 
-from pipeline.compat import version2
-from pipeline.compat.old_rows import RowMigration
-from pipeline.errors import UsageError
-from pipeline.studies.work import build_methods
-from pipeline.undesirable.build import compute_mask_fingerprints
+from ..errors import UsageError
+from ..studies.work import build_methods
+from ..undesirable.build import compute_mask_fingerprints
+from . import version2
+from .old_rows import RowMigration
 
 
 @lru_cache(maxsize=256)

@@ -4,7 +4,7 @@ This package builds them from settings, validates their fields, and derives thei
 fingerprints.
 """
 
-from pipeline.components.building import (
+from .building import (
     build_component,
     build_from_settings,
     check_plugins,
@@ -12,14 +12,14 @@ from pipeline.components.building import (
     find_unknown_argument,
     get_argument_types,
 )
-from pipeline.components.fingerprints import (
+from .fingerprints import (
     compute_fingerprint,
     describe_component,
     get_component_id,
 )
-from pipeline.components.limits import ADDED_LATER
-from pipeline.components.names import format_with_changed_settings, get_component_name
-from pipeline.components.suggestions import find_similar_names, suggest_names
+from .limits import ADDED_LATER
+from .names import format_with_changed_settings, get_component_name
+from .suggestions import find_similar_names, suggest_names
 
 __all__ = [
     "ADDED_LATER",

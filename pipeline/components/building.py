@@ -13,11 +13,11 @@ from importlib.util import find_spec
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
-from pipeline.compat.imports import resolve_module_name
-from pipeline.compat.old_settings import upgrade_settings
-from pipeline.components.suggestions import suggest_names
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from ..compat.imports import resolve_module_name
+from ..compat.old_settings import upgrade_settings
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
+from .suggestions import suggest_names
 
 PROJECT_PACKAGES = ("pipeline", "pixel_quorum")
 # No part of the path may start with an underscore, which excludes `__main__` and private names.

@@ -10,8 +10,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from pipeline.compat.old_settings import normalize_package_name
-from pipeline.components.limits import ADDED_LATER
+from ..compat.old_settings import normalize_package_name
+from .limits import ADDED_LATER
 
 
 def compute_fingerprint(content: Any) -> str:

@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Callable
 from typing import Any, ClassVar, Literal, NamedTuple, get_args, get_origin
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 ADDED_LATER = {"added": "later"}
 """The metadata of a field that is newer than some stored rows. See `setting`."""

@@ -3,8 +3,8 @@
 Apart from `jobs/`, this is the only package that imports Hydra and OmegaConf.
 """
 
-from pipeline.config.command import Command, entry_point
-from pipeline.config.history import record_command
-from pipeline.config.yaml_files import CONF_DIR
+from .command import Command, entry_point
+from .history import record_command
+from .yaml_files import CONF_DIR
 
 __all__ = ["CONF_DIR", "Command", "entry_point", "record_command"]

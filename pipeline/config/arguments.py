@@ -8,11 +8,11 @@ from itertools import pairwise
 
 from hydra.core.override_parser.types import Quote, QuotedString
 
-from pipeline.config.error_messages import read_experiment_jobs
-from pipeline.config.override_values import has_unclosed_bracket
-from pipeline.config.shorthands import resolve_shorthand
-from pipeline.config.yaml_files import CONF_DIR
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .error_messages import read_experiment_jobs
+from .override_values import has_unclosed_bracket
+from .shorthands import resolve_shorthand
+from .yaml_files import CONF_DIR
 
 HYDRA_FLAGS = {"--hydra-help", "--version", "--info", "--shell-completion", "--experimental-rerun"}
 """The flags that are about Hydra itself, and that Hydra handles."""

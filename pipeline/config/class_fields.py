@@ -13,7 +13,7 @@ from pathlib import Path
 from types import NoneType
 from typing import Any, Literal, NamedTuple, get_args, get_origin
 
-from pipeline.compat.imports import resolve_class_path
+from ..compat.imports import resolve_class_path
 
 NO_DEFAULT = object()
 """Marks a field that is required, or whose default is not a plain value."""

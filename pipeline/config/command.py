@@ -19,18 +19,18 @@ from hydra.core.config_store import ConfigStore
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
 
-from pipeline.config import history
-from pipeline.config.arguments import HYDRA_FLAGS, split_arguments
-from pipeline.config.composition import compose_config, resolve_settings, split_overrides
-from pipeline.config.help_text import format_help
-from pipeline.config.sweeps import parse_sweep
-from pipeline.config.yaml_files import CONF_DIR
-from pipeline.errors import RunError, UsageError
-from pipeline.sweep import Sweep
-from pipeline.sweep.grid import iterate_combinations
-from pipeline.system.error_messages import end_sentence, format_one_line
-from pipeline.system.files import DISK_ERRNOS, ensure_writable_cache_dirs
-from pipeline.system.terminal import guard_output
+from ..errors import RunError, UsageError
+from ..sweep import Sweep
+from ..sweep.grid import iterate_combinations
+from ..system.error_messages import end_sentence, format_one_line
+from ..system.files import DISK_ERRNOS, ensure_writable_cache_dirs
+from ..system.terminal import guard_output
+from . import history
+from .arguments import HYDRA_FLAGS, split_arguments
+from .composition import compose_config, resolve_settings, split_overrides
+from .help_text import format_help
+from .sweeps import parse_sweep
+from .yaml_files import CONF_DIR
 
 OBJECT_STORE_PACKAGES = (
     "aiobotocore",

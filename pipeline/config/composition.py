@@ -23,16 +23,18 @@ from omegaconf.errors import (
     OmegaConfBaseException,
 )
 
-from pipeline.compat import old_settings
-from pipeline.components import check_plugins, check_targets
-from pipeline.components.limits import check_limits
-from pipeline.config.error_messages import (
+from ..compat import old_settings
+from ..components import check_plugins, check_targets
+from ..components.limits import check_limits
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
+from .error_messages import (
     explain_hydra_error,
     explain_missing_setting,
     explain_unknown_setting,
 )
-from pipeline.config.history import read_command_history
-from pipeline.config.override_values import (
+from .history import read_command_history
+from .override_values import (
     SettingKind,
     explain_multiple_values,
     find_setting_kind,
@@ -40,10 +42,8 @@ from pipeline.config.override_values import (
     parse_override_value,
     parse_with_hydra,
 )
-from pipeline.config.shorthands import SHORTHAND_GROUPS, Shorthand, resolve_shorthand
-from pipeline.config.yaml_files import CONF_DIR, SEARCH_PATH_PREFIX, hydra_context
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from .shorthands import SHORTHAND_GROUPS, Shorthand, resolve_shorthand
+from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX, hydra_context
 
 COMPOSITION_ERRORS = (HydraException, OmegaConfBaseException, ValueError)
 IMPORTED_MODEL_SETTINGS = {

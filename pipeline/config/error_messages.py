@@ -5,10 +5,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pipeline.components import find_similar_names, find_unknown_argument, suggest_names
-from pipeline.config.yaml_files import CONF_DIR, read_text
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from ..components import find_similar_names, find_unknown_argument, suggest_names
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
+from .yaml_files import CONF_DIR, read_text
 
 _TYPE_DESCRIPTIONS = {"Integer": "a whole number", "Float": "a number", "Boolean": "true or false"}
 _SHORTHAND_HINTS = {

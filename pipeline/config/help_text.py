@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 import yaml
 from hydra.types import RunMode
 
-from pipeline.config.error_messages import read_experiment_jobs
-from pipeline.config.yaml_files import CONF_DIR, fill_in_defaults, hydra_context, read_text
+from .error_messages import read_experiment_jobs
+from .yaml_files import CONF_DIR, fill_in_defaults, hydra_context, read_text
 
 SHORT_HELP_FOOTER = """
 --help-all also lists the available models, methods, data sets and other components."""

@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from pipeline.system.credentials import redact_secrets
+from ..system.credentials import redact_secrets
 
 COMMAND_FILE = "command.txt"
 CURRENT_COMMAND: list[str] = []
@@ -26,7 +26,7 @@ def record_command(cell_settings: Sequence[Mapping[str, Any]], is_repeat: bool =
         is_repeat: Whether this command is already in `command.txt`, which then stays as it is.
     """
     # Importing the storage layer takes longer than all of --help.
-    from pipeline.storage import Storage
+    from ..storage import Storage
 
     out = cell_settings[0]["out"]
     storage = Storage(out)
@@ -56,7 +56,7 @@ def read_command_history(out: str) -> str:
             return Path(out, COMMAND_FILE).expanduser().read_text("utf8", "surrogateescape")
         except (OSError, RuntimeError):
             return ""
-    from pipeline.storage import Storage
+    from ..storage import Storage
 
     storage = Storage(out)
     path = storage.path(COMMAND_FILE)

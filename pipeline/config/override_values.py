@@ -15,9 +15,9 @@ from hydra.core.override_parser.overrides_parser import OverridesParser
 from hydra.core.override_parser.types import ChoiceSweep, Override
 from hydra.errors import HydraException
 
-from pipeline.components import get_argument_types
-from pipeline.config.class_fields import read_dataclass_fields
-from pipeline.errors import UsageError
+from ..components import get_argument_types
+from ..errors import UsageError
+from .class_fields import read_dataclass_fields
 
 _QUOTED_VALUE = re.compile(r"""\s*(["']).*?(?<!\\)\1\s*(?=[,\]}]|$)""", re.DOTALL)
 _SIMPLE_QUOTED_LIST = re.compile(r"\['[^'\\$]*'(,'[^'\\$]*')*\]")

@@ -8,8 +8,8 @@ from typing import Any
 
 import yaml
 
-from pipeline.components.limits import Limit, above, at_least, between, inside, one_of, setting
-from pipeline.config.yaml_files import CONF_DIR
+from ..components.limits import Limit, above, at_least, between, inside, one_of, setting
+from .yaml_files import CONF_DIR
 
 CONNECT_TIMEOUT_S = 3.0
 """How long the address of a Ray cluster may take to accept a connection."""

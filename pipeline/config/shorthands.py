@@ -11,8 +11,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pipeline.config.override_values import split_at_commas
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .override_values import split_at_commas
 
 SHORTHAND_GROUPS = ("model", "dataset")
 CHECKPOINT_SUFFIXES = (".safetensors", ".pth", ".pt", ".bin", ".ckpt")

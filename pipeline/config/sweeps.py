@@ -8,10 +8,10 @@ from hydra.core.override_parser.overrides_parser import OverridesParser
 from hydra.core.override_parser.types import ChoiceSweep, IntervalSweep
 from hydra.errors import HydraException
 
-from pipeline.config.override_values import split_at_commas
-from pipeline.config.yaml_files import hydra_context
-from pipeline.errors import UsageError
-from pipeline.sweep import Axis, Combination, Sweep
+from ..errors import UsageError
+from ..sweep import Axis, Combination, Sweep
+from .override_values import split_at_commas
+from .yaml_files import hydra_context
 
 ComposeSettings = Callable[[Sequence[str]], dict[str, Any]]
 """A function that turns overrides into settings, or raises UsageError."""

@@ -26,13 +26,13 @@ from hydra.plugins.config_source import ConfigLoadError, ConfigResult, ConfigSou
 from hydra.plugins.search_path_plugin import SearchPathPlugin
 from omegaconf import DictConfig, OmegaConf
 
-from pipeline.compat.old_settings import restore_old_defaults
-from pipeline.config.class_fields import NO_DEFAULT, read_dataclass_fields
-from pipeline.config.override_values import SettingKind, parse_override_value
-from pipeline.config.shorthands import derive_dataset_name
-from pipeline.data.labels import decode_text
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from ..compat.old_settings import restore_old_defaults
+from ..data.text_encoding import decode_text
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
+from .class_fields import NO_DEFAULT, read_dataclass_fields
+from .override_values import SettingKind, parse_override_value
+from .shorthands import derive_dataset_name
 
 CONF_DIR = Path(__file__).resolve().parents[2] / "conf"
 """The directory of our presets. It lies beside `pipeline/`, in a checkout and when installed."""

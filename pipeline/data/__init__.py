@@ -13,9 +13,9 @@ Terms:
     stamp: A short text, such as size and modification time, that changes when a file changes.
 """
 
-from pipeline.data.dataset_settings import build_dataset, get_dataset_fingerprint_settings
-from pipeline.data.file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, JUNK_NAMES, is_junk
-from pipeline.data.samples import Sample, SampleRef, StorageUnavailableError
+from .dataset_settings import build_dataset, get_dataset_fingerprint_settings
+from .file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, JUNK_NAMES, is_junk
+from .samples import Sample, SampleRef, StorageUnavailableError
 
 __all__ = [
     "EXTENSIONS_BY_FORMAT",

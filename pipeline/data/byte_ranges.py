@@ -11,11 +11,11 @@ from typing import Any, TypeVar
 
 import fsspec
 
-from pipeline.data.locations import to_local_path
-from pipeline.data.samples import StorageUnavailableError
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import end_sentence, format_one_line
-from pipeline.system.retry import call_with_retries
+from ..errors import UsageError
+from ..system.error_messages import end_sentence, format_one_line
+from ..system.retry import call_with_retries
+from .locations import to_local_path
+from .samples import StorageUnavailableError
 
 Result = TypeVar("Result")
 

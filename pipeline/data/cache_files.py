@@ -4,7 +4,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from pipeline.system.files import get_writable_directory
+from ..system.files import get_writable_directory
 
 _CHECKSUM_BYTES = 16
 

@@ -7,7 +7,7 @@ from functools import cache
 from hashlib import blake2b
 from unicodedata import normalize
 
-from pipeline.data.samples import Sample
+from .samples import Sample
 
 ClassSpellings = Sequence[Sequence[str]]
 """For each class index, all names of the class. The usual name comes first."""

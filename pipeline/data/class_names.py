@@ -3,15 +3,15 @@
 import json
 import re
 
-from pipeline.data.strings import (
+from ..errors import UsageError
+from .strings import (
     FIELD_PADDING,
     compose_accents,
     flatten_whitespace,
     normalize_name,
     strip_quotes,
 )
-from pipeline.data.text_reading import read_required_text
-from pipeline.errors import UsageError
+from .text_reading import read_required_text
 
 CLASS_NAMES_ADVICE = "Give a JSON list, a text file with one name per line, 'imagenet' or null."
 _HEADER_NAMES = frozenset(

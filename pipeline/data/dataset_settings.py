@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from pipeline.components import build_from_settings
+from ..components import build_from_settings
 
 if TYPE_CHECKING:
-    from pipeline.data.shards import Shards
+    from .shards import Shards
 
 
 def build_dataset(settings: Mapping[str, Any]) -> "Shards":

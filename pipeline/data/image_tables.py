@@ -17,30 +17,30 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import types
 
-from pipeline.data.byte_ranges import open_range_reader
-from pipeline.data.file_types import IMAGE_EXTENSIONS
-from pipeline.data.labels import (
+from ..errors import UsageError
+from .byte_ranges import open_range_reader
+from .file_types import IMAGE_EXTENSIONS
+from .labels import (
     AmbiguousLabelError,
     LabelColumn,
     format_cell,
     interpret_label_column,
 )
-from pipeline.data.locations import to_local_path, translate_storage_errors
-from pipeline.data.members import TableCell
-from pipeline.data.packers.column_names import (
+from .locations import to_local_path, translate_storage_errors
+from .members import TableCell
+from .packers.column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
     collect_class_names,
     find_label_column,
 )
-from pipeline.data.packers.entries import derive_key
-from pipeline.data.packers.metadata_lists import METADATA_FILE_NAMES
-from pipeline.data.path_conventions import parse_label_directory
-from pipeline.data.patterns import escape_existing_prefix, is_glob_pattern
-from pipeline.data.shard_index import ShardIndex, build_index_from_locations
-from pipeline.data.strings import normalize_name
-from pipeline.data.table_files import TABLE_SUFFIXES, TableFile, is_binary_type, is_string_type
-from pipeline.errors import UsageError
+from .packers.entries import derive_key
+from .packers.metadata_lists import METADATA_FILE_NAMES
+from .path_conventions import parse_label_directory
+from .patterns import escape_existing_prefix, is_glob_pattern
+from .shard_index import ShardIndex, build_index_from_locations
+from .strings import normalize_name
+from .table_files import TABLE_SUFFIXES, TableFile, is_binary_type, is_string_type
 
 IMAGE_COLUMN_NAMES = ("image", "img", "picture", "photo", "pixels", "jpg", "png", "webp", "bytes")
 """The usual names of the image column, normalised and with the likeliest first."""

@@ -15,17 +15,17 @@ from typing import IO
 import numpy as np
 from PIL import ExifTags, Image, ImageOps, UnidentifiedImageError
 
-from pipeline.data import arrays
-from pipeline.data.diagnosis import HAS_HEIF_SUPPORT, describe_unreadable_file
-from pipeline.data.exif import TRANSPOSING_ORIENTATIONS, UPRIGHT, read_orientation, turn_upright
-from pipeline.data.file_types import EXTENSIONS_BY_FORMAT
-from pipeline.data.image_limits import MAX_PIXELS, PixelBudget, check_image_size
-from pipeline.data.pixel_conversion import (
+from . import arrays
+from .diagnosis import HAS_HEIF_SUPPORT, describe_unreadable_file
+from .exif import TRANSPOSING_ORIENTATIONS, UPRIGHT, read_orientation, turn_upright
+from .file_types import EXTENSIONS_BY_FORMAT
+from .image_limits import MAX_PIXELS, PixelBudget, check_image_size
+from .pixel_conversion import (
     choose_exact_reader,
     choose_special_converter,
     convert_to_rgb,
 )
-from pipeline.data.samples import Sample
+from .samples import Sample
 
 _GREY_OR_RGB = (1, 3)
 """The numbers of model channels for which an 8-bit RGB image is enough."""

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pipeline.data.file_types import IMAGE_EXTENSIONS
-from pipeline.data.packers.entries import derive_key
-from pipeline.data.shard_index import ShardIndex
-from pipeline.data.strings import FIELD_PADDING, compose_accents, strip_quotes
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .file_types import IMAGE_EXTENSIONS
+from .packers.entries import derive_key
+from .shard_index import ShardIndex
+from .strings import FIELD_PADDING, compose_accents, strip_quotes
 
 _FIELD_SEPARATOR = re.compile(r"[ \t,;|]")
 _TAR_AND_KEY = re.compile(r"(\S.*?\.tar\"?)[ \t,;|]+(\S.*)")

@@ -8,14 +8,11 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from pipeline.data.class_matching import expand_class_spellings, match_class_names
-from pipeline.data.number_parsing import is_missing_value, parse_integer
-from pipeline.data.reply_phrases import PHRASE_SEPARATOR as PHRASE_SEPARATOR
-from pipeline.data.reply_phrases import find_phrase_span as find_phrase_span
-from pipeline.data.reply_phrases import split_at_phrase as split_at_phrase
-from pipeline.data.strings import flatten_whitespace, normalize_name
-from pipeline.data.text_encoding import decode_text
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .class_matching import expand_class_spellings, match_class_names
+from .number_parsing import is_missing_value, parse_integer
+from .strings import flatten_whitespace, normalize_name
+from .text_encoding import decode_text
 
 BOOLEAN_NAMES = ("false", "true")
 """The names of classes 0 and 1 when the labels are booleans."""

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 import fsspec
 
-from pipeline.data.byte_ranges import read_range, read_with_retries
-from pipeline.data.samples import SampleRef
-from pipeline.data.table_files import is_binary_type, read_cached_group
+from .byte_ranges import read_range, read_with_retries
+from .samples import SampleRef
+from .table_files import is_binary_type, read_cached_group
 
 MAX_MERGED_GAP_BYTES = 4096
 """Members this close share one request, because reading headers and padding is cheaper."""

@@ -13,8 +13,8 @@ from itertools import chain, islice
 import fsspec
 from braceexpand import UnbalancedBracesError, braceexpand
 
-from pipeline.data.locations import to_local_path, translate_storage_errors
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .locations import to_local_path, translate_storage_errors
 
 MAX_SHARDS_PER_PATTERN = 1_000_000
 """A brace pattern that expands to more shards than this is taken to be a typing mistake."""

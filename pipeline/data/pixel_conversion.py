@@ -17,7 +17,7 @@ from PIL.TiffImagePlugin import (
     SAMPLEFORMAT,
 )
 
-from pipeline.data.diagnosis import SAVE_AS_PNG_ADVICE, describe_tiff
+from .diagnosis import SAVE_AS_PNG_ADVICE, describe_tiff
 
 RgbConverter = Callable[[Image.Image], Image.Image]
 """A function that converts a loaded image to 8-bit RGB."""

@@ -10,10 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 import numpy as np
 
-from pipeline.data.key_lists import KeyList as KeyList
-from pipeline.data.key_lists import format_key_list as format_key_list
-from pipeline.data.shard_index import ShardIndex
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .shard_index import ShardIndex
 
 ShardSelection = tuple[ShardIndex, np.ndarray]
 """A shard and the positions of its selected samples, as ascending int64."""

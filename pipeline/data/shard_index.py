@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline.data.samples import SampleRef
+from .samples import SampleRef
 
 INDEX_SCHEMA = pa.schema(
     {

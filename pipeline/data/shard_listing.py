@@ -14,16 +14,13 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pipeline.data.locations import to_local_path
-from pipeline.data.locations import translate_storage_errors as translate_storage_errors
-from pipeline.data.number_parsing import parse_integer
-from pipeline.data.path_conventions import is_same_split, match_split_in_path
-from pipeline.data.patterns import expand_braces as expand_braces
-from pipeline.data.patterns import expand_glob
-from pipeline.data.patterns import is_glob_pattern as is_glob_pattern
-from pipeline.data.text_reading import read_optional_text
-from pipeline.errors import UsageError
-from pipeline.system.credentials import redact_secrets
+from ..errors import UsageError
+from ..system.credentials import redact_secrets
+from .locations import to_local_path
+from .number_parsing import parse_integer
+from .path_conventions import is_same_split, match_split_in_path
+from .patterns import expand_glob
+from .text_reading import read_optional_text
 
 MANIFEST_FILE = "manifest.json"
 CLASS_NAMES_FILE = "classnames.txt"

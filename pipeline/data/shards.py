@@ -15,32 +15,32 @@ from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
-from pipeline.components.limits import at_least, check_limits, setting
-from pipeline.data import selection
-from pipeline.data.arrays import check_window
-from pipeline.data.class_matching import load_imagenet_spellings
-from pipeline.data.class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
-from pipeline.data.file_types import IMAGE_EXTENSIONS
-from pipeline.data.images import describe_decoding
-from pipeline.data.key_lists import KeyList
-from pipeline.data.labels import parse_label, parse_label_value
-from pipeline.data.locations import to_local_path
-from pipeline.data.members import read_sample_members
-from pipeline.data.path_conventions import match_split_in_name, match_split_in_path
-from pipeline.data.patterns import expand_braces, expand_glob
-from pipeline.data.samples import Sample, SampleRef
-from pipeline.data.selection import ShardSelection
-from pipeline.data.shard_index import ShardIndex
-from pipeline.data.shard_listing import (
+from ..components.limits import at_least, check_limits, setting
+from ..errors import UsageError
+from . import selection
+from .arrays import check_window
+from .class_matching import load_imagenet_spellings
+from .class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
+from .file_types import IMAGE_EXTENSIONS
+from .images import describe_decoding
+from .key_lists import KeyList
+from .labels import parse_label, parse_label_value
+from .locations import to_local_path
+from .members import read_sample_members
+from .path_conventions import match_split_in_name, match_split_in_path
+from .patterns import expand_braces, expand_glob
+from .samples import Sample, SampleRef
+from .selection import ShardSelection
+from .shard_index import ShardIndex
+from .shard_listing import (
     CLASS_NAMES_FILE,
     derive_shard_names,
     find_tars_below,
     is_directory,
     list_declared_tars,
 )
-from pipeline.data.tar_index import load_tar_index
-from pipeline.data.text_reading import read_optional_text, read_required_text
-from pipeline.errors import UsageError
+from .tar_index import load_tar_index
+from .text_reading import read_optional_text, read_required_text
 
 logger = logging.getLogger(__name__)
 

@@ -9,8 +9,8 @@ import fsspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pipeline.data.byte_ranges import read_with_retries
-from pipeline.data.locations import to_local_path
+from .byte_ranges import read_with_retries
+from .locations import to_local_path
 
 TABLE_SUFFIXES = (".parquet", ".arrow")
 MAX_CACHED_ROW_GROUPS = 6

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pipeline.data.byte_ranges import RangeReader
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .byte_ranges import RangeReader
 
 TAR_BLOCK_BYTES = 512
 _ZERO_BLOCK = bytes(TAR_BLOCK_BYTES)

@@ -10,12 +10,12 @@ from typing import Any
 import fsspec
 import pyarrow as pa
 
-from pipeline.data.byte_ranges import RangeReader, open_range_reader
-from pipeline.data.cache_files import get_cache_directory, prepend_checksum, strip_checksum
-from pipeline.data.locations import to_local_path, translate_storage_errors
-from pipeline.data.shard_index import INDEX_SCHEMA, ShardIndex
-from pipeline.data.tar_scan import TarScan, scan_tar
-from pipeline.system.files import write_atomically
+from ..system.files import write_atomically
+from .byte_ranges import RangeReader, open_range_reader
+from .cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from .locations import to_local_path, translate_storage_errors
+from .shard_index import INDEX_SCHEMA, ShardIndex
+from .tar_scan import TarScan, scan_tar
 
 logger = logging.getLogger(__name__)
 

@@ -5,11 +5,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
-from pipeline.data.byte_ranges import RangeReader
-from pipeline.data.file_types import IMAGE_EXTENSIONS, JUNK_NAMES
-from pipeline.data.labels import parse_label
-from pipeline.data.tar_headers import TarBreak, TarLink, TarMember, walk_tar
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .byte_ranges import RangeReader
+from .file_types import IMAGE_EXTENSIONS, JUNK_NAMES
+from .labels import parse_label
+from .tar_headers import TarBreak, TarLink, TarMember, walk_tar
 
 MAX_LINK_CHAIN = 40
 """A chain of this many links is taken to be a loop."""

@@ -8,7 +8,7 @@ another. So the user must name the code page, or the file is rejected.
 import codecs
 import re
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),

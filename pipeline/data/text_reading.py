@@ -4,9 +4,9 @@ from typing import Any
 
 import fsspec
 
-from pipeline.data.locations import translate_storage_errors
-from pipeline.data.text_encoding import decode_text
-from pipeline.errors import UsageError
+from ..errors import UsageError
+from .locations import translate_storage_errors
+from .text_encoding import decode_text
 
 
 def read_required_text(option: str, url: str, fix: str) -> str:

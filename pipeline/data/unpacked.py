@@ -11,27 +11,27 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.data.class_matching import (
+from ..errors import UsageError
+from .class_matching import (
     ClassMapping,
     expand_class_spellings,
     match_class_names,
     remap_sample_label,
 )
-from pipeline.data.image_tables import ImageTables, find_image_tables
-from pipeline.data.locations import to_local_path
-from pipeline.data.members import WholeFile
-from pipeline.data.packers.csv_file import CsvFile
-from pipeline.data.packers.entries import Entry, Reader
-from pipeline.data.packers.image_files import ImageFiles
-from pipeline.data.packers.inspection import PlannedSample, format_missing_images, inspect_entries
-from pipeline.data.packers.list_formats import LIST_SUFFIXES
-from pipeline.data.packers.metadata_lists import CombinedLists, find_metadata_lists
-from pipeline.data.patterns import expand_braces
-from pipeline.data.samples import Sample, SampleRef
-from pipeline.data.shard_index import ShardIndex, build_index_from_locations
-from pipeline.data.shard_listing import derive_shard_names
-from pipeline.data.shards import ShardLocation, Shards
-from pipeline.errors import UsageError
+from .image_tables import ImageTables, find_image_tables
+from .locations import to_local_path
+from .members import WholeFile
+from .packers.csv_file import CsvFile
+from .packers.entries import Entry, Reader
+from .packers.image_files import ImageFiles
+from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
+from .packers.list_formats import LIST_SUFFIXES
+from .packers.metadata_lists import CombinedLists, find_metadata_lists
+from .patterns import expand_braces
+from .samples import Sample, SampleRef
+from .shard_index import ShardIndex, build_index_from_locations
+from .shard_listing import derive_shard_names
+from .shards import ShardLocation, Shards
 
 
 @dataclass(frozen=True, kw_only=True)

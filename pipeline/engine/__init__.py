@@ -5,9 +5,9 @@ The work on one image is a coroutine, a `Task`. It yields a `Request`, which hol
 and runs them in batches.
 """
 
-from pipeline.counters import Counters
-from pipeline.engine.batching import Engine
-from pipeline.engine.programs import (
+from ..counters import Counters
+from .batching import Engine
+from .programs import (
     BatchRows,
     ForwardCounter,
     ObjectRows,
@@ -15,7 +15,7 @@ from pipeline.engine.programs import (
     Program,
     ProgramWrapper,
 )
-from pipeline.engine.tasks import Reply, Request, Task, map_requests
+from .tasks import Reply, Request, Task, map_requests
 
 __all__ = [
     "BatchRows",

@@ -16,15 +16,15 @@ import numpy as np
 import torch
 from torch.utils.flop_counter import FlopCounterMode
 
-from pipeline.counters import Counters
-from pipeline.engine.budget import TokenBudget
-from pipeline.engine.device import measure_elapsed_seconds, record_timestamp
-from pipeline.engine.flops import COUNTED_LENGTHS, interpolate_flops
-from pipeline.engine.memory import keep_freed_memory
-from pipeline.engine.programs import BatchRows, Program
-from pipeline.engine.tasks import Reply, Request, Task
-from pipeline.models import Model
-from pipeline.models.loading import FUSED_FLOP_FORMULAS
+from ..counters import Counters
+from ..models import Model
+from ..models.conv_fusion import FUSED_FLOP_FORMULAS
+from .budget import TokenBudget
+from .device import measure_elapsed_seconds, record_timestamp
+from .flops import COUNTED_LENGTHS, interpolate_flops
+from .memory import keep_freed_memory
+from .programs import BatchRows, Program
+from .tasks import Reply, Request, Task
 
 CPU_TOKENS_PER_BATCH = 2352
 GPU_TOKENS_PER_BATCH = 32768

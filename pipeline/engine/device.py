@@ -6,10 +6,6 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from pipeline.engine.flops import interpolate_flops as interpolate_flops
-from pipeline.engine.memory import PeakMemory as PeakMemory
-from pipeline.engine.memory import keep_freed_memory as keep_freed_memory
-
 
 def to_device(tensor: Tensor, device: torch.device) -> Tensor:
     """Start an asynchronous copy of a tensor to the device.

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from pipeline.models import Model
+from ..models import Model
 
 ForwardCounter = Callable[[int], None]
 """A callback that a program calls with the number of forward passes that it has just run."""

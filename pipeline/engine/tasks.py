@@ -4,7 +4,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
-from pipeline.engine.programs import BatchRows, Program
+from .programs import BatchRows, Program
 
 Result = TypeVar("Result")
 

@@ -10,24 +10,24 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from pipeline.answers import check_answer_fits_model
-from pipeline.components import (
+from ..answers import check_answer_fits_model
+from ..components import (
     build_from_settings,
     compute_fingerprint,
     describe_component,
     get_component_name,
 )
-from pipeline.components.options import read_options
-from pipeline.errors import UsageError
-from pipeline.evaluation.stored_orders import resolve_stored_orders
-from pipeline.evaluation.transfer import (
+from ..components.options import read_options
+from ..errors import UsageError
+from ..models import Model
+from ..studies.work import build_methods, load_configured_model, open_dataset_for_model
+from .stored_orders import resolve_stored_orders
+from .transfer import (
     TransferWork,
     build_placeholder_methods,
     check_players_transferable,
 )
-from pipeline.evaluation.work import CurvesWork
-from pipeline.models import Model
-from pipeline.studies.work import build_methods, load_configured_model, open_dataset_for_model
+from .work import CurvesWork
 
 NON_MODEL_IDENTITY_KEYS = ("dataset", "target", "answer")
 """The keys of the shared identity that do not describe the model."""
@@ -173,7 +173,7 @@ def _check_paper_settings(options: _CurvesOptions) -> None:
     if not options.published and not options.table:
         return
     # This import loads the report's libraries, which most runs and their workers do not need.
-    from pipeline.evaluation.analysis import paper_tables
+    from .analysis import paper_tables
 
     paper_tables.check_published(options.published or {})
     method_names = list(options.methods)

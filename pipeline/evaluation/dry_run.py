@@ -14,23 +14,18 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from pipeline.engine import Engine, ForwardCounter, ProgramWrapper
-from pipeline.errors import UsageError
-from pipeline.game import Query
-from pipeline.game.session import (
-    BatchReadout,
-    CoalitionProgram,
-    CoalitionRows,
-    EngineCoroutine,
-    ImageSession,
-)
-from pipeline.masking import Masking
-from pipeline.methods import Attribution, HeatmapProgram, Method
-from pipeline.metrics import Judge
-from pipeline.models import Model
-from pipeline.models.layers import make_example_image
-from pipeline.players import View, compute_rank_scores
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..engine import Engine, ForwardCounter, ProgramWrapper
+from ..errors import UsageError
+from ..game import Query
+from ..game.program import BatchReadout, CoalitionProgram, CoalitionRows
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import Masking
+from ..methods import Attribution, HeatmapProgram, Method
+from ..metrics import Judge
+from ..models import Model
+from ..models.layers import make_example_image
+from ..players import View, compute_rank_scores
+from ..system.error_messages import end_sentence, format_one_line
 
 MAX_REQUESTS = 4
 """The number of requests after which a method or metric is abandoned."""

@@ -2,7 +2,7 @@
 
 import pyarrow as pa
 
-from pipeline.storage import RowKind
+from ..storage import RowKind
 
 SCHEMA = pa.schema(
     [

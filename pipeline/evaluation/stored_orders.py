@@ -13,14 +13,14 @@ from typing import Any, NamedTuple
 
 import pyarrow.compute as pc
 
-from pipeline.components import build_component, describe_component
-from pipeline.data import build_dataset, get_dataset_fingerprint_settings
-from pipeline.data.shards import Shards
-from pipeline.errors import UsageError
-from pipeline.evaluation.rows import CURVES
-from pipeline.evaluation.transfer import GEOMETRY_KEYS
-from pipeline.storage import RunDir
-from pipeline.studies.work import resolve_target
+from ..components import build_component, describe_component
+from ..data import build_dataset, get_dataset_fingerprint_settings
+from ..data.shards import Shards
+from ..errors import UsageError
+from ..storage import RunDir
+from ..studies.work import resolve_target
+from .rows import CURVES
+from .transfer import GEOMETRY_KEYS
 
 SELECTOR_KEYS = ("run", "model", "weights", "fingerprints")
 """The keys of `orders` with which a user chooses among the orders of a run."""

@@ -6,30 +6,30 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.components import build_from_settings
-from pipeline.components.limits import AUC_COLUMNS
-from pipeline.evaluation.analysis.aggregate import (
+from ..components import build_from_settings
+from ..components.limits import AUC_COLUMNS
+from ..game import OBJECTIVES
+from ..metrics.direction import (
+    get_declared_directions,
+    get_direction_sign,
+    get_measure_name,
+)
+from ..statistics import LABEL_COLUMNS, build_typed_table
+from ..storage import RunDir
+from ..studies import AggregationOptions, CellScore, Chart, Study, StudySummary
+from ..studies.work import build_methods
+from .analysis.aggregate import (
     OBJECTIVE_SPECIFIC_COLUMNS,
     CurvesAggregate,
     GroupSummary,
     aggregate_curves,
 )
-from pipeline.evaluation.analysis.curve_sums import DEFAULT_MEASURE
-from pipeline.evaluation.analysis.paper_tables import PUBLISHED_COLUMNS
-from pipeline.evaluation.report.image_figure import build_tracker_samples
-from pipeline.evaluation.report.section import build_section
-from pipeline.evaluation.report.tables import build_all_tables, format_terminal_text
-from pipeline.evaluation.rows import CURVES
-from pipeline.game import OBJECTIVES
-from pipeline.metrics.direction import (
-    get_declared_directions,
-    get_direction_sign,
-    get_measure_name,
-)
-from pipeline.statistics import LABEL_COLUMNS, build_typed_table
-from pipeline.storage import RunDir
-from pipeline.studies import AggregationOptions, CellScore, Chart, Study, StudySummary
-from pipeline.studies.work import build_methods
+from .analysis.curve_sums import DEFAULT_MEASURE
+from .analysis.paper_tables import PUBLISHED_COLUMNS
+from .report.image_figure import build_tracker_samples
+from .report.section import build_section
+from .report.tables import build_all_tables, format_terminal_text
+from .rows import CURVES
 
 GROUP_COLUMNS = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n", "seeds")
 """The columns of curves.parquet that describe the group of a mean curve."""

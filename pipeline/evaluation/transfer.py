@@ -9,28 +9,28 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pipeline.engine import Task
-from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import run_dry_run
-from pipeline.evaluation.work import (
-    END_POINT_FORWARDS,
-    CurvesWork,
-    PreparedImage,
-    get_sample_columns,
-    must_store_regions,
-)
-from pipeline.game import Game, Objective
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.methods import (
+from ..engine import Task
+from ..errors import UsageError
+from ..game import Game, Objective
+from ..game.session import EngineCoroutine, ImageSession
+from ..methods import (
     Attribution,
     Method,
     MethodCoroutine,
     ScoringMethod,
     use_for_all_objectives,
 )
-from pipeline.models import Model
-from pipeline.players import Players
-from pipeline.studies.work import KnownRows, RequestedRows, Row
+from ..models import Model
+from ..players import Players
+from ..studies.work import KnownRows, RequestedRows, Row
+from .dry_run import run_dry_run
+from .work import (
+    END_POINT_FORWARDS,
+    CurvesWork,
+    PreparedImage,
+    get_sample_columns,
+    must_store_regions,
+)
 
 CROP_KEYS = ("input_size", "crop_pct", "crop_mode")
 """The preprocessing settings that determine which part of an image a model sees."""

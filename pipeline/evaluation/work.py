@@ -28,24 +28,24 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.answers import attach_question, request_question
-from pipeline.data import Sample, SampleRef
-from pipeline.engine import Engine, Task
-from pipeline.evaluation.dry_run import run_dry_run
-from pipeline.evaluation.rows import CURVES, ORDER_COLUMNS
-from pipeline.game import Game, Objective
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.masking import Masking
-from pipeline.masking.zero import Zero
-from pipeline.methods import Attribution, Method, compute_interactions
-from pipeline.metrics import Judge
-from pipeline.metrics.direction import get_declared_directions
-from pipeline.models import Model
-from pipeline.models.questions import YES_CLASS
-from pipeline.players import Players, View, build_blank_view, decode_heatmap, encode_heatmap
-from pipeline.players.png import decode_regions, encode_regions
-from pipeline.storage import RowKind
-from pipeline.studies.work import KnownRows, RequestedRows, Row, Work
+from ..answers import attach_question, request_question
+from ..data import Sample, SampleRef
+from ..engine import Engine, Task
+from ..game import Game, Objective
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import Masking
+from ..masking.zero import Zero
+from ..methods import Attribution, Method, compute_interactions
+from ..metrics import Judge
+from ..metrics.direction import get_declared_directions
+from ..models import Model
+from ..models.questions import YES_CLASS
+from ..players import Players, View, build_blank_view, decode_heatmap, encode_heatmap
+from ..players.png import decode_regions, encode_regions
+from ..storage import RowKind
+from ..studies.work import KnownRows, RequestedRows, Row, Work
+from .dry_run import run_dry_run
+from .rows import CURVES, ORDER_COLUMNS
 
 END_POINT_FORWARDS = 2
 """Every image takes one forward pass with all players visible and one with all players hidden."""

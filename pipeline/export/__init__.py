@@ -14,6 +14,6 @@ The argument `what` selects one of three kinds of map:
 - `overlay` is the image with a smoothed heatmap drawn over it.
 """
 
-from pipeline.export.api import Exported, Map, export, maps
+from .api import Exported, Map, export, maps
 
 __all__ = ["Exported", "Map", "export", "maps"]

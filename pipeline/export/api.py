@@ -8,15 +8,15 @@ from importlib.util import find_spec
 
 import numpy as np
 
-from pipeline.components.limits import EXPORT_FORMATS, EXPORT_SIZES
-from pipeline.errors import UsageError
-from pipeline.evaluation.rows import CURVES
-from pipeline.export.drawing import REQUIRED_COLUMNS, MapRenderer
-from pipeline.export.index import MapIndex
-from pipeline.export.selection import RowSelection, select_rows
-from pipeline.export.sinks import FileSink, ZarrSink
-from pipeline.export.writing import MapWriter, ProgressCallback
-from pipeline.storage import RunDir, Storage
+from ..components.limits import EXPORT_FORMATS, EXPORT_SIZES
+from ..errors import UsageError
+from ..evaluation.rows import CURVES
+from ..storage import RunDir, Storage
+from .drawing import REQUIRED_COLUMNS, MapRenderer
+from .index import MapIndex
+from .selection import RowSelection, select_rows
+from .sinks import FileSink, ZarrSink
+from .writing import MapWriter, ProgressCallback
 
 logger = logging.getLogger(__name__)
 

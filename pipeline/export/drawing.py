@@ -10,13 +10,13 @@ import matplotlib
 import numpy as np
 from scipy.ndimage import gaussian_filter
 
-from pipeline.components import build_component
-from pipeline.data.images import read_sample_image
-from pipeline.errors import UsageError
-from pipeline.export.projection import get_original_size, project_to_original
-from pipeline.players import build_blank_view, decode_heatmap, upsample_heatmap
-from pipeline.players.png import decode_regions
-from pipeline.report.image_reader import GalleryRow, RunImageReader, index_by_fingerprint
+from ..components import build_component
+from ..data.images import read_sample_image
+from ..errors import UsageError
+from ..players import build_blank_view, decode_heatmap, upsample_heatmap
+from ..players.png import decode_regions
+from ..report.image_reader import GalleryRow, RunImageReader, index_by_fingerprint
+from .projection import get_original_size, project_to_original
 
 REQUIRED_COLUMNS = [
     *("dataset", "shard", "key", "method", "objective", "model", "fingerprint", "content"),

@@ -21,18 +21,18 @@ import numpy as np
 from PIL import Image
 from scipy import ndimage
 
-from pipeline import statistics
-from pipeline.components.options import read_options
-from pipeline.data import IMAGE_EXTENSIONS
-from pipeline.data.members import WholeFile
-from pipeline.data.shard_listing import to_local_path
-from pipeline.export.file_names import key_to_path, shard_to_name
-from pipeline.export.projection import get_original_size, project_to_original
-from pipeline.findings.cells import upsample_cells, upsample_cells_to_mask
-from pipeline.findings.study import load_findings
-from pipeline.report.image_reader import RunImageReader
-from pipeline.storage import RunDir, Storage
-from pipeline.studies.options import AggregationOptions
+from .. import statistics
+from ..components.options import read_options
+from ..data import IMAGE_EXTENSIONS
+from ..data.locations import to_local_path
+from ..data.members import WholeFile
+from ..findings.cells import upsample_cells, upsample_cells_to_mask
+from ..findings.study import load_findings
+from ..report.image_reader import RunImageReader
+from ..storage import RunDir, Storage
+from ..studies.options import AggregationOptions
+from .file_names import key_to_path, shard_to_name
+from .projection import get_original_size, project_to_original
 
 IMAGE_COLUMNS = ("dataset", "shard", "key", "label", "prediction", "without")
 EFFECT_COLUMNS = ("put", "put_low", "put_high")

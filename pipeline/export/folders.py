@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.export.file_names import escape_name
-from pipeline.storage import RunDir
-from pipeline.studies.titles import LABEL_HEADINGS, build_group_names
+from ..storage import RunDir
+from ..studies.titles import LABEL_HEADINGS, build_group_names
+from .file_names import escape_name
 
 GROUP_COLUMNS = [
     *("method", *LABEL_HEADINGS, "weights", "objective"),

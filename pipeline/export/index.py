@@ -13,10 +13,10 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.errors import UsageError
-from pipeline.export.file_names import shard_to_name
-from pipeline.export.write_errors import write_file
-from pipeline.storage import Storage, parts
+from ..errors import UsageError
+from ..storage import Storage, parts
+from .file_names import shard_to_name
+from .write_errors import write_file
 
 INDEX_DIRECTORY = "index"
 SAVE_INTERVAL_S = 10.0

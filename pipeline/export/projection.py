@@ -13,10 +13,10 @@ from PIL import Image
 from timm.data.transforms import CenterCropOrPad, ResizeKeepRatio
 from torchvision.transforms import CenterCrop, Compose, Grayscale, Resize, ToTensor
 
-from pipeline.data.images import read_image_size
-from pipeline.errors import UsageError
-from pipeline.models import ImagePreprocessor
-from pipeline.report.image_reader import RunImageReader
+from ..data.images import read_image_size
+from ..errors import UsageError
+from ..models import ImagePreprocessor
+from ..report.image_reader import RunImageReader
 
 
 def get_original_size(reader: RunImageReader) -> tuple[int, int]:

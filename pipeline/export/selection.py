@@ -12,11 +12,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components import suggest_names
-from pipeline.errors import RunError, UsageError
-from pipeline.export.folders import GROUP_COLUMNS, Group, MapFolder, assign_folders
-from pipeline.storage import RunDir
-from pipeline.storage.parts import dictionary_encode
+from ..components import suggest_names
+from ..errors import RunError, UsageError
+from ..storage import RunDir
+from ..storage.parts import dictionary_encode
+from .folders import GROUP_COLUMNS, Group, MapFolder, assign_folders
 
 ROWS_PER_BATCH = 64
 NOT_EXPORTED = -1

@@ -9,11 +9,11 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from pipeline.errors import UsageError
-from pipeline.export.file_names import escape_name, key_to_path, shard_to_name
-from pipeline.export.index import OTHER_DESTINATION_HINT, IndexEntry, MapIndex
-from pipeline.export.write_errors import wrap_write_errors, write_file
-from pipeline.storage import Storage
+from ..errors import UsageError
+from ..storage import Storage
+from .file_names import escape_name, key_to_path, shard_to_name
+from .index import OTHER_DESTINATION_HINT, IndexEntry, MapIndex
+from .write_errors import wrap_write_errors, write_file
 
 CHUNK_BYTES = 4_000_000
 """The target size of a Zarr chunk. A chunk always contains at least one map."""

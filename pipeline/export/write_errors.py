@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pipeline.errors import RunError, UsageError
-from pipeline.storage import Storage
-from pipeline.system.error_messages import end_sentence, format_one_line
-from pipeline.system.retry import call_with_retries
+from ..errors import RunError, UsageError
+from ..storage import Storage
+from ..system.error_messages import end_sentence, format_one_line
+from ..system.retry import call_with_retries
 
 
 def write_file(destination: Storage, path: str, content: bytes) -> None:

@@ -8,10 +8,10 @@ from typing import TypeVar
 
 import numpy as np
 
-from pipeline.export.drawing import MapRenderer
-from pipeline.export.index import IndexEntry, MapIndex
-from pipeline.export.selection import Row
-from pipeline.export.sinks import FileSink, ZarrSink
+from .drawing import MapRenderer
+from .index import IndexEntry, MapIndex
+from .selection import Row
+from .sinks import FileSink, ZarrSink
 
 ProgressCallback = Callable[[int], None]
 """A function that receives the number of maps that were finished since its last call."""

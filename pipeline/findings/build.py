@@ -5,21 +5,21 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
-from pipeline.components import compute_fingerprint
-from pipeline.components.options import read_options
-from pipeline.data import build_dataset
-from pipeline.errors import UsageError
-from pipeline.evaluation.build import build_curves_work
-from pipeline.findings.census import CensusWork
-from pipeline.findings.cures import CureWork
-from pipeline.findings.evidence import EvidenceWork
-from pipeline.findings.rows import EVIDENCE, ROWS_VERSION
-from pipeline.findings.trial_images import TrialImageLoader
-from pipeline.findings.trials import TrialWork
-from pipeline.metrics.boxes import Boxes
-from pipeline.models import Model
-from pipeline.storage import RunDir
-from pipeline.studies.work import Work
+from ..components import compute_fingerprint
+from ..components.options import read_options
+from ..data import build_dataset
+from ..errors import UsageError
+from ..evaluation.build import build_curves_work
+from ..metrics.boxes import Boxes
+from ..models import Model
+from ..storage import RunDir
+from ..studies.work import Work
+from .census import CensusWork
+from .cures import CureWork
+from .evidence import EvidenceWork
+from .rows import EVIDENCE, ROWS_VERSION
+from .trial_images import TrialImageLoader
+from .trials import TrialWork
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import adaptive_avg_pool2d, interpolate
 
-from pipeline.findings.rows import CELLS_PER_SIDE
+from .rows import CELLS_PER_SIDE
 
 
 def pool_to_cells(region_HW: Tensor) -> np.ndarray:

@@ -5,15 +5,15 @@ from dataclasses import dataclass, field
 
 import torch
 
-from pipeline.evaluation.work import PreparedImage
-from pipeline.findings.cells import pool_to_cells
-from pipeline.findings.class_probe import ClassProbe
-from pipeline.findings.cues import ImageBatch
-from pipeline.findings.evidence import EvidenceWork, build_player_mask
-from pipeline.findings.rows import Group, decode_cells
-from pipeline.findings.trial_images import CueDetector, TrialImageLoader
-from pipeline.game.session import EngineCoroutine
-from pipeline.studies.work import Row
+from ..evaluation.work import PreparedImage
+from ..game.session import EngineCoroutine
+from ..studies.work import Row
+from .cells import pool_to_cells
+from .class_probe import ClassProbe
+from .cues import ImageBatch
+from .evidence import EvidenceWork, build_player_mask
+from .rows import Group, decode_cells
+from .trial_images import CueDetector, TrialImageLoader
 
 
 @dataclass(frozen=True, kw_only=True)

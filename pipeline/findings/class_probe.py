@@ -5,15 +5,15 @@ from dataclasses import dataclass, field
 import torch
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter, ObjectRows, Request
-from pipeline.engine.device import to_device, to_host
-from pipeline.findings.cues import compute_background_colour
-from pipeline.game.session import EngineCoroutine
-from pipeline.masking import WholeImageProgram
-from pipeline.models import Model
-from pipeline.players import View
-from pipeline.report.encoding import encode_rgb_image
-from pipeline.studies.work import Row
+from ..engine import ForwardCounter, ObjectRows, Request
+from ..engine.device import to_device, to_host
+from ..game.session import EngineCoroutine
+from ..masking import WholeImageProgram
+from ..models import Model
+from ..players import View
+from ..report.encoding import encode_rgb_image
+from ..studies.work import Row
+from .cues import compute_background_colour
 
 
 @dataclass(frozen=True)

@@ -2,14 +2,14 @@
 
 from dataclasses import dataclass
 
-from pipeline.evaluation.work import PreparedImage
-from pipeline.findings.cells import pool_to_cells
-from pipeline.findings.evidence import EvidenceWork, build_player_mask
-from pipeline.game.session import EngineCoroutine
-from pipeline.methods.subset import Subset
-from pipeline.scores.target import Target
-from pipeline.searches.greedy import Greedy
-from pipeline.studies.work import Row
+from ..evaluation.work import PreparedImage
+from ..game.session import EngineCoroutine
+from ..methods.subset import Subset
+from ..scores.target import Target
+from ..searches.greedy import Greedy
+from ..studies.work import Row
+from .cells import pool_to_cells
+from .evidence import EvidenceWork, build_player_mask
 
 CURE_SEARCH = Subset(
     score=Target(visible="others"), search=Greedy(), stop="flip", gain=True, area=0.25

@@ -10,21 +10,19 @@ import torch
 from torch import Tensor
 from torch.nn.functional import normalize
 
-from pipeline.engine import Task
-from pipeline.evaluation.rows import CURVES
-from pipeline.evaluation.work import CurvesWork, PreparedImage
-from pipeline.findings.cells import pool_to_cells
-from pipeline.findings.cells import upsample_cells as upsample_cells
-from pipeline.findings.cells import upsample_cells_to_mask as upsample_cells_to_mask
-from pipeline.findings.rows import EVIDENCE
-from pipeline.game import Coalitions, Objective
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.methods import Attribution
-from pipeline.metrics.boxes import Boxes
-from pipeline.metrics.regions import Regions
-from pipeline.players.bounding_boxes import rasterise_boxes, read_sample_boxes
-from pipeline.storage import RowKind
-from pipeline.studies.work import KnownRows, RequestedRows, Row
+from ..engine import Task
+from ..evaluation.rows import CURVES
+from ..evaluation.work import CurvesWork, PreparedImage
+from ..game import Coalitions, Objective
+from ..game.session import EngineCoroutine, ImageSession
+from ..methods import Attribution
+from ..metrics.boxes import Boxes
+from ..metrics.regions import Regions
+from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from ..storage import RowKind
+from ..studies.work import KnownRows, RequestedRows, Row
+from .cells import pool_to_cells
+from .rows import EVIDENCE
 
 PROJECTED_FEATURE_SIZE = 64
 """Features are stored as their projection onto this many random directions, which almost preserves

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from pipeline.storage import RowKind
+from ..storage import RowKind
 
 ROWS_VERSION = 5
 """This is part of every fingerprint. Raise it when a change alters the values of any row."""

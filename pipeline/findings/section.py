@@ -8,13 +8,14 @@ from urllib.parse import quote
 
 import numpy as np
 
-from pipeline.findings.cells import upsample_cells_to_mask
-from pipeline.findings.cues import CUE_TYPES
-from pipeline.findings.verdicts import Finding
-from pipeline.report import Section, encoding, figures
-from pipeline.report.gallery import RunImageReader
-from pipeline.report.tables import Table, render_template
-from pipeline.storage import RunDir
+from ..report import Section, encoding, figures
+from ..report.image_reader import RunImageReader
+from ..report.tables import Table
+from ..report.templates import render_template
+from ..storage import RunDir
+from .cells import upsample_cells_to_mask
+from .cues import CUE_TYPES
+from .verdicts import Finding
 
 MAX_IMAGES_PER_FINDING = 8
 MAX_REPORTED_FINDINGS = 12

@@ -16,11 +16,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.data import build_dataset
-from pipeline.data.selection import format_key_list
-from pipeline.findings import verdicts
-from pipeline.findings.groups import MIN_GROUP_SIZE, find_candidate_groups, is_misclassified
-from pipeline.findings.rows import (
+from ..data import build_dataset
+from ..data.key_lists import format_key_list
+from ..statistics.bootstrap import hash_unit
+from ..storage import RunDir, rewrite
+from . import verdicts
+from .groups import MIN_GROUP_SIZE, find_candidate_groups, is_misclassified
+from .rows import (
     MANIFEST_PATH,
     ROWS_VERSION,
     STEP_DESCRIPTIONS,
@@ -28,8 +30,6 @@ from pipeline.findings.rows import (
     ImageRecord,
     encode_cells,
 )
-from pipeline.statistics.bootstrap import hash_unit
-from pipeline.storage import RunDir, rewrite
 
 MAX_TEST_IMAGES = 120
 """The size of the pool of test images, which is drawn from as many classes as possible."""

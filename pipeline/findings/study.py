@@ -6,21 +6,21 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 
-from pipeline.findings import verdicts
-from pipeline.findings.groups import MIN_GROUP_SIZE
-from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
-from pipeline.findings.section import (
+from ..report.image_reader import RunImageReader
+from ..report.tables import Table, format_interval
+from ..storage import RunDir
+from ..studies import AggregationOptions, Study, StudySummary
+from . import verdicts
+from .groups import MIN_GROUP_SIZE
+from .rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
+from .section import (
     MAX_REPORTED_FINDINGS,
     build_section,
     build_tracker_samples,
     list_linked_images,
 )
-from pipeline.findings.steps import read_step_rows
-from pipeline.findings.verdicts import Finding
-from pipeline.report.gallery import RunImageReader
-from pipeline.report.tables import Table, format_interval
-from pipeline.storage import RunDir
-from pipeline.studies import AggregationOptions, Study, StudySummary
+from .steps import read_step_rows
+from .verdicts import Finding
 
 FINDINGS_HEADINGS = (
     "prediction",

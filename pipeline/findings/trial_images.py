@@ -9,10 +9,10 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.data import SampleRef
-from pipeline.findings.cues import CUE_TYPES, Cue, ImageBatch
-from pipeline.findings.rows import Group, ImageRecord, decode_cells
-from pipeline.studies.work import Work
+from ..data import SampleRef
+from ..studies.work import Work
+from .cues import CUE_TYPES, Cue, ImageBatch
+from .rows import Group, ImageRecord, decode_cells
 
 logger = logging.getLogger(__name__)
 

@@ -8,17 +8,17 @@ from typing import Any, ClassVar, NamedTuple
 import numpy as np
 from torch import Tensor
 
-from pipeline.data import Sample, SampleRef
-from pipeline.engine import Task
-from pipeline.findings.cells import pool_to_cells
-from pipeline.findings.class_probe import ClassProbe
-from pipeline.findings.cues import CUE_TYPES, Cue, ImageBatch
-from pipeline.findings.rows import EVIDENCE, Group
-from pipeline.findings.trial_images import TrialImageLoader, TrialImages
-from pipeline.game.session import EngineCoroutine
-from pipeline.masking import count_image_tokens
-from pipeline.storage import RowKind
-from pipeline.studies.work import KnownRows, RequestedRows, Row, Work
+from ..data import Sample, SampleRef
+from ..engine import Task
+from ..game.session import EngineCoroutine
+from ..masking import count_image_tokens
+from ..storage import RowKind
+from ..studies.work import KnownRows, RequestedRows, Row, Work
+from .cells import pool_to_cells
+from .class_probe import ClassProbe
+from .cues import CUE_TYPES, Cue, ImageBatch
+from .rows import EVIDENCE, Group
+from .trial_images import TrialImageLoader, TrialImages
 
 N_SCREENING_IMAGES = 16
 """Every cue is first added to only this many test images."""

@@ -11,12 +11,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from scipy.stats import binom
 
-from pipeline.findings.cues import CUE_TYPES
-from pipeline.findings.groups import MIN_GROUP_SIZE
-from pipeline.findings.rows import CELLS_PER_SIDE, OUTCOME_COLUMNS, Group
-from pipeline.statistics.bootstrap import hash_unit
-from pipeline.statistics.certainty import estimate_mean, estimate_proportion
-from pipeline.statistics.paired import apply_holm_correction
+from ..statistics.bootstrap import hash_unit
+from ..statistics.certainty import estimate_mean, estimate_proportion
+from ..statistics.paired import apply_holm_correction
+from .cues import CUE_TYPES
+from .groups import MIN_GROUP_SIZE
+from .rows import CELLS_PER_SIDE, OUTCOME_COLUMNS, Group
 
 Row = Mapping[str, Any]
 

@@ -6,10 +6,10 @@ Coroutines do not deal with batches, devices or Ray, so `drive_coroutine` can an
 callable. In a real run, `session.ImageSession` passes their queries to the engine.
 """
 
-from pipeline.components.limits import OBJECTIVES, Objective
-from pipeline.game.definition import Game, build_end_coalitions, create_sample_rng
-from pipeline.game.outputs import Outputs, Read
-from pipeline.game.queries import (
+from ..components.limits import OBJECTIVES, Objective
+from .definition import Game, build_end_coalitions, create_sample_rng
+from .outputs import Outputs, Read
+from .queries import (
     Coalitions,
     GameContext,
     GameCoroutine,
@@ -18,7 +18,7 @@ from pipeline.game.queries import (
     count_coalitions,
     drop_unrequested_outputs,
 )
-from pipeline.game.standalone import build_toy_game, drive_coroutine
+from .standalone import build_toy_game, drive_coroutine
 
 __all__ = [
     "OBJECTIVES",

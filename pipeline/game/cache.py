@@ -13,9 +13,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.game.definition import build_end_coalitions
-from pipeline.game.outputs import Outputs
-from pipeline.game.queries import Coalitions, Query, drop_unrequested_outputs
+from .definition import build_end_coalitions
+from .outputs import Outputs
+from .queries import Coalitions, Query, drop_unrequested_outputs
 
 Result = TypeVar("Result")
 

@@ -8,8 +8,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.game.outputs import Outputs
-from pipeline.players import View
+from ..players import View
+from .outputs import Outputs
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,7 +8,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 Read = Literal["log_odds", "probability", "logit"]
 """The output of the target class that serves as the value of a coalition."""

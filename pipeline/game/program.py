@@ -8,13 +8,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import get_component_name
-from pipeline.engine import ForwardCounter
-from pipeline.engine.device import to_device, to_host
-from pipeline.errors import UsageError
-from pipeline.game.outputs import Outputs
-from pipeline.masking import ImageCoalitions, Masking
-from pipeline.models import Model, OutputKind
+from ..components import get_component_name
+from ..engine import ForwardCounter
+from ..engine.device import to_device, to_host
+from ..errors import UsageError
+from ..masking import ImageCoalitions, Masking
+from ..models import Model, OutputKind
+from .outputs import Outputs
 
 PREDICTED_CLASS = -1
 """A placeholder for a class index. It stands for the class that is predicted for each row."""

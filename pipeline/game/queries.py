@@ -6,10 +6,10 @@ from typing import Any, Protocol, TypeVar
 
 from torch import Tensor
 
-from pipeline.engine import Program, Request
-from pipeline.game.definition import Game
-from pipeline.game.outputs import Outputs
-from pipeline.players import View
+from ..engine import Program, Request
+from ..players import View
+from .definition import Game
+from .outputs import Outputs
 
 Result = TypeVar("Result")
 

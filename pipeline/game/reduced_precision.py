@@ -12,10 +12,10 @@ from weakref import WeakKeyDictionary
 import torch
 from torch import Tensor, nn
 
-from pipeline.engine import ForwardCounter, ProgramWrapper, Request
-from pipeline.game.program import CoalitionProgram, CoalitionRows
-from pipeline.game.queries import Coalitions, GameContext
-from pipeline.models import Model
+from ..engine import ForwardCounter, ProgramWrapper, Request
+from ..models import Model
+from .program import CoalitionProgram, CoalitionRows
+from .queries import Coalitions, GameContext
 
 _REDUCED_PRECISION_MODELS: WeakKeyDictionary[nn.Module, Model] = WeakKeyDictionary()
 

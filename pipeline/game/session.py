@@ -16,21 +16,21 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.engine import Reply, Request, map_requests
-from pipeline.game.definition import Game
-from pipeline.game.outputs import Outputs
-from pipeline.game.program import PREDICTED_CLASS as PREDICTED_CLASS
-from pipeline.game.program import BatchReadout as BatchReadout
-from pipeline.game.program import CoalitionProgram as CoalitionProgram
-from pipeline.game.program import CoalitionRows as CoalitionRows
-from pipeline.game.program import ReadoutSpec as ReadoutSpec
-from pipeline.game.program import compute_readout as compute_readout
-from pipeline.game.program import keep_first_classes
-from pipeline.game.queries import Coalitions, GameContext, Query, VariantGameQuery
-from pipeline.masking import Masking
-from pipeline.masking.token_drop import TokenDrop, supports_frozen_tokens
-from pipeline.models import Model
-from pipeline.players import View, compute_area_fractions
+from ..engine import Reply, Request, map_requests
+from ..masking import Masking
+from ..masking.token_drop import TokenDrop, supports_frozen_tokens
+from ..models import Model
+from ..players import View, compute_area_fractions
+from .definition import Game
+from .outputs import Outputs
+from .program import (
+    PREDICTED_CLASS,
+    CoalitionProgram,
+    CoalitionRows,
+    ReadoutSpec,
+    keep_first_classes,
+)
+from .queries import Coalitions, GameContext, Query, VariantGameQuery
 
 Result = TypeVar("Result")
 EngineCoroutine = Generator[Request, Reply, Result]

@@ -6,9 +6,9 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from pipeline.game.definition import Game, build_end_coalitions
-from pipeline.game.outputs import Outputs
-from pipeline.game.queries import Coalitions, GameCoroutine, Query, drop_unrequested_outputs
+from .definition import Game, build_end_coalitions
+from .outputs import Outputs
+from .queries import Coalitions, GameCoroutine, Query, drop_unrequested_outputs
 
 
 def build_toy_game(

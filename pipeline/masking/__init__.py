@@ -4,14 +4,14 @@
 `PixelMasking`. `token_drop` removes the tokens of a Vision Transformer instead.
 """
 
-from pipeline.masking.batch_budget import (
+from .batch_budget import (
     PIXELS_PER_TOKEN,
     WholeImageProgram,
     count_gradient_tokens,
     count_image_tokens,
 )
-from pipeline.masking.pixel_masking import ImageWithFill, PixelMasking
-from pipeline.masking.protocol import ImageCoalitions, Masking
+from .pixel_masking import ImageWithFill, PixelMasking
+from .protocol import ImageCoalitions, Masking
 
 __all__ = [
     "PIXELS_PER_TOKEN",

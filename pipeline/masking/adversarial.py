@@ -17,13 +17,13 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from pipeline.components.limits import above, at_least, check_limits, one_of, setting
-from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
-from pipeline.engine.device import to_device
-from pipeline.errors import UsageError
-from pipeline.masking.batch_budget import count_gradient_tokens
-from pipeline.masking.pixel_masking import ImageWithFill, PixelMasking
-from pipeline.models import Model
+from ..components.limits import above, at_least, check_limits, one_of, setting
+from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
+from ..engine.device import to_device
+from ..errors import UsageError
+from ..models import Model
+from .batch_budget import count_gradient_tokens
+from .pixel_masking import ImageWithFill, PixelMasking
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,7 +1,7 @@
 """How much of the engine's batch budget, which is measured in tokens, a whole image takes."""
 
-from pipeline.engine import ObjectRows, PerRowProgram
-from pipeline.models import Model
+from ..engine import ObjectRows, PerRowProgram
+from ..models import Model
 
 PIXELS_PER_TOKEN = 256
 GRADIENT_COST_FACTOR = 3

@@ -5,8 +5,8 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.masking.pixel_masking import PixelMasking
-from pipeline.models import Model
+from ..models import Model
+from .pixel_masking import PixelMasking
 
 
 @dataclass(frozen=True, kw_only=True)

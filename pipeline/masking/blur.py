@@ -6,9 +6,9 @@ from typing import ClassVar
 from torch import Tensor
 from torchvision.transforms.functional import gaussian_blur
 
-from pipeline.components.limits import above, check_limits, odd, setting
-from pipeline.masking.pixel_masking import PixelMasking
-from pipeline.models import Model
+from ..components.limits import above, check_limits, odd, setting
+from ..models import Model
+from .pixel_masking import PixelMasking
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -12,10 +12,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import check_limits, one_of, setting
-from pipeline.errors import UsageError
-from pipeline.masking.pixel_masking import PixelMasking
-from pipeline.models import Model
+from ..components.limits import check_limits, one_of, setting
+from ..errors import UsageError
+from ..models import Model
+from .pixel_masking import PixelMasking
 
 PIP_PACKAGE = "imagecorruptions-imaug"
 KINDS_WITH_SEED_ARGUMENT = ("impulse_noise", "glass_blur")

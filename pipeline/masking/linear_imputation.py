@@ -12,12 +12,12 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, check_limits, setting
-from pipeline.engine.device import to_device
-from pipeline.masking.multigrid import fill_harmonically
-from pipeline.masking.pixel_masking import PixelMasking
-from pipeline.masking.protocol import ImageCoalitions
-from pipeline.models import Model
+from ..components.limits import at_least, check_limits, setting
+from ..engine.device import to_device
+from ..models import Model
+from .multigrid import fill_harmonically
+from .pixel_masking import PixelMasking
+from .protocol import ImageCoalitions
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,11 +7,11 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.engine import Request
-from pipeline.engine.device import to_device
-from pipeline.masking.batch_budget import count_image_tokens
-from pipeline.masking.protocol import ImageCoalitions
-from pipeline.models import Model
+from ..engine import Request
+from ..engine.device import to_device
+from ..models import Model
+from .batch_budget import count_image_tokens
+from .protocol import ImageCoalitions
 
 
 class ImageWithFill(NamedTuple):

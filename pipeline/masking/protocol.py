@@ -6,8 +6,8 @@ from typing import Any, NamedTuple, Protocol
 import numpy as np
 from torch import Tensor
 
-from pipeline.engine import Request
-from pipeline.models import Model
+from ..engine import Request
+from ..models import Model
 
 
 class ImageCoalitions(NamedTuple):

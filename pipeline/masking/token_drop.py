@@ -16,15 +16,15 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter, ObjectRows, PerRowProgram, Request
-from pipeline.engine.device import to_device
-from pipeline.errors import UsageError
-from pipeline.masking.batch_budget import count_image_tokens
-from pipeline.masking.protocol import ImageCoalitions
-from pipeline.models import Model
-from pipeline.models.questions import get_network_class_name
-from pipeline.models.tokens import PlainTransformer
-from pipeline.models.tokens.timm import TimmVit
+from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
+from ..engine.device import to_device
+from ..errors import UsageError
+from ..models import Model
+from ..models.questions import get_network_class_name
+from ..models.tokens import PlainTransformer
+from ..models.tokens.timm import TimmVit
+from .batch_budget import count_image_tokens
+from .protocol import ImageCoalitions
 
 
 class ImageWithTokenPlayers(NamedTuple):

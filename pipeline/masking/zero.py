@@ -6,8 +6,8 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.masking.pixel_masking import PixelMasking
-from pipeline.models import Model
+from ..models import Model
+from .pixel_masking import PixelMasking
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,7 @@ Each method has its own module. These modules hold what the methods share:
 - `vit_attention`: access to the attention of a Vision Transformer.
 """
 
-from pipeline.methods.base import (
+from .base import (
     Attribution,
     Explanation,
     Method,
@@ -26,21 +26,21 @@ from pipeline.methods.base import (
     rank_players,
     use_for_all_objectives,
 )
-from pipeline.methods.gradients import (
+from .gradients import (
     GradientSumProgram,
     MultiPointGradientMethod,
     compute_input_gradients,
     require_gradient,
 )
-from pipeline.methods.heatmaps import (
+from .heatmaps import (
     HeatMap,
     HeatmapCoroutine,
     HeatmapProgram,
     HeatmapRow,
     rank_players_by_heatmap,
 )
-from pipeline.methods.image_copies import SummingProgram, move_image_to_device
-from pipeline.methods.interaction import compute_interactions
+from .image_copies import SummingProgram, move_image_to_device
+from .interaction import compute_interactions
 
 __all__ = [
     "Attribution",

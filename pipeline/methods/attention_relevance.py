@@ -6,15 +6,15 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.image_copies import select_target_outputs
-from pipeline.methods.vit_attention import (
+from ..models import Model
+from .heatmaps import HeatMap
+from .image_copies import select_target_outputs
+from .vit_attention import (
     build_attention_collector,
     relevance_to_heatmaps,
     require_plain_vit,
     run_with_attention,
 )
-from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)

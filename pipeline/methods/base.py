@@ -7,8 +7,8 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component
-from pipeline.game import (
+from ..components.limits import Component
+from ..game import (
     OBJECTIVES,
     Game,
     Objective,

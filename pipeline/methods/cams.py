@@ -6,16 +6,16 @@ from typing import Any, ClassVar, Literal, cast
 from torch import Tensor
 from torchcam.methods import GradCAM, LayerCAM, XGradCAM
 
-from pipeline.methods.feature_layer import (
+from ..models import Model
+from .feature_layer import (
     attach_cam_extractor,
     compute_feature_maps,
     describe_feature_layer,
     project_on_first_component,
     upsample_maps,
 )
-from pipeline.methods.gradients import require_gradient
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.models import Model
+from .gradients import require_gradient
+from .heatmaps import HeatMap
 
 
 class GradCamPlusPlus(GradCAM):

@@ -6,11 +6,11 @@ from typing import ClassVar
 import numpy as np
 import torch
 
-from pipeline.components.limits import Component
-from pipeline.game import Coalitions, Game, Objective, Outputs
-from pipeline.methods.base import Attribution, MethodCoroutine
-from pipeline.scores.target import TIE_TOLERANCES
-from pipeline.searches import argmax_with_ties, build_candidate_sets
+from ..components.limits import Component
+from ..game import Coalitions, Game, Objective, Outputs
+from ..scores.target import TIE_TOLERANCES
+from ..searches import argmax_with_ties, build_candidate_sets
+from .base import Attribution, MethodCoroutine
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -12,10 +12,10 @@ import torch
 from scipy.ndimage import gaussian_filter
 from torch import Tensor
 
-from pipeline.components.limits import above, setting, up_to
-from pipeline.game import Game
-from pipeline.methods.base import MethodCoroutine, ScoringMethod, use_for_all_objectives
-from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
+from ..components.limits import above, setting, up_to
+from ..game import Game
+from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
+from .heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
 
 
 @dataclass(frozen=True, kw_only=True)

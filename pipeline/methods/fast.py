@@ -9,27 +9,27 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal, get_args
 
-from pipeline.components import describe_component
-from pipeline.components.limits import Component
-from pipeline.game import OBJECTIVES, Game, Objective
-from pipeline.masking.black import Black
-from pipeline.masking.mean import Mean
-from pipeline.masking.zero import Zero
-from pipeline.methods.base import Explanation, MethodCoroutine
-from pipeline.methods.subset import Subset
-from pipeline.scores.submodular import Submodular
-from pipeline.scores.target import Target
-from pipeline.searches import Search, Stop
-from pipeline.searches.backward import Backward
-from pipeline.searches.both_ends import BothEnds
-from pipeline.searches.core import Core
-from pipeline.searches.greedy import Greedy
-from pipeline.searches.probes.first_order import FirstOrder
-from pipeline.searches.probes.kv_frozen import KvFrozen
-from pipeline.searches.probes.stale import Stale
-from pipeline.searches.revised import Revised
-from pipeline.searches.rivals import Rivals
-from pipeline.searches.screened import Screened
+from ..components import describe_component
+from ..components.limits import Component
+from ..game import OBJECTIVES, Game, Objective
+from ..masking.black import Black
+from ..masking.mean import Mean
+from ..masking.zero import Zero
+from ..scores.submodular import Submodular
+from ..scores.target import Target
+from ..searches import Search, Stop
+from ..searches.backward import Backward
+from ..searches.both_ends import BothEnds
+from ..searches.core import Core
+from ..searches.greedy import Greedy
+from ..searches.probes.first_order import FirstOrder
+from ..searches.probes.kv_frozen import KvFrozen
+from ..searches.probes.stale import Stale
+from ..searches.revised import Revised
+from ..searches.rivals import Rivals
+from ..searches.screened import Screened
+from .base import Explanation, MethodCoroutine
+from .subset import Subset
 
 Quality = Literal["draft", "good", "exact"]
 

@@ -8,8 +8,8 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 from torchcam.methods import GradCAM
 
-from pipeline.errors import UsageError
-from pipeline.models import Model
+from ..errors import UsageError
+from ..models import Model
 
 
 def describe_feature_layer(method: Any, model: Model) -> Mapping[str, Any]:

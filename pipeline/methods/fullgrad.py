@@ -6,13 +6,13 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.methods.feature_layer import upsample_maps
-from pipeline.methods.gradients import require_gradient
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.image_copies import select_target_outputs
-from pipeline.models import Model
-from pipeline.models.relevance import record_bias_contributions
+from ..errors import UsageError
+from ..models import Model
+from ..models.bias_contributions import record_bias_contributions
+from .feature_layer import upsample_maps
+from .gradients import require_gradient
+from .heatmaps import HeatMap
+from .image_copies import select_target_outputs
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,14 +7,14 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import normalize
 
-from pipeline.errors import UsageError
-from pipeline.methods.gradients import require_gradient
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.image_copies import select_target_outputs
-from pipeline.methods.vit_attention import require_plain_vit, restart_graph, tokens_to_heatmaps
-from pipeline.models import Model
-from pipeline.models.questions import get_network_class_name
-from pipeline.models.tokens.network import AttentionHeads
+from ..errors import UsageError
+from ..models import Model
+from ..models.questions import get_network_class_name
+from ..models.tokens.network import AttentionHeads
+from .gradients import require_gradient
+from .heatmaps import HeatMap
+from .image_copies import select_target_outputs
+from .vit_attention import require_plain_vit, restart_graph, tokens_to_heatmaps
 
 
 @dataclass(frozen=True, kw_only=True)

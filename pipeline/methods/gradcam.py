@@ -7,16 +7,15 @@ import torch
 from torch import Tensor
 from torchcam.methods import GradCAM
 
-from pipeline.methods.feature_layer import (
+from ..models import Model
+from .feature_layer import (
     attach_cam_extractor,
     describe_feature_layer,
     project_on_first_component,
     upsample_maps,
 )
-from pipeline.methods.feature_layer import compute_feature_maps as compute_feature_maps
-from pipeline.methods.gradients import require_gradient
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.models import Model
+from .gradients import require_gradient
+from .heatmaps import HeatMap
 
 AUGMENTATION_FACTORS = (0.9, 1.0, 1.1)
 """The factors by which `aug_smooth` multiplies the normalised image."""

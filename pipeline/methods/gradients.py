@@ -11,18 +11,18 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter, Request
-from pipeline.engine.device import to_host
-from pipeline.errors import UsageError
-from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine
-from pipeline.methods.image_copies import (
+from ..engine import ForwardCounter, Request
+from ..engine.device import to_host
+from ..errors import UsageError
+from ..models import Model
+from .heatmaps import HeatMap, HeatmapCoroutine
+from .image_copies import (
     ImageCopies,
     SummingProgram,
     TargetOutput,
     select_target_outputs,
     split_into_requests,
 )
-from pipeline.models import Model
 
 
 class MultiPointGradientMethod(HeatMap):

@@ -7,19 +7,19 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter, ObjectRows, Request
-from pipeline.engine.device import to_device, to_host
-from pipeline.game import Game
-from pipeline.masking import WholeImageProgram
-from pipeline.methods.base import (
+from ..engine import ForwardCounter, ObjectRows, Request
+from ..engine.device import to_device, to_host
+from ..game import Game
+from ..masking import WholeImageProgram
+from ..models import Model
+from ..players import downsample_heatmap
+from .base import (
     Attribution,
     MethodCoroutine,
     ScoringMethod,
     rank_players,
     use_for_all_objectives,
 )
-from pipeline.models import Model
-from pipeline.players import downsample_heatmap
 
 HeatmapCoroutine = Generator[Request, Any, Tensor]
 """A coroutine that yields requests to the engine and returns a heatmap (H, W)."""

@@ -8,10 +8,10 @@ import torch
 from scipy.stats import qmc
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting
-from pipeline.game import Game, Read
-from pipeline.methods.base import MethodCoroutine, ScoringMethod
-from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
+from ..components.limits import at_least, setting
+from ..game import Game, Read
+from .base import MethodCoroutine, ScoringMethod
+from .sampling import build_explanation, evaluate_unique_coalitions
 
 
 @dataclass(frozen=True, kw_only=True)

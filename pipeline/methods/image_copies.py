@@ -12,11 +12,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter
-from pipeline.engine.device import to_device, to_host
-from pipeline.errors import UsageError
-from pipeline.masking import WholeImageProgram, count_image_tokens
-from pipeline.models import Model
+from ..engine import ForwardCounter
+from ..engine.device import to_device, to_host
+from ..errors import UsageError
+from ..masking import WholeImageProgram, count_image_tokens
+from ..models import Model
 
 ROWS_PER_REQUEST = 64
 """Small enough to keep little data in flight, and large enough to fill the batches."""

@@ -5,10 +5,10 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.methods.gradients import compute_input_gradients
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.image_copies import TargetOutput
-from pipeline.models import Model
+from ..models import Model
+from .gradients import compute_input_gradients
+from .heatmaps import HeatMap
+from .image_copies import TargetOutput
 
 
 @dataclass(frozen=True, kw_only=True)

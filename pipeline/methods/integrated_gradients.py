@@ -6,15 +6,15 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting
-from pipeline.engine.device import to_device
-from pipeline.errors import UsageError
-from pipeline.masking import PixelMasking
-from pipeline.masking.zero import Zero
-from pipeline.methods.gradients import MultiPointGradientMethod
-from pipeline.methods.heatmaps import HeatmapCoroutine
-from pipeline.methods.image_copies import ImageCopies, TargetOutput, move_image_to_device
-from pipeline.models import Model
+from ..components.limits import at_least, setting
+from ..engine.device import to_device
+from ..errors import UsageError
+from ..masking import PixelMasking
+from ..masking.zero import Zero
+from ..models import Model
+from .gradients import MultiPointGradientMethod
+from .heatmaps import HeatmapCoroutine
+from .image_copies import ImageCopies, TargetOutput, move_image_to_device
 
 
 @dataclass(frozen=True, kw_only=True)

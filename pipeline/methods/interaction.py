@@ -3,7 +3,7 @@
 import torch
 from torch import Tensor
 
-from pipeline.game import Objective, Outputs
+from ..game import Objective, Outputs
 
 
 def compute_interactions(

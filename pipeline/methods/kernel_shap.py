@@ -9,10 +9,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting
-from pipeline.game import Game, Read
-from pipeline.methods.base import MethodCoroutine, ScoringMethod
-from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
+from ..components.limits import at_least, setting
+from ..game import Game, Read
+from .base import MethodCoroutine, ScoringMethod
+from .sampling import build_explanation, evaluate_unique_coalitions
 
 OVERSAMPLING_FACTOR = 4
 """The number of draws for each coalition that is needed, because some draws are duplicates."""

@@ -8,16 +8,16 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from pipeline.methods.gradients import require_gradient
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.image_copies import select_target_outputs
-from pipeline.methods.vit_attention import (
+from ..models import Model
+from .gradients import require_gradient
+from .heatmaps import HeatMap
+from .image_copies import select_target_outputs
+from .vit_attention import (
     build_attention_collector,
     require_plain_vit,
     restart_graph,
     tokens_to_heatmaps,
 )
-from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,11 +5,11 @@ from typing import Any, ClassVar
 
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter, ProgramWrapper, Request, map_requests
-from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine
-from pipeline.methods.input_x_gradient import InputXGradient
-from pipeline.models import Model
-from pipeline.models.balanced_gradients import BalanceRule, balance_gradients
+from ..engine import ForwardCounter, ProgramWrapper, Request, map_requests
+from ..models import Model
+from ..models.balanced_gradients import BalanceRule, balance_gradients
+from .heatmaps import HeatMap, HeatmapCoroutine
+from .input_x_gradient import InputXGradient
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,11 +5,11 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from pipeline.components.limits import above, at_least, setting
-from pipeline.methods.gradients import compute_input_gradients
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.models import Model
-from pipeline.models.relevance import propagate_relevance
+from ..components.limits import above, at_least, setting
+from ..models import Model
+from ..models.relevance import propagate_relevance
+from .gradients import compute_input_gradients
+from .heatmaps import HeatMap
 
 
 @dataclass(frozen=True, kw_only=True)

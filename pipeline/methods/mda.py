@@ -10,8 +10,8 @@ import torch
 from scipy.optimize import nnls
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting, up_to
-from pipeline.game import (
+from ..components.limits import at_least, setting, up_to
+from ..game import (
     Coalitions,
     Game,
     GameCoroutine,
@@ -20,16 +20,16 @@ from pipeline.game import (
     VariantGameQuery,
     count_coalitions,
 )
-from pipeline.masking import Masking
-from pipeline.methods.base import (
+from ..masking import Masking
+from ..players import build_prefix_coalitions
+from ..searches import argsort_descending, build_candidate_sets
+from .base import (
     Attribution,
     Method,
     MethodCoroutine,
     ScoringMethod,
     use_for_all_objectives,
 )
-from pipeline.players import build_prefix_coalitions
-from pipeline.searches import argsort_descending, build_candidate_sets
 
 MAX_DEFAULT_WINDOW = 28
 """The largest number of players in the window if the `window` setting is null."""

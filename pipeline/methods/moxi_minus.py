@@ -5,8 +5,8 @@ from typing import ClassVar
 
 import torch
 
-from pipeline.game import Coalitions, Game
-from pipeline.methods.base import (
+from ..game import Coalitions, Game
+from .base import (
     Attribution,
     Explanation,
     MethodCoroutine,

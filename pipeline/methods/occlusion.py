@@ -10,22 +10,22 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting
-from pipeline.engine import Request
-from pipeline.engine.device import to_device
-from pipeline.errors import UsageError
-from pipeline.game import Game
-from pipeline.masking import PixelMasking
-from pipeline.masking.zero import Zero
-from pipeline.methods.base import MethodCoroutine, use_for_all_objectives
-from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
-from pipeline.methods.image_copies import (
+from ..components.limits import at_least, setting
+from ..engine import Request
+from ..engine.device import to_device
+from ..errors import UsageError
+from ..game import Game
+from ..masking import PixelMasking
+from ..masking.zero import Zero
+from ..models import Model
+from .base import MethodCoroutine, use_for_all_objectives
+from .heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
+from .image_copies import (
     ImageCopies,
     TargetOutput,
     TargetOutputProgram,
     split_into_requests,
 )
-from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)

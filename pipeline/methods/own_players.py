@@ -8,14 +8,14 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.components.limits import Component
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective, Query, VariantGameQuery
-from pipeline.masking import Masking
-from pipeline.methods.base import Attribution, Explanation, Method, MethodCoroutine
-from pipeline.methods.heatmaps import rank_players_by_heatmap
-from pipeline.players import Players, View, build_blank_view, compute_rank_scores
-from pipeline.players.patch_grid import PatchGrid
+from ..components.limits import Component
+from ..errors import UsageError
+from ..game import Game, Objective, Query, VariantGameQuery
+from ..masking import Masking
+from ..players import Players, View, build_blank_view, compute_rank_scores
+from ..players.patch_grid import PatchGrid
+from .base import Attribution, Explanation, Method, MethodCoroutine
+from .heatmaps import rank_players_by_heatmap
 
 NOMINAL_PREPROCESSING = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
 """Describes the blank image on which the players are counted before a real image is available."""

@@ -7,8 +7,8 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.game import Coalitions, Game, Objective, Query
-from pipeline.methods.base import (
+from ..game import Coalitions, Game, Objective, Query
+from .base import (
     Attribution,
     Explanation,
     MethodCoroutine,

@@ -11,13 +11,13 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.answers import attach_question
-from pipeline.engine import Engine
-from pipeline.errors import UsageError
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.masking.zero import Zero
-from pipeline.models import Model
-from pipeline.players import View
+from ..answers import attach_question
+from ..engine import Engine
+from ..errors import UsageError
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking.zero import Zero
+from ..models import Model
+from ..players import View
 
 MAX_FORWARDS_PER_HEATMAP = 64
 """The check skips methods that need more forward passes for one heatmap."""

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline.game import Game
-from pipeline.methods.base import (
+from ..game import Game
+from .base import (
     Attribution,
     MethodCoroutine,
     ScoringMethod,

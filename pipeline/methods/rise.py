@@ -10,12 +10,12 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.components.limits import at_least, inside, setting
-from pipeline.engine import ForwardCounter, Request
-from pipeline.engine.device import to_device, to_host
-from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine
-from pipeline.methods.image_copies import ImageCopies, SummingProgram, split_into_requests
-from pipeline.models import Model
+from ..components.limits import at_least, inside, setting
+from ..engine import ForwardCounter, Request
+from ..engine.device import to_device, to_host
+from ..models import Model
+from .heatmaps import HeatMap, HeatmapCoroutine
+from .image_copies import ImageCopies, SummingProgram, split_into_requests
 
 
 @dataclass(frozen=True, kw_only=True)

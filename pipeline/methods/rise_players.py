@@ -5,10 +5,10 @@ from typing import ClassVar
 
 import torch
 
-from pipeline.components.limits import at_least, inside, setting
-from pipeline.game import Game, Read
-from pipeline.methods.base import MethodCoroutine, ScoringMethod
-from pipeline.methods.sampling import build_explanation, evaluate_unique_coalitions
+from ..components.limits import at_least, inside, setting
+from ..game import Game, Read
+from .base import MethodCoroutine, ScoringMethod
+from .sampling import build_explanation, evaluate_unique_coalitions
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,14 +7,13 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.vit_attention import (
+from ..models import Model
+from .heatmaps import HeatMap
+from .vit_attention import (
     relevance_to_heatmaps,
     require_plain_vit,
     run_with_attention,
 )
-from pipeline.methods.vit_attention import tokens_to_heatmaps as tokens_to_heatmaps
-from pipeline.models import Model
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,9 +7,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.game import OBJECTIVES, Coalitions, Game, Outputs, Query, Read
-from pipeline.methods.base import Attribution, Explanation, rank_players, use_for_all_objectives
+from ..errors import UsageError
+from ..game import OBJECTIVES, Coalitions, Game, Outputs, Query, Read
+from .base import Attribution, Explanation, rank_players, use_for_all_objectives
 
 COALITIONS_PER_QUERY = 256
 """Large enough to fill the batches, and small enough to keep the answers in memory."""

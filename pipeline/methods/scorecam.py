@@ -12,20 +12,20 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.components.limits import at_least, setting
-from pipeline.engine import ForwardCounter, ObjectRows, Request
-from pipeline.engine.device import to_device, to_host
-from pipeline.game import Game
-from pipeline.masking import WholeImageProgram
-from pipeline.methods.base import MethodCoroutine, use_for_all_objectives
-from pipeline.methods.feature_layer import (
+from ..components.limits import at_least, setting
+from ..engine import ForwardCounter, ObjectRows, Request
+from ..engine.device import to_device, to_host
+from ..game import Game
+from ..masking import WholeImageProgram
+from ..models import Model
+from .base import MethodCoroutine, use_for_all_objectives
+from .feature_layer import (
     compute_feature_maps,
     describe_feature_layer,
     upsample_maps,
 )
-from pipeline.methods.heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
-from pipeline.methods.image_copies import ROWS_PER_REQUEST, TargetOutput, TargetOutputProgram
-from pipeline.models import Model
+from .heatmaps import HeatMap, HeatmapCoroutine, rank_players_by_heatmap
+from .image_copies import ROWS_PER_REQUEST, TargetOutput, TargetOutputProgram
 
 
 @dataclass(frozen=True, kw_only=True)

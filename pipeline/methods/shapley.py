@@ -17,11 +17,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting
-from pipeline.errors import UsageError
-from pipeline.game import Coalitions, Game
-from pipeline.methods.base import MethodCoroutine, ScoringMethod
-from pipeline.methods.sampling import build_explanation
+from ..components.limits import at_least, setting
+from ..errors import UsageError
+from ..game import Coalitions, Game
+from .base import MethodCoroutine, ScoringMethod
+from .sampling import build_explanation
 
 MAX_EXACT_PLAYERS = 16
 """The largest number of players for which all 2^n coalitions are evaluated."""

@@ -8,13 +8,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import above, at_least, setting
-from pipeline.engine.device import to_device
-from pipeline.errors import UsageError
-from pipeline.methods.gradients import MultiPointGradientMethod
-from pipeline.methods.heatmaps import HeatmapCoroutine
-from pipeline.methods.image_copies import ImageCopies, TargetOutput, move_image_to_device
-from pipeline.models import Model
+from ..components.limits import above, at_least, setting
+from ..engine.device import to_device
+from ..errors import UsageError
+from ..models import Model
+from .gradients import MultiPointGradientMethod
+from .heatmaps import HeatmapCoroutine
+from .image_copies import ImageCopies, TargetOutput, move_image_to_device
 
 GRADIENT_POWERS = {"mean": (1,), "square": (2,), "variance": (1, 2)}
 """The moments of the gradient that each value of the `reduce` setting needs."""

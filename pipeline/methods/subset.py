@@ -8,14 +8,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component, at_least, setting, up_to
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective, Outputs, Query, count_coalitions
-from pipeline.game.cache import cache_coalitions
-from pipeline.methods.base import Attribution, Explanation, MethodCoroutine
-from pipeline.players import compute_assigned_values, compute_two_sided_values
-from pipeline.scores import Score, SetValues
-from pipeline.searches import Search, SearchResult, Stop
+from ..components.limits import Component, at_least, setting, up_to
+from ..errors import UsageError
+from ..game import Game, Objective, Outputs, Query, count_coalitions
+from ..game.cache import cache_coalitions
+from ..players import compute_assigned_values, compute_two_sided_values
+from ..scores import Score, SetValues
+from ..searches import Search, SearchResult, Stop
+from .base import Attribution, Explanation, MethodCoroutine
 
 
 @dataclass(frozen=True, kw_only=True)

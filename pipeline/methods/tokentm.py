@@ -10,17 +10,17 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cosine_similarity
 
-from pipeline.errors import UsageError
-from pipeline.methods.gradients import require_gradient
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.image_copies import select_target_outputs
-from pipeline.methods.vit_attention import (
+from ..errors import UsageError
+from ..models import Model
+from .gradients import require_gradient
+from .heatmaps import HeatMap
+from .image_copies import select_target_outputs
+from .vit_attention import (
     build_attention_collector,
     relevance_to_heatmaps,
     require_plain_vit,
     run_with_attention,
 )
-from pipeline.models import Model
 
 POST_NORM_MLP_ENTRY_NAMES = {"ResPostBlock": ("mlp",), "EvaBlockPostNorm": ("mlp",)}
 """For each post-norm block class, the submodule that receives the tokens after the attention."""

@@ -22,12 +22,11 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 from torchvision.transforms.functional import gaussian_blur
 
-from pipeline.components.limits import above, at_least, odd, setting
-from pipeline.errors import UsageError
-from pipeline.methods.heatmaps import HeatMap
-from pipeline.methods.undesirable_loss import MaskLoss
-from pipeline.methods.undesirable_loss import take_smooth_root as take_smooth_root
-from pipeline.models import Model
+from ..components.limits import above, at_least, odd, setting
+from ..errors import UsageError
+from ..models import Model
+from .heatmaps import HeatMap
+from .undesirable_loss import MaskLoss
 
 Anchor = Literal["none", "others", "target"]
 """The logits that the loss keeps close to their values on the original image."""

@@ -11,9 +11,9 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.questions import get_network_class_name
+from ..errors import UsageError
+from ..models import Model
+from ..models.questions import get_network_class_name
 
 
 def require_plain_vit(model: Model, method: str) -> Any:

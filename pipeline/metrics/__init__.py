@@ -14,9 +14,9 @@ Shared modules:
 Each other module implements one metric. `regions` is the default.
 """
 
-from pipeline.metrics.importance import compute_pixel_importance, compute_player_importance
-from pipeline.metrics.protocol import Judge, Verdict
-from pipeline.metrics.replay_cache import play_once
+from .importance import compute_pixel_importance, compute_player_importance
+from .protocol import Judge, Verdict
+from .replay_cache import play_once
 
 __all__ = [
     "Judge",

@@ -11,13 +11,13 @@ from typing import ClassVar, Literal
 
 from torch import Tensor
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective
-from pipeline.methods import Attribution
-from pipeline.metrics.importance import compute_pixel_importance
-from pipeline.metrics.protocol import Verdict
-from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
+from ..components.limits import Component, at_least, setting
+from ..errors import UsageError
+from ..game import Game, Objective
+from ..methods import Attribution
+from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from .importance import compute_pixel_importance
+from .protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,11 +16,11 @@ from typing import ClassVar, Literal
 
 import numpy as np
 
-from pipeline.components.limits import Component
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective
-from pipeline.methods import Attribution, Method
-from pipeline.metrics.protocol import Verdict
+from ..components.limits import Component
+from ..errors import UsageError
+from ..game import Game, Objective
+from ..methods import Attribution, Method
+from .protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,9 +15,9 @@ from typing import Any, Literal
 import numpy as np
 from torch import Tensor
 
-from pipeline.game import Coalitions, Game, Objective, Outputs, Query, VariantGameQuery
-from pipeline.masking import Masking
-from pipeline.players import View, build_prefix_coalitions
+from ..game import Coalitions, Game, Objective, Outputs, Query, VariantGameQuery
+from ..masking import Masking
+from ..players import View, build_prefix_coalitions
 
 AucRule = Literal["trapezoid", "mean"]
 

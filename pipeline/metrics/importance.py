@@ -3,9 +3,9 @@
 import torch
 from torch import Tensor
 
-from pipeline.game import Game
-from pipeline.methods import Attribution
-from pipeline.players import compute_rank_scores, upsample_heatmap
+from ..game import Game
+from ..methods import Attribution
+from ..players import compute_rank_scores, upsample_heatmap
 
 
 def compute_player_importance(attribution: Attribution, n_players: int) -> Tensor:

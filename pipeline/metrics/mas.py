@@ -11,17 +11,17 @@ from typing import ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component
-from pipeline.game import Game, Objective
-from pipeline.methods import Attribution
-from pipeline.metrics.curves import (
+from ..components.limits import Component
+from ..game import Game, Objective
+from ..methods import Attribution
+from .curves import (
     build_curve_columns,
     compute_auc,
     compute_curve_fractions,
     play_curve,
 )
-from pipeline.metrics.importance import compute_player_importance
-from pipeline.metrics.protocol import Verdict
+from .importance import compute_player_importance
+from .protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)

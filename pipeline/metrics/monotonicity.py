@@ -11,16 +11,16 @@ from typing import ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component
-from pipeline.game import Game, Objective
-from pipeline.methods import Attribution
-from pipeline.metrics.curves import (
+from ..components.limits import Component
+from ..game import Game, Objective
+from ..methods import Attribution
+from .curves import (
     build_curve_columns,
     compute_curve_fractions,
     play_curve,
     reverse_order,
 )
-from pipeline.metrics.protocol import Verdict
+from .protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,12 +14,12 @@ import torch
 from scipy.stats import pearsonr, spearmanr
 from torch import Tensor
 
-from pipeline.components.limits import Component, at_least, inside, setting
-from pipeline.game import Coalitions, Game, Objective, VariantGameQuery
-from pipeline.methods import Attribution
-from pipeline.metrics.importance import compute_pixel_importance, compute_player_importance
-from pipeline.metrics.protocol import Verdict
-from pipeline.players import build_grid_regions
+from ..components.limits import Component, at_least, inside, setting
+from ..game import Coalitions, Game, Objective, VariantGameQuery
+from ..methods import Attribution
+from ..players import build_grid_regions
+from .importance import compute_pixel_importance, compute_player_importance
+from .protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -12,21 +12,21 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components import get_component_name
-from pipeline.components.limits import Component
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective
-from pipeline.masking import Masking
-from pipeline.methods import Attribution
-from pipeline.metrics.curves import (
+from ..components import get_component_name
+from ..components.limits import Component
+from ..errors import UsageError
+from ..game import Game, Objective
+from ..masking import Masking
+from ..methods import Attribution
+from ..players import compute_area_fractions
+from .curves import (
     build_curve_columns,
     compute_auc,
     compute_curve_fractions,
     request_curve_in_other_game,
 )
-from pipeline.metrics.importance import compute_pixel_importance
-from pipeline.metrics.protocol import Verdict
-from pipeline.players import compute_area_fractions
+from .importance import compute_pixel_importance
+from .protocol import Verdict
 
 TYPICAL_IMAGE_PIXELS = 224 * 224
 """The image size that is assumed when the cost is estimated."""

@@ -3,8 +3,8 @@
 from collections.abc import Generator
 from typing import Any, Protocol
 
-from pipeline.game import Game, Objective, Query
-from pipeline.methods import Attribution
+from ..game import Game, Objective, Query
+from ..methods import Attribution
 
 Verdict = Generator[Query, Any, dict[str, Any]]
 """The coroutine of a metric. It yields queries to the model and returns the columns of the row."""

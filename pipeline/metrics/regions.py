@@ -3,12 +3,12 @@
 from dataclasses import dataclass
 from typing import ClassVar, Literal
 
-from pipeline.components import get_component_name
-from pipeline.components.limits import Component, setting
-from pipeline.game import Game, Objective
-from pipeline.masking import Masking
-from pipeline.methods import Attribution
-from pipeline.metrics.curves import (
+from ..components import get_component_name
+from ..components.limits import Component, setting
+from ..game import Game, Objective
+from ..masking import Masking
+from ..methods import Attribution
+from .curves import (
     AucRule,
     build_curve_columns,
     compute_auc,
@@ -17,7 +17,7 @@ from pipeline.metrics.curves import (
     request_curve_in_other_game,
     reverse_order,
 )
-from pipeline.metrics.protocol import Verdict
+from .protocol import Verdict
 
 CurveQuantity = Literal["probability", "log_odds", "logit", "top1"]
 

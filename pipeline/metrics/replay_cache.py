@@ -4,8 +4,8 @@ from collections.abc import Callable, Generator
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from pipeline.game import Query
-from pipeline.players import View
+from ..game import Query
+from ..players import View
 
 _LAST_KEY_AND_RESULT: WeakKeyDictionary[View, tuple[Any, Any]] = WeakKeyDictionary()
 

@@ -17,15 +17,15 @@ import torch
 from scipy.stats import spearmanr
 from torch import nn
 
-from pipeline.components.limits import Component
-from pipeline.engine import ForwardCounter, ProgramWrapper
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective, Query, VariantGameQuery
-from pipeline.methods import Attribution, Explanation
-from pipeline.metrics.importance import compute_player_importance
-from pipeline.metrics.protocol import Verdict
-from pipeline.metrics.replay_cache import play_once
-from pipeline.models import Model
+from ..components.limits import Component
+from ..engine import ForwardCounter, ProgramWrapper
+from ..errors import UsageError
+from ..game import Game, Objective, Query, VariantGameQuery
+from ..methods import Attribution, Explanation
+from ..models import Model
+from .importance import compute_player_importance
+from .protocol import Verdict
+from .replay_cache import play_once
 
 _SHUFFLED_MODELS: WeakKeyDictionary[nn.Module, dict[int, Model]] = WeakKeyDictionary()
 """The latest shuffled copy of each network, by its seed."""

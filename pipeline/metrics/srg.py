@@ -9,17 +9,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline.components.limits import Component
-from pipeline.game import Game, Objective
-from pipeline.methods import Attribution
-from pipeline.metrics.curves import (
+from ..components.limits import Component
+from ..game import Game, Objective
+from ..methods import Attribution
+from .curves import (
     build_curve_columns,
     compute_auc,
     compute_curve_fractions,
     play_curve,
     reverse_order,
 )
-from pipeline.metrics.protocol import Verdict
+from .protocol import Verdict
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -20,14 +20,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component, above, at_least, setting
-from pipeline.errors import UsageError
-from pipeline.game import Game, Objective, Query, VariantGameQuery
-from pipeline.methods import Attribution, Explanation, Method
-from pipeline.metrics.importance import compute_player_importance
-from pipeline.metrics.protocol import Verdict
-from pipeline.metrics.replay_cache import play_once
-from pipeline.players import View
+from ..components.limits import Component, above, at_least, setting
+from ..errors import UsageError
+from ..game import Game, Objective, Query, VariantGameQuery
+from ..methods import Attribution, Explanation, Method
+from ..players import View
+from .importance import compute_player_importance
+from .protocol import Verdict
+from .replay_cache import play_once
 
 
 class _Perturbation(NamedTuple):

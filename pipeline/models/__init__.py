@@ -10,13 +10,13 @@ Access to the inside of a network, for attribution methods:
     feature_maps, tokens, balanced_gradients, relevance, bias_contributions.
 """
 
-from pipeline.models.model import Model
-from pipeline.models.preprocessing import (
+from .model import Model
+from .preprocessing import (
     PREPROCESSING_KEYS,
     ImagePreprocessor,
     build_resize_config,
 )
-from pipeline.models.settings import OUTPUT_KINDS, PRECISION_DTYPES, Device, OutputKind, Plugins
+from .settings import OUTPUT_KINDS, PRECISION_DTYPES, Device, OutputKind, Plugins
 
 __all__ = [
     "OUTPUT_KINDS",

@@ -20,9 +20,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
-from pipeline.errors import UsageError
-from pipeline.models.function_overrides import FunctionOverrides, Override, TensorFunction
-from pipeline.models.layers import enter_all
+from ..errors import UsageError
+from .function_overrides import FunctionOverrides, Override, TensorFunction
+from .layers import enter_all
 
 BalanceRule = Literal["libragrad", "attnlrp"]
 

@@ -9,8 +9,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
-from pipeline.models.function_overrides import FunctionOverrides, TensorFunction
-from pipeline.models.local_linearity import LINEARISING_OVERRIDES
+from .function_overrides import FunctionOverrides, TensorFunction
+from .local_linearity import LINEARISING_OVERRIDES
 
 ContributionCallback = Callable[[Tensor], None]
 BiasGetter = Callable[..., Tensor | None]

@@ -13,8 +13,8 @@ import torch
 from safetensors.torch import load_file
 from torch.serialization import get_unsafe_globals_in_checkpoint, safe_globals
 
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
 
 N_LEGACY_PICKLES = 4
 """Files from before PyTorch 1.6 hold four pickles: magic number, protocol, system and content."""

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
-from pipeline.data.class_names import read_class_names
-from pipeline.errors import UsageError
+from ..data.class_names import read_class_names
+from ..errors import UsageError
 
 OPEN_CLIP_TEMPLATE_SETS = {
     "openai": "OPENAI_IMAGENET_TEMPLATES",

@@ -9,8 +9,8 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.layers import replace_submodule
+from ..errors import UsageError
+from .layers import replace_submodule
 
 
 class BodyAndHead(NamedTuple):

@@ -7,17 +7,17 @@ from typing import Any
 
 from torch import nn
 
-from pipeline.errors import UsageError
-from pipeline.models import openclip, timm_clip, transformers_encoders
-from pipeline.models.class_prompts import resolve_class_names, resolve_templates
-from pipeline.models.dual_encoder import attach_prototypes, check_prototype_head
-from pipeline.models.embedders import Embedder
-from pipeline.models.loading import hash_weights, prepare_model
-from pipeline.models.model import Model
-from pipeline.models.prototypes import Prototypes
-from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
-from pipeline.models.text_encoders import EncoderPair, build_text_embedder
-from pipeline.models.text_prototypes import compute_text_prototypes, load_or_compute_prototypes
+from ..errors import UsageError
+from . import openclip, timm_clip, transformers_encoders
+from .class_prompts import resolve_class_names, resolve_templates
+from .dual_encoder import attach_prototypes, check_prototype_head
+from .embedders import Embedder
+from .loading import hash_weights, prepare_model
+from .model import Model
+from .prototypes import Prototypes
+from .settings import Device, OutputKind, Plugins, check_model_settings
+from .text_encoders import EncoderPair, build_text_embedder
+from .text_prototypes import compute_text_prototypes, load_or_compute_prototypes
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -22,7 +22,7 @@ from torch.nn.functional import conv2d, pad
 from torch.nn.utils.fusion import fuse_conv_bn_eval
 from torch.utils.flop_counter import conv_flop_count
 
-from pipeline.models.layers import watch_outputs
+from .layers import watch_outputs
 
 ONEDNN_ACTIVATION_NAMES: dict[type[nn.Module], str] = {
     nn.ReLU: "relu",

@@ -13,15 +13,15 @@ import torch
 from torch import Tensor, nn
 from torchvision.ops import box_convert, box_iou
 
-from pipeline.errors import UsageError
-from pipeline.models.downloads import silence_hub_requests
-from pipeline.models.questions import (
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .downloads import silence_hub_requests
+from .questions import (
     Question,
     QuestionCountError,
     QuestionNetwork,
     get_network_class_name,
 )
-from pipeline.system.error_messages import translate_errors
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)

@@ -5,16 +5,16 @@ from typing import Any
 
 from torch import nn
 
-from pipeline.components import limits
-from pipeline.components.limits import above, setting
-from pipeline.errors import UsageError
-from pipeline.models import openclip, timm, transformers_encoders
-from pipeline.models.classifier_head import split_classifier
-from pipeline.models.layers import make_example_image
-from pipeline.models.loading import hash_weights, prepare_model, run_trial_forward
-from pipeline.models.model import Model
-from pipeline.models.prototypes import Prototypes, read_prototypes
-from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
+from ..components import limits
+from ..components.limits import above, setting
+from ..errors import UsageError
+from . import openclip, timm, transformers_encoders
+from .classifier_head import split_classifier
+from .layers import make_example_image
+from .loading import hash_weights, prepare_model, run_trial_forward
+from .model import Model
+from .prototypes import Prototypes, read_prototypes
+from .settings import Device, OutputKind, Plugins, check_model_settings
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,8 +8,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import normalize
 
-from pipeline.models.questions import Question, QuestionNetwork
-from pipeline.models.text_encoders import TextEmbedder
+from .questions import Question, QuestionNetwork
+from .text_encoders import TextEmbedder
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)

@@ -12,20 +12,20 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.layers import get_module_device, get_module_dtype
-from pipeline.models.logits_adapter import LogitsOf, OutputStep
-from pipeline.models.outputs import (
+from ..errors import UsageError
+from ..system.error_messages import end_sentence, format_one_line
+from .layers import get_module_device, get_module_dtype
+from .logits_adapter import LogitsOf, OutputStep
+from .outputs import (
     build_logits_selector,
     expand_binary_logit,
     find_steps_to_logits,
     is_feature_output,
 )
-from pipeline.models.questions import QuestionNetwork
-from pipeline.models.segmenters import Segmenter, extract_logit_maps, is_segmentation_output
-from pipeline.models.settings import OutputKind
-from pipeline.models.tracing import OperationTracer, has_gradient, iter_all_operations
-from pipeline.system.error_messages import end_sentence, format_one_line
+from .questions import QuestionNetwork
+from .segmenters import Segmenter, extract_logit_maps, is_segmentation_output
+from .settings import OutputKind
+from .tracing import OperationTracer, has_gradient, iter_all_operations
 
 N_RANDOMNESS_CHECKS = 32
 """The number of repeated runs of a network that draws random numbers. They may rarely matter."""

@@ -16,12 +16,12 @@ import torch
 from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.layer_outputs import LayerOutput, record_layer_outputs
-from pipeline.models.layers import make_example_image, watch_outputs
-from pipeline.models.layout_detection import OutputChanges, PerturbedImages
-from pipeline.models.map_layouts import ImageTokenLayout, MapLayout
-from pipeline.models.questions import QuestionNetwork, get_network_class_name
+from ..errors import UsageError
+from .layer_outputs import LayerOutput, record_layer_outputs
+from .layers import make_example_image, watch_outputs
+from .layout_detection import OutputChanges, PerturbedImages
+from .map_layouts import ImageTokenLayout, MapLayout
+from .questions import QuestionNetwork, get_network_class_name
 
 MAX_TRAILING_LAYER_FRACTION = 0.25
 """The fraction of the layers with weights that may follow the last feature map.

@@ -12,13 +12,13 @@ from PIL import Image
 from torch import Tensor, nn
 from torchvision.transforms.functional import to_tensor
 
-from pipeline.errors import UsageError
-from pipeline.models.examination import UnreadableInputError, examine_network
-from pipeline.models.layers import make_example_image
-from pipeline.models.model import Model
-from pipeline.models.preprocessing import build_resize_config
-from pipeline.models.questions import Question, QuestionNetwork
-from pipeline.models.settings import Device, OutputKind, Plugins
+from ..errors import UsageError
+from .examination import UnreadableInputError, examine_network
+from .layers import make_example_image
+from .model import Model
+from .preprocessing import build_resize_config
+from .questions import Question, QuestionNetwork
+from .settings import Device, OutputKind, Plugins
 
 SIDE_MULTIPLE_PX = 56
 """Grids of 7, 8 and 14 patches all divide a side that is a multiple of this length."""

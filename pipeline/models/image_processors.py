@@ -14,9 +14,9 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.models.preprocessing import PREPROCESSING_KEYS, ImagePreprocessor, build_resize_config
-from pipeline.system.error_messages import translate_errors
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .preprocessing import PREPROCESSING_KEYS, ImagePreprocessor, build_resize_config
 
 ImageSizes = Sequence[tuple[int, int]]
 """The width and height of each test image."""

@@ -13,9 +13,9 @@ import torch
 from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
-from pipeline.models.language_inputs import LanguageInputs, Prompt
-from pipeline.models.map_layouts import ImageTokenLayout
-from pipeline.models.questions import Question, QuestionNetwork
+from .language_inputs import LanguageInputs, Prompt
+from .map_layouts import ImageTokenLayout
+from .questions import Question, QuestionNetwork
 
 IMAGE_TOKEN_CONFIG_KEYS = (
     "image_token_id",

@@ -9,14 +9,14 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.components import compute_fingerprint
-from pipeline.errors import UsageError
-from pipeline.models.image_processors import (
+from ..components import compute_fingerprint
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .image_processors import (
     build_config_from_processor,
     read_mean_and_std,
     translate_processor,
 )
-from pipeline.system.error_messages import translate_errors
 
 DEFAULT_SIDE_PX = 448
 """The image side for models that read any size. It gives 256 tokens in Qwen2-VL."""

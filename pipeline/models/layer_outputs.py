@@ -6,8 +6,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.models.layers import watch_outputs
-from pipeline.models.map_layouts import Axes
+from .layers import watch_outputs
+from .map_layouts import Axes
 
 
 @dataclass(eq=False)

@@ -15,8 +15,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from pipeline.models.layers import make_example_image
-from pipeline.models.map_layouts import Axes, MapLayout
+from .layers import make_example_image
+from .map_layouts import Axes, MapLayout
 
 PATCH_COLUMNS = (3, 6, 0, 5, 1, 7, 2, 4)
 """The patch's column in each row of an 8 x 8 board. The pattern has no line and no symmetry."""

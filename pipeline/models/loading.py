@@ -12,21 +12,20 @@ from torch import Tensor, nn
 from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
-from pipeline.errors import UsageError
-from pipeline.models.classifier_head import compute_logits
-from pipeline.models.conv_fusion import FUSED_FLOP_FORMULAS as FUSED_FLOP_FORMULAS
-from pipeline.models.conv_fusion import fold_batch_norms, fuse_activations
-from pipeline.models.examination import (
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .classifier_head import compute_logits
+from .conv_fusion import fold_batch_norms, fuse_activations
+from .examination import (
     BATCH_TOLERANCE,
     describe_internal_normalisation,
     examine_network,
 )
-from pipeline.models.layers import get_module_dtype, make_example_image
-from pipeline.models.model import Model
-from pipeline.models.outputs import NON_FINITE_LOGITS_MESSAGE
-from pipeline.models.questions import QuestionNetwork
-from pipeline.models.settings import PRECISION_DTYPES, Device, OutputKind, check_class_count
-from pipeline.system.error_messages import translate_errors
+from .layers import get_module_dtype, make_example_image
+from .model import Model
+from .outputs import NON_FINITE_LOGITS_MESSAGE
+from .questions import QuestionNetwork
+from .settings import PRECISION_DTYPES, Device, OutputKind, check_class_count
 
 logger = logging.getLogger(__name__)
 

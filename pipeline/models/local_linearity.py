@@ -10,13 +10,13 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
-from pipeline.models.balanced_gradients import (
+from .balanced_gradients import (
     LIBRAGRAD_OVERRIDES,
     detach_factor,
     detach_gate,
     scale_gradient,
 )
-from pipeline.models.function_overrides import Override, TensorFunction
+from .function_overrides import Override, TensorFunction
 
 
 def _split_product_gradient(multiply: TensorFunction) -> TensorFunction:

@@ -10,14 +10,14 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.classifier_head import BodyAndHead, split_classifier
-from pipeline.models.feature_maps import FeatureMap, find_feature_map
-from pipeline.models.layers import get_module_dtype, make_example_image
-from pipeline.models.preprocessing import ImagePreprocessor
-from pipeline.models.questions import QuestionNetwork
-from pipeline.models.settings import OutputKind
-from pipeline.models.tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
+from ..errors import UsageError
+from .classifier_head import BodyAndHead, split_classifier
+from .feature_maps import FeatureMap, find_feature_map
+from .layers import get_module_dtype, make_example_image
+from .preprocessing import ImagePreprocessor
+from .questions import QuestionNetwork
+from .settings import OutputKind
+from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
 @dataclass(frozen=True, kw_only=True)

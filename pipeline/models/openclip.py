@@ -10,15 +10,15 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
-from pipeline.errors import UsageError
-from pipeline.models.downloads import hold_process_lock
-from pipeline.models.layers import replace_submodule
-from pipeline.models.loading import hash_weights
-from pipeline.models.settings import Plugins
-from pipeline.models.text_encoders import EncoderPair, TextEncoder
-from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import read_weights
-from pipeline.system.error_messages import translate_errors
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .downloads import hold_process_lock
+from .layers import replace_submodule
+from .loading import hash_weights
+from .settings import Plugins
+from .text_encoders import EncoderPair, TextEncoder
+from .weight_matching import load_matching_weights
+from .weights import read_weights
 
 NAME_PREFIX = "open_clip:"
 REPOSITORY_SCHEMES = ("hf-hub:", "local-dir:")

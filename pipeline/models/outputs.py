@@ -10,10 +10,10 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.logits_adapter import OutputStep
-from pipeline.models.settings import OutputKind, check_class_count
-from pipeline.models.tracing import (
+from ..errors import UsageError
+from .logits_adapter import OutputStep
+from .settings import OutputKind, check_class_count
+from .tracing import (
     PROBABILITY_OPERATIONS,
     Operation,
     iter_all_operations,

@@ -7,14 +7,14 @@ import torch
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 from torch import nn
 
-from pipeline.errors import UsageError
-from pipeline.models.functions import import_plugin_callable
-from pipeline.models.loading import hash_weights, prepare_model
-from pipeline.models.model import Model
-from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
-from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import read_weights
-from pipeline.system.error_messages import translate_errors
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .functions import import_plugin_callable
+from .loading import hash_weights, prepare_model
+from .model import Model
+from .settings import Device, OutputKind, Plugins, check_model_settings
+from .weight_matching import load_matching_weights
+from .weights import read_weights
 
 DEFAULT_PREPROCESSING = {
     "input_size": (3, 224, 224),

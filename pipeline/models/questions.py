@@ -15,9 +15,9 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from pipeline.models.layers import override_attribute
-from pipeline.models.logits_adapter import LogitsOf as LogitsOf
-from pipeline.models.map_layouts import ImageTokenLayout
+from .layers import override_attribute
+from .logits_adapter import LogitsOf
+from .map_layouts import ImageTokenLayout
 
 NO_CLASS = 0
 YES_CLASS = 1

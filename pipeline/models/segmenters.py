@@ -11,8 +11,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
-from pipeline.models.layers import replace_submodule
-from pipeline.models.questions import Question, QuestionNetwork
+from .layers import replace_submodule
+from .questions import Question, QuestionNetwork
 
 AUXILIARY_HEAD_NAMES = ("aux_classifier", "auxiliary_head")
 """Heads that only training uses. They are removed to save time."""

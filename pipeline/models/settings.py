@@ -5,8 +5,8 @@ from typing import Any, Literal, get_args
 
 import torch
 
-from pipeline.errors import UsageError
-from pipeline.models.preprocessing import PREPROCESSING_KEYS
+from ..errors import UsageError
+from .preprocessing import PREPROCESSING_KEYS
 
 PRECISION_DTYPES = {
     "fp32": torch.float32,

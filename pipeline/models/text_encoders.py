@@ -10,7 +10,7 @@ from torch import Tensor, nn
 from torch.nn.functional import normalize
 from tqdm import tqdm
 
-from pipeline.models.settings import Device
+from .settings import Device
 
 TextEmbedder = Callable[[str], Tensor]
 """Returns the unit-length embedding (D,) of a text, on the CPU."""

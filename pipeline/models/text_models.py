@@ -10,14 +10,14 @@ from typing import Any
 import torch
 from torch import nn
 
-from pipeline.errors import UsageError
-from pipeline.models import openclip, timm_clip
-from pipeline.models.embedders import Embedder
-from pipeline.models.model import Model
-from pipeline.models.text_encoders import build_text_embedder
-from pipeline.models.transformers_tasks import LANGUAGE_TASK, find_network_task
-from pipeline.models.transformers_utils import is_transformers_model, use_transformers
-from pipeline.system.error_messages import translate_errors
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from . import openclip, timm_clip
+from .embedders import Embedder
+from .model import Model
+from .text_encoders import build_text_embedder
+from .transformers_tasks import LANGUAGE_TASK, find_network_task
+from .transformers_utils import is_transformers_model, use_transformers
 
 PROCESSOR_ADVICE = "Pass transform=<its processor>."
 

@@ -14,13 +14,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.data.tar_index import get_cache_directory, prepend_checksum, strip_checksum
-from pipeline.models.class_prompts import fill_templates
-from pipeline.models.downloads import hold_process_lock
-from pipeline.models.loading import hash_weights
-from pipeline.models.settings import Device
-from pipeline.models.text_encoders import TextEncoder
-from pipeline.system.files import write_atomically
+from ..data.cache_files import get_cache_directory, prepend_checksum, strip_checksum
+from ..system.files import write_atomically
+from .class_prompts import fill_templates
+from .downloads import hold_process_lock
+from .loading import hash_weights
+from .settings import Device
+from .text_encoders import TextEncoder
 
 logger = logging.getLogger(__name__)
 

@@ -15,21 +15,21 @@ from timm.data import resolve_model_data_config
 from timm.layers.space_to_depth import SpaceToDepth
 from torch import nn
 
-from pipeline.errors import UsageError
-from pipeline.models.downloads import describe_offline_error, hold_process_lock
-from pipeline.models.loading import hash_weights, prepare_model
-from pipeline.models.model import Model
-from pipeline.models.preprocessing import PREPROCESSING_KEYS
-from pipeline.models.settings import (
+from ..errors import UsageError
+from ..system.error_messages import end_sentence, format_one_line
+from .downloads import describe_offline_error, hold_process_lock
+from .loading import hash_weights, prepare_model
+from .model import Model
+from .preprocessing import PREPROCESSING_KEYS
+from .settings import (
     Device,
     OutputKind,
     Plugins,
     check_class_count,
     check_model_settings,
 )
-from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import WEIGHT_PACKAGES, read_weights
-from pipeline.system.error_messages import end_sentence, format_one_line
+from .weight_matching import load_matching_weights
+from .weights import WEIGHT_PACKAGES, read_weights
 
 logger = logging.getLogger(__name__)
 

@@ -9,13 +9,13 @@ import timm
 from torch import nn
 from torch.nn.functional import cosine_similarity
 
-from pipeline.errors import UsageError
-from pipeline.models import openclip
-from pipeline.models import timm as timm_models
-from pipeline.models.layers import make_example_image
-from pipeline.models.loading import run_trial_forward
-from pipeline.models.settings import Plugins
-from pipeline.models.text_encoders import EncoderPair, TextEncoder
+from ..errors import UsageError
+from . import openclip
+from . import timm as timm_models
+from .layers import make_example_image
+from .loading import run_trial_forward
+from .settings import Plugins
+from .text_encoders import EncoderPair, TextEncoder
 
 OPEN_CLIP_RELEASES = {
     "vit_base_patch32_clip_224.laion2b": ("ViT-B-32", "laion2b_s34b_b79k"),

@@ -13,24 +13,24 @@ import torchvision
 from torch import nn
 from torchvision.models import WeightsEnum, get_model, get_model_weights, list_models
 
-from pipeline.errors import UsageError
-from pipeline.models.downloads import hold_process_lock
-from pipeline.models.loading import hash_weights, prepare_model
-from pipeline.models.model import Model
-from pipeline.models.preprocessing import build_resize_config
-from pipeline.models.questions import QuestionNetwork
-from pipeline.models.segmenters import Segmenter
-from pipeline.models.settings import (
+from ..errors import UsageError
+from ..system.error_messages import end_sentence, format_one_line
+from .downloads import hold_process_lock
+from .loading import hash_weights, prepare_model
+from .model import Model
+from .preprocessing import build_resize_config
+from .questions import QuestionNetwork
+from .segmenters import Segmenter
+from .settings import (
     Device,
     OutputKind,
     Plugins,
     check_class_count,
     check_model_settings,
 )
-from pipeline.models.torchvision_detectors import TorchvisionDetector
-from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import read_weights
-from pipeline.system.error_messages import end_sentence, format_one_line
+from .torchvision_detectors import TorchvisionDetector
+from .weight_matching import load_matching_weights
+from .weights import read_weights
 
 logger = logging.getLogger(__name__)
 

@@ -13,14 +13,14 @@ from torchvision.models.detection import FCOS, RetinaNet
 from torchvision.models.detection.generalized_rcnn import GeneralizedRCNN
 from torchvision.models.detection.ssd import SSD
 
-from pipeline.models.detectors import (
+from .detectors import (
     BoxQuestion,
     Detector,
     Proposals,
     compute_box_values,
     select_confident_proposals,
 )
-from pipeline.models.layers import override_attribute
+from .layers import override_attribute
 
 DETECTOR_CLASSES = (GeneralizedRCNN, RetinaNet, FCOS, SSD)
 QUESTION_SCORE_THRESHOLD = 1e-3

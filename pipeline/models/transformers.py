@@ -8,19 +8,20 @@ from typing import Any
 
 import torch
 
-from pipeline.errors import UsageError
-from pipeline.models.downloads import describe_offline_error, hold_process_lock
-from pipeline.models.loading import hash_weights, prepare_model
-from pipeline.models.model import Model
-from pipeline.models.preprocessing import PREPROCESSING_KEYS
-from pipeline.models.settings import Device, OutputKind, Plugins, check_model_settings
-from pipeline.models.transformers_tasks import (
+from ..errors import UsageError
+from ..system.error_messages import end_sentence, format_one_line
+from .downloads import describe_offline_error, hold_process_lock
+from .loading import hash_weights, prepare_model
+from .model import Model
+from .preprocessing import PREPROCESSING_KEYS
+from .settings import Device, OutputKind, Plugins, check_model_settings
+from .transformers_tasks import (
     CLASSIFICATION_TASK,
     LANGUAGE_TASK,
     Task,
     find_config_task,
 )
-from pipeline.models.transformers_utils import (
+from .transformers_utils import (
     build_default_preprocessing,
     describe_architecture,
     enable_position_interpolation,
@@ -28,11 +29,8 @@ from pipeline.models.transformers_utils import (
     read_output_kind,
     use_transformers,
 )
-from pipeline.models.transformers_utils import is_transformers_model as is_transformers_model
-from pipeline.models.transformers_utils import load_image_processor as load_image_processor
-from pipeline.models.weight_matching import load_transformers_weights
-from pipeline.models.weights import read_weights
-from pipeline.system.error_messages import end_sentence, format_one_line
+from .weight_matching import load_transformers_weights
+from .weights import read_weights
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,16 +6,16 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.downloads import hold_process_lock
-from pipeline.models.image_processors import translate_processor
-from pipeline.models.text_encoders import EncoderPair, TextEncoder, build_transformers_text_encoder
-from pipeline.models.transformers_utils import (
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .downloads import hold_process_lock
+from .image_processors import translate_processor
+from .text_encoders import EncoderPair, TextEncoder, build_transformers_text_encoder
+from .transformers_utils import (
     describe_architecture,
     enable_position_interpolation,
     use_transformers,
 )
-from pipeline.system.error_messages import translate_errors
 
 CLIP_CLASS_NAMES = {
     "clip": ("CLIPModel", "CLIPVisionModelWithProjection"),

@@ -6,15 +6,15 @@ from typing import Any, NamedTuple
 
 from torch import nn
 
-from pipeline.errors import UsageError
-from pipeline.models.detectors import PromptedDetector, TransformersDetector
-from pipeline.models.embedders import Embedder
-from pipeline.models.image_processors import translate_processor, translate_processor_to_fixed_size
-from pipeline.models.language import LanguageModel
-from pipeline.models.language_inputs import translate_language_processor
-from pipeline.models.logits_adapter import LogitsOf
-from pipeline.models.segmenters import Segmenter
-from pipeline.models.text_encoders import build_text_embedder, build_transformers_text_encoder
+from ..errors import UsageError
+from .detectors import PromptedDetector, TransformersDetector
+from .embedders import Embedder
+from .image_processors import translate_processor, translate_processor_to_fixed_size
+from .language import LanguageModel
+from .language_inputs import translate_language_processor
+from .logits_adapter import LogitsOf
+from .segmenters import Segmenter
+from .text_encoders import build_text_embedder, build_transformers_text_encoder
 
 
 class Task(NamedTuple):

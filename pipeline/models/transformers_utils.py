@@ -10,11 +10,11 @@ from typing import Any
 
 from torch import nn
 
-from pipeline.components import compute_fingerprint
-from pipeline.errors import UsageError
-from pipeline.models.downloads import silence_hub_requests
-from pipeline.models.preprocessing import build_resize_config
-from pipeline.models.settings import OutputKind
+from ..components import compute_fingerprint
+from ..errors import UsageError
+from .downloads import silence_hub_requests
+from .preprocessing import build_resize_config
+from .settings import OutputKind
 
 OUTPUT_KIND_BY_PROBLEM_TYPE: dict[str | None, OutputKind] = {
     "single_label_classification": "softmax",

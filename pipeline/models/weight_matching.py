@@ -14,8 +14,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models.classifier_head import find_classifier_path
+from ..errors import UsageError
+from .classifier_head import find_classifier_path
 
 logger = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.models.checkpoint_files import load_checkpoint_file
-from pipeline.models.settings import Plugins
+from ..errors import UsageError
+from .checkpoint_files import load_checkpoint_file
+from .settings import Plugins
 
 logger = logging.getLogger(__name__)
 

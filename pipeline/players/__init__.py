@@ -4,26 +4,26 @@
 between players, orders and pixels.
 """
 
-from pipeline.players.heatmaps import (
+from .heatmaps import (
     decode_heatmap,
     downsample_heatmap,
     encode_heatmap,
     upsample_heatmap,
 )
-from pipeline.players.orders import (
+from .orders import (
     build_prefix_coalitions,
     compute_assigned_values,
     compute_rank_scores,
     compute_two_sided_values,
 )
-from pipeline.players.protocol import Players
-from pipeline.players.regions import (
+from .protocol import Players
+from .regions import (
     build_grid_regions,
     build_placeholder_regions,
     compute_area_fractions,
     renumber_regions,
 )
-from pipeline.players.view import View, build_blank_view
+from .view import View, build_blank_view
 
 __all__ = [
     "Players",

@@ -8,9 +8,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.data import Sample
-from pipeline.data.images import orient_label_map, read_image_size
-from pipeline.players.label_transform import transform_label_map
+from ..data import Sample
+from ..data.images import orient_label_map, read_image_size
+from .label_transform import transform_label_map
 
 
 def read_sample_boxes(sample: Sample, field: str, setting: str = "judge") -> list[list[float]]:

@@ -7,7 +7,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.players.opencv_import import import_opencv
+from .opencv_import import import_opencv
 
 
 def make_regions_connected(regions_HW: Tensor) -> Tensor:

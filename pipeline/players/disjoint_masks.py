@@ -4,7 +4,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.players.regions import renumber_regions
+from .regions import renumber_regions
 
 MIN_MASK_AREA_FRACTION = 0.0005
 """A mask is dropped unless it keeps more than this fraction of the image."""

@@ -14,22 +14,21 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.data import Sample
-from pipeline.data.images import check_image_size, orient_label_map, read_image_size
-from pipeline.data.members import read_with_retries
-from pipeline.data.shard_listing import to_local_path, translate_storage_errors
-from pipeline.errors import UsageError
-from pipeline.players.bounding_boxes import rasterise_boxes as rasterise_boxes
-from pipeline.players.bounding_boxes import read_sample_boxes as read_sample_boxes
-from pipeline.players.disjoint_masks import convert_masks_to_regions
-from pipeline.players.label_transform import (
+from ..data import Sample
+from ..data.byte_ranges import read_with_retries
+from ..data.image_limits import check_image_size
+from ..data.images import orient_label_map, read_image_size
+from ..data.locations import to_local_path, translate_storage_errors
+from ..errors import UsageError
+from ..system.error_messages import end_sentence
+from .disjoint_masks import convert_masks_to_regions
+from .label_transform import (
     convert_colours_to_labels,
     transform_label_map,
     transform_regions,
 )
-from pipeline.players.regions import build_placeholder_regions, renumber_regions
-from pipeline.players.view import View
-from pipeline.system.error_messages import end_sentence
+from .regions import build_placeholder_regions, renumber_regions
+from .view import View
 
 MAX_UNPACKED_BYTES = 1 << 30
 """The limit on the total size of the arrays in an .npz file, after decompression."""

@@ -7,8 +7,8 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from pipeline.models import ImagePreprocessor
-from pipeline.players.regions import renumber_regions
+from ..models import ImagePreprocessor
+from .regions import renumber_regions
 
 _RGB_BIT_SHIFTS = (16, 8, 0)
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 
 def import_opencv() -> Any:

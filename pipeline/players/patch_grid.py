@@ -6,9 +6,9 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, check_limits, setting
-from pipeline.errors import UsageError
-from pipeline.players.view import View
+from ..components.limits import at_least, check_limits, setting
+from ..errors import UsageError
+from .view import View
 
 PREFERRED_GRID = 7
 MAX_SUGGESTED_GRIDS = 4

@@ -4,7 +4,7 @@ from typing import Protocol
 
 from torch import Tensor
 
-from pipeline.players.view import View
+from .view import View
 
 
 class Players(Protocol):

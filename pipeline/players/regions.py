@@ -3,7 +3,7 @@
 import torch
 from torch import Tensor
 
-from pipeline.players.view import View
+from .view import View
 
 PLACEHOLDER_GRID = 7
 

@@ -12,9 +12,9 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.components import format_with_changed_settings
-from pipeline.errors import UsageError
-from pipeline.players.view import View
+from ..components import format_with_changed_settings
+from ..errors import UsageError
+from .view import View
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -13,12 +13,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import format_with_changed_settings
-from pipeline.errors import UsageError
-from pipeline.players.disjoint_masks import convert_masks_to_regions
-from pipeline.players.regions import build_placeholder_regions
-from pipeline.players.view import View
-from pipeline.system.error_messages import format_one_line
+from ..components import format_with_changed_settings
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
+from .disjoint_masks import convert_masks_to_regions
+from .regions import build_placeholder_regions
+from .view import View
 
 _generator_lock = threading.Lock()
 """A mask generator stores the image that it works on, so only one thread may use it at a time."""

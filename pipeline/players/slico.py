@@ -7,13 +7,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components import format_with_changed_settings
-from pipeline.components.limits import above, at_least, check_limits, setting
-from pipeline.errors import UsageError
-from pipeline.players.connected import make_regions_connected
-from pipeline.players.opencv_import import import_opencv
-from pipeline.players.regions import renumber_regions
-from pipeline.players.view import View
+from ..components import format_with_changed_settings
+from ..components.limits import above, at_least, check_limits, setting
+from ..errors import UsageError
+from .connected import make_regions_connected
+from .opencv_import import import_opencv
+from .regions import renumber_regions
+from .view import View
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,7 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.data import Sample
+from ..data import Sample
 
 
 @dataclass(eq=False)

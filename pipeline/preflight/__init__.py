@@ -4,8 +4,8 @@
 `plan.estimate_costs` estimates the time, memory and storage of a run (`pixel-quorum plan`).
 """
 
-from pipeline.preflight.checks import check_model_and_data
-from pipeline.preflight.report import CheckReport
-from pipeline.preflight.timing import measure_seconds_per_forward
+from .checks import check_model_and_data
+from .report import CheckReport
+from .timing import measure_seconds_per_forward
 
 __all__ = ["CheckReport", "check_model_and_data", "measure_seconds_per_forward"]

@@ -9,11 +9,11 @@ from typing import Any, cast
 import torch
 from torch import Tensor
 
-from pipeline.answers import Answer, AnswerInput, AnswerTarget
-from pipeline.data import Sample
-from pipeline.data.images import read_sample_image
-from pipeline.models import ImagePreprocessor, Model
-from pipeline.models.questions import Question, convert_value_to_logits
+from ..answers import Answer, AnswerInput, AnswerTarget
+from ..data import Sample
+from ..data.images import read_sample_image
+from ..models import ImagePreprocessor, Model
+from ..models.questions import Question, convert_value_to_logits
 
 Normalisation = tuple[tuple[float, ...], tuple[float, ...]]
 """The mean of each channel, and the standard deviation of each channel."""

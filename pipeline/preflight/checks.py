@@ -13,22 +13,22 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from pipeline.answers import Answer
-from pipeline.components import get_component_name
-from pipeline.data import Sample, SampleRef
-from pipeline.data.class_matching import remap_sample_label
-from pipeline.data.shards import Shards
-from pipeline.errors import UsageError
-from pipeline.masking import Masking
-from pipeline.models import Model
-from pipeline.preflight.batch import CheckBatch
-from pipeline.preflight.end_points import check_end_points
-from pipeline.preflight.localisation import check_localisation
-from pipeline.preflight.preprocessing import compare_preprocessing
-from pipeline.preflight.report import CheckReport
-from pipeline.studies.work import match_classes, preprocess_sample, resolve_target
-from pipeline.system.error_messages import end_sentence
-from pipeline.system.failures import format_failure_reasons
+from ..answers import Answer
+from ..components import get_component_name
+from ..data import Sample, SampleRef
+from ..data.class_matching import remap_sample_label
+from ..data.shards import Shards
+from ..errors import UsageError
+from ..masking import Masking
+from ..models import Model
+from ..studies.work import match_classes, preprocess_sample, resolve_target
+from ..system.error_messages import end_sentence
+from ..system.failures import format_failure_reasons
+from .batch import CheckBatch
+from .end_points import check_end_points
+from .localisation import check_localisation
+from .preprocessing import compare_preprocessing
+from .report import CheckReport
 
 MAX_RELATIVE_ENTROPY = 0.95
 """Above this mean entropy, as a fraction of log K, the softmax hardly prefers any class."""

@@ -5,16 +5,16 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
-from pipeline.answers import attach_question
-from pipeline.components import get_component_name
-from pipeline.engine import Engine
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.masking import Masking
-from pipeline.models.questions import YES_CLASS, Question
-from pipeline.players import View
-from pipeline.preflight.batch import CheckBatch
-from pipeline.preflight.report import CheckReport
-from pipeline.report.tables import format_text_table
+from ..answers import attach_question
+from ..components import get_component_name
+from ..engine import Engine
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import Masking
+from ..models.questions import YES_CLASS, Question
+from ..players import View
+from ..report.tables import format_text_table
+from .batch import CheckBatch
+from .report import CheckReport
 
 MAX_REMAINING_FRACTION = 0.25
 """The fraction of the target's probability above chance that a fully masked image may keep."""

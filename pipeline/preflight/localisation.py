@@ -12,16 +12,16 @@ from typing import Any
 
 from torch import Tensor
 
-from pipeline.methods.planted import PlantedScenes, measure_localisation, plant_images
-from pipeline.models.questions import YES_CLASS, Question
-from pipeline.preflight.batch import CheckBatch
-from pipeline.preflight.report import CheckReport
-from pipeline.preflight.significance import (
+from ..methods.planted import PlantedScenes, measure_localisation, plant_images
+from ..models.questions import YES_CLASS, Question
+from ..report.tables import format_text_table
+from .batch import CheckBatch
+from .report import CheckReport
+from .significance import (
     MIN_IMAGES_FOR_SIGNIFICANCE,
     SIGNIFICANCE_LEVEL,
     compute_sign_flip_p_value,
 )
-from pipeline.report.tables import format_text_table
 
 CHANCE_AUC = 0.5
 BACKGROUND_WARNING = (

@@ -20,21 +20,21 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.answers import attach_question, request_question
-from pipeline.components import get_component_name
-from pipeline.counters import Counters
-from pipeline.data import SampleRef
-from pipeline.engine import Engine
-from pipeline.engine.device import PeakMemory
-from pipeline.errors import UsageError
-from pipeline.evaluation.dry_run import RandomOutputs
-from pipeline.evaluation.work import CurvesWork, PreparedImage
-from pipeline.game import Coalitions, Query
-from pipeline.game.session import EngineCoroutine
-from pipeline.masking import Masking
-from pipeline.models.questions import Question
-from pipeline.system.error_messages import end_sentence, format_one_line
-from pipeline.system.failures import format_failure_reasons
+from ..answers import attach_question, request_question
+from ..components import get_component_name
+from ..counters import Counters
+from ..data import SampleRef
+from ..engine import Engine
+from ..engine.memory import PeakMemory
+from ..errors import UsageError
+from ..evaluation.dry_run import RandomOutputs
+from ..evaluation.work import CurvesWork, PreparedImage
+from ..game import Coalitions, Query
+from ..game.session import EngineCoroutine
+from ..masking import Masking
+from ..models.questions import Question
+from ..system.error_messages import end_sentence, format_one_line
+from ..system.failures import format_failure_reasons
 
 VISIBLE_FRACTIONS = (0.02, 0.25, 0.5, 0.75, 1.0)
 """The fractions of visible players at which coalitions are timed."""

@@ -23,10 +23,10 @@ from timm.data import (
 )
 from torch import Tensor
 
-from pipeline.models.questions import YES_CLASS
-from pipeline.preflight.batch import CheckBatch, Normalisation
-from pipeline.preflight.significance import SIGNIFICANCE_LEVEL, compute_sign_flip_p_value
-from pipeline.report.tables import format_text_table
+from ..models.questions import YES_CLASS
+from ..report.tables import format_text_table
+from .batch import CheckBatch, Normalisation
+from .significance import SIGNIFICANCE_LEVEL, compute_sign_flip_p_value
 
 NORMALISATIONS: dict[str, Normalisation] = {
     "mean 0.5, std 0.5": (IMAGENET_INCEPTION_MEAN, IMAGENET_INCEPTION_STD),

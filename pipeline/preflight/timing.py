@@ -4,8 +4,8 @@ import time
 
 import torch
 
-from pipeline.models import Model
-from pipeline.models.layers import make_example_image
+from ..models import Model
+from ..models.layers import make_example_image
 
 TIMED_BATCH_SIZE = 8
 MIN_TIMING_S = 1.0

@@ -9,14 +9,14 @@ the best cheaper method by more than a margin.
 - `advice` formats and saves the recommendation.
 """
 
-from pipeline.recommendation.advice import Recommendation, save_recommendation
-from pipeline.recommendation.candidates import Candidates
-from pipeline.recommendation.measurements import (
+from .advice import Recommendation, save_recommendation
+from .candidates import Candidates
+from .measurements import (
     RESULT_COLUMNS,
     Measurements,
     collect_measurements,
 )
-from pipeline.recommendation.race import (
+from .race import (
     Comparison,
     Race,
     list_undecided_methods,

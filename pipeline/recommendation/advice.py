@@ -7,11 +7,11 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.recommendation.measurements import Measurements
-from pipeline.recommendation.race import Comparison, estimate_gain, list_worthwhile_methods
-from pipeline.report.tables import Table, format_interval
-from pipeline.statistics.certainty import Estimate, estimate_mean
-from pipeline.storage import Storage
+from ..report.tables import Table, format_interval
+from ..statistics.certainty import Estimate, estimate_mean
+from ..storage import Storage
+from .measurements import Measurements
+from .race import Comparison, estimate_gain, list_worthwhile_methods
 
 TABLE_HEADERS = ("method", "forwards per image", "quality", "behind first choice", "images", "")
 VERDICT_TEXTS = {

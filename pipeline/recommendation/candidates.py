@@ -4,10 +4,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from pipeline import studies
-from pipeline.errors import UsageError
-from pipeline.studies.work import load_configured_model
-from pipeline.system.error_messages import end_sentence, format_one_line
+from .. import studies
+from ..errors import UsageError
+from ..studies.work import load_configured_model
+from ..system.error_messages import end_sentence, format_one_line
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,7 @@ from typing import Literal
 
 import numpy as np
 
-from pipeline.statistics.certainty import (
+from ..statistics.certainty import (
     Estimate,
     estimate_mean,
     has_too_few_samples,

@@ -16,12 +16,12 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.comparison.matching import filter_rows, format_first_values
-from pipeline.components import check_targets
-from pipeline.data.selection import format_key_list
-from pipeline.errors import UsageError
-from pipeline.storage import RowKind, RunDir, Storage
-from pipeline.studies.work import SCHEMA_VERSION
+from ..comparison.matching import filter_rows, format_first_values
+from ..components import check_targets
+from ..data.key_lists import format_key_list
+from ..errors import UsageError
+from ..storage import RowKind, RunDir, Storage
+from ..studies.work import SCHEMA_VERSION
 
 NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
 CONFIGURATION_COLUMNS = ("weights", "players", "masking", "curve_masking", "judge", "order_model")

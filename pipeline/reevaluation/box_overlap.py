@@ -16,13 +16,13 @@ import pyarrow.compute as pc
 import torch
 from torch import Tensor
 
-from pipeline import players
-from pipeline.data.members import read_sample_members
-from pipeline.methods import Attribution
-from pipeline.metrics import compute_player_importance
-from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
-from pipeline.report.image_reader import RunImageReader, index_by_fingerprint
-from pipeline.storage import RunDir
+from .. import players
+from ..data.members import read_sample_members
+from ..methods import Attribution
+from ..metrics import compute_player_importance
+from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from ..report.image_reader import RunImageReader, index_by_fingerprint
+from ..storage import RunDir
 
 ROW_KEY_COLUMNS = ("shard", "key", "fingerprint", "objective")
 ATTRIBUTION_COLUMNS = ("n_players", "order", "scores", "heat", "regions")

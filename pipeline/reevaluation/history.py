@@ -15,10 +15,10 @@ import numpy as np
 from markupsafe import Markup
 from matplotlib.axes import Axes
 
-from pipeline.components import compute_fingerprint
-from pipeline.errors import UsageError
-from pipeline.report import GroupName, figures
-from pipeline.storage import Storage
+from ..components import compute_fingerprint
+from ..errors import UsageError
+from ..report import GroupName, figures
+from ..storage import Storage
 
 HistoryRecord = Mapping[str, Any]
 REQUIRED_KEYS = ("address", "first", "quantities")

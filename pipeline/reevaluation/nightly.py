@@ -9,26 +9,26 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.comparison.agreement import Agreement, save_comparison, summarize_agreement
-from pipeline.comparison.drift import compute_drift, find_most_drifted_images
-from pipeline.comparison.matching import match_rows
-from pipeline.comparison.page import build_comparison_section
-from pipeline.errors import UsageError
-from pipeline.reevaluation.baselines import Baseline, build_baseline
-from pipeline.reevaluation.box_overlap import add_box_overlap
-from pipeline.reevaluation.history import (
+from ..comparison.agreement import Agreement, save_comparison, summarize_agreement
+from ..comparison.drift import compute_drift, find_most_drifted_images
+from ..comparison.matching import match_rows
+from ..comparison.page import build_comparison_section
+from ..errors import UsageError
+from ..report import Section, page
+from ..report.gallery import DrawItems
+from ..report.templates import render_template
+from ..storage import RowKind, RunDir
+from .baselines import Baseline, build_baseline
+from .box_overlap import add_box_overlap
+from .history import (
     HistoryRecord,
     add_to_history,
     build_history_record,
     plot_trend,
 )
-from pipeline.reevaluation.quantities import collect_quantities
-from pipeline.reevaluation.result import NightlyResult
-from pipeline.reevaluation.verdicts import DecisionRule, decide_quantities
-from pipeline.report import Section, page
-from pipeline.report.gallery import DrawItems
-from pipeline.report.templates import render_template
-from pipeline.storage import RowKind, RunDir
+from .quantities import collect_quantities
+from .result import NightlyResult
+from .verdicts import DecisionRule, decide_quantities
 
 MAX_LISTED_IMAGES = 10
 """The number of most changed images that the verdict names."""

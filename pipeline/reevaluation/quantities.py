@@ -14,9 +14,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.comparison.agreement import iter_groups, to_float_array
-from pipeline.reevaluation.verdicts import Quantity
-from pipeline.statistics.attributes import get_difference_range, get_value_range
+from ..comparison.agreement import iter_groups, to_float_array
+from ..statistics.value_ranges import get_difference_range, get_value_range
+from .verdicts import Quantity
 
 
 def collect_quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -> list[Quantity]:

@@ -7,8 +7,10 @@ from dataclasses import asdict, dataclass
 from typing import Any
 from xml.etree import ElementTree
 
-from pipeline.reevaluation.baselines import Baseline
-from pipeline.reevaluation.verdicts import (
+from ..report.tables import Table, format_number
+from ..storage import Storage
+from .baselines import Baseline
+from .verdicts import (
     INCONCLUSIVE,
     PASS,
     REGRESSION,
@@ -16,8 +18,6 @@ from pipeline.reevaluation.verdicts import (
     Verdict,
     combine_verdicts,
 )
-from pipeline.report.tables import Table, format_number
-from pipeline.storage import Storage
 
 TABLE_HEADERS = (
     *("quantity", "verdict", "worse by", "interval"),

@@ -31,7 +31,7 @@ import numpy as np
 from scipy.special import ndtri
 from scipy.stats import binom, binomtest
 
-from pipeline.statistics.certainty import (
+from ..statistics.certainty import (
     UNBOUNDED,
     Range,
     Side,

@@ -6,6 +6,6 @@
 - `tables`, `figures` and `paper` format tables and plots, also for use outside the page.
 """
 
-from pipeline.report.content import GalleryEntry, GroupName, ImageView, MeanCurve, Section
+from .content import GalleryEntry, GroupName, ImageView, MeanCurve, Section
 
 __all__ = ["GalleryEntry", "GroupName", "ImageView", "MeanCurve", "Section"]

@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from pipeline.data.labels import split_at_phrase
-from pipeline.report import encoding
+from ..data.reply_phrases import split_at_phrase
+from . import encoding
 
 ANSWER_COLUMNS = ("answer", "box", "region", "prompt", "reply", "phrase", "span")
 """Rows that differ in these columns explain different outputs of the model."""

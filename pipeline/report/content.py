@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from markupsafe import Markup
 
-from pipeline.storage import RunDir
+from ..storage import RunDir
 
 if TYPE_CHECKING:
-    from pipeline.statistics import Band
+    from ..statistics import Band
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 import pyarrow.compute as pc
 
-from pipeline.statistics import IMAGE_COLUMNS
-from pipeline.storage import RunDir
-from pipeline.system.failures import group_failure_reasons
+from ..statistics import IMAGE_COLUMNS
+from ..storage import RunDir
+from ..system.failures import group_failure_reasons
 
 MAX_EXAMPLES_PER_GROUP = 50
 

@@ -11,8 +11,8 @@ from markupsafe import Markup, escape
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from pipeline.report.content import GroupName
-from pipeline.statistics import Band
+from ..statistics import Band
+from .content import GroupName
 
 COLOURS = (
     *("#0072b2", "#009e73", "#e69f00", "#cc79a7", "#d55e00", "#56b4e9", "#7f5539"),

@@ -7,17 +7,14 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.errors import UsageError
-from pipeline.report import encoding
-from pipeline.report.answer_details import describe_answer, get_question_key
-from pipeline.report.content import GalleryEntry, GroupName, ImageView
-from pipeline.report.image_reader import GalleryRow as GalleryRow
-from pipeline.report.image_reader import RunImageReader as RunImageReader
-from pipeline.report.image_reader import index_by_fingerprint
-from pipeline.report.image_rows import IMAGE_COLUMNS
-from pipeline.report.image_rows import read_image_rows as read_image_rows
-from pipeline.statistics.attributes import read_metric_directions
-from pipeline.storage import RunDir
+from ..errors import UsageError
+from ..statistics.directions import read_metric_directions
+from ..storage import RunDir
+from . import encoding
+from .answer_details import describe_answer, get_question_key
+from .content import GalleryEntry, GroupName, ImageView
+from .image_reader import GalleryRow, RunImageReader, index_by_fingerprint
+from .image_rows import IMAGE_COLUMNS
 
 DrawItems = Callable[[list[GalleryRow], RunImageReader], Iterable[Mapping[str, Any]]]
 """A study's function that turns the successful rows of a view into `ImageView.items`. The reader

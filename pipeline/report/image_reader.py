@@ -8,16 +8,16 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
-from pipeline.components import build_component
-from pipeline.data import SampleRef
-from pipeline.data.class_matching import load_imagenet_spellings
-from pipeline.data.images import read_sample_image
-from pipeline.data.tar_index import ShardIndex
-from pipeline.errors import UsageError
-from pipeline.models import ImagePreprocessor
-from pipeline.players import View
-from pipeline.players.png import decode_regions
-from pipeline.report import encoding
+from ..components import build_component
+from ..data import SampleRef
+from ..data.class_matching import load_imagenet_spellings
+from ..data.images import read_sample_image
+from ..data.shard_index import ShardIndex
+from ..errors import UsageError
+from ..models import ImagePreprocessor
+from ..players import View
+from ..players.png import decode_regions
+from . import encoding
 
 GalleryRow = dict[str, Any]
 """A result row. `Gallery` adds the "title" and "model" of its group's name, and under "declared"

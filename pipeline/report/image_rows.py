@@ -5,8 +5,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.errors import UsageError
-from pipeline.storage import RunDir, parts
+from ..errors import UsageError
+from ..storage import RunDir, parts
 
 IMAGE_COLUMNS = ["dataset", "shard", "key"]
 SKIPPED_COLUMN = "heat"

@@ -16,13 +16,13 @@ import matplotlib
 import numpy as np
 from markupsafe import Markup
 
-from pipeline.report import figures
-from pipeline.report.bundle import bundle_scripts, read_style_sheets, read_uplot_script
-from pipeline.report.content import GalleryEntry, MeanCurve, Section
-from pipeline.report.failures import group_failures
-from pipeline.report.provenance import collect_provenance
-from pipeline.report.templates import render_template
-from pipeline.storage import Storage
+from ..storage import Storage
+from . import figures
+from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
+from .content import GalleryEntry, MeanCurve, Section
+from .failures import group_failures
+from .provenance import collect_provenance
+from .templates import render_template
 
 MAX_INLINE_IMAGES = 200
 IMAGES_PER_CHUNK = 50

@@ -16,12 +16,12 @@ from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from pipeline.errors import UsageError
-from pipeline.report import figures
-from pipeline.report.content import GroupName, MeanCurve
-from pipeline.report.file_names import slugify
-from pipeline.statistics import LABEL_COLUMNS, Band
-from pipeline.storage import Storage
+from ..errors import UsageError
+from ..statistics import LABEL_COLUMNS, Band
+from ..storage import Storage
+from . import figures
+from .content import GroupName, MeanCurve
+from .file_names import slugify
 
 CURVES_FILE = "curves.parquet"
 POINT_COLUMNS = ("fraction", "mean", "low", "high")

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import Any
 
-from pipeline.storage import RunDir, Storage
+from ..storage import RunDir, Storage
 
 FILE_TITLES = {
     "config.yaml": "Settings of the latest command",

@@ -7,10 +7,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from pipeline.report.file_names import key_to_file_name as key_to_file_name
-from pipeline.report.file_names import slugify as slugify
-from pipeline.report.templates import render_template as render_template
-
 MAX_DECIMALS = 6
 LATEX_ESCAPES = {
     "\\": r"\textbackslash{}",

@@ -12,10 +12,10 @@ from pathlib import Path
 import numpy as np
 from PIL import Image, ImageOps
 
-from pipeline.data.images import decode_image
-from pipeline.data.packers import Entry
-from pipeline.data.packers.demo import Demo
-from pipeline.reproductions.setsum.digits import encode_png
+from ..data.images import decode_image
+from ..data.packers import Entry
+from ..data.packers.demo import Demo
+from .setsum.digits import encode_png
 
 SIDE_PIXELS = 224
 

@@ -13,15 +13,15 @@ from typing import Any, NamedTuple, cast
 import ray
 from ray.exceptions import OutOfMemoryError, RayError
 
-from pipeline.counters import Counters
-from pipeline.run.embedded_ray import PREPARED_RESOURCE
-from pipeline.run.errors import translate_write_errors
-from pipeline.run.placement import ActorGroup, ActorLayout
-from pipeline.run.schedule import ActorReport, Image
-from pipeline.run.settings import WORKER_ENVIRONMENT
-from pipeline.run.worker import Worker
-from pipeline.storage import RunDir
-from pipeline.storage.writer import RowIdentity, register_writer, remove_writer, take_over_writer
+from ..counters import Counters
+from ..storage import RunDir
+from ..storage.writer import RowIdentity, register_writer, remove_writer, take_over_writer
+from .embedded_ray import PREPARED_RESOURCE
+from .errors import translate_write_errors
+from .placement import ActorGroup, ActorLayout
+from .schedule import ActorReport, Image
+from .settings import WORKER_ENVIRONMENT
+from .worker import Worker
 
 logger = logging.getLogger(__name__)
 

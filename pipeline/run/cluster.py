@@ -15,14 +15,13 @@ import ray
 from ray._private import worker
 from ray.job_config import JobConfig
 
-from pipeline.errors import UsageError
-from pipeline.run.embedded_ray import kill_embedded_ray, omit_cluster_services, prepare_embedded_ray
-from pipeline.run.errors import ClusterLostError
-from pipeline.run.placement import plan_actor_layout as plan_actor_layout
-from pipeline.run.settings import ClusterSettings
-from pipeline.system.credentials import read_ray_token
-from pipeline.system.error_messages import format_one_line
-from pipeline.system.files import ensure_writable_cache_dirs
+from ..errors import UsageError
+from ..system.credentials import read_ray_token
+from ..system.error_messages import format_one_line
+from ..system.files import ensure_writable_cache_dirs
+from .embedded_ray import kill_embedded_ray, omit_cluster_services, prepare_embedded_ray
+from .errors import ClusterLostError
+from .settings import ClusterSettings
 
 ABANDON_TIMEOUT_S = 5.0
 """The longest wait for `ray.shutdown` after the cluster has died."""

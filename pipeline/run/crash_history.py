@@ -3,10 +3,10 @@
 import json
 from collections.abc import Iterator, Mapping, Sequence
 
-from pipeline.run.schedule import CrashBisection, Image, Span
-from pipeline.run.worklist import Worklist
-from pipeline.storage import Storage
-from pipeline.system.retry import call_with_retries
+from ..storage import Storage
+from ..system.retry import call_with_retries
+from .schedule import CrashBisection, Image, Span
+from .worklist import Worklist
 
 SUSPECTS_FILE = "suspects.json"
 StoredGroup = tuple[list[Sequence[str]], int]

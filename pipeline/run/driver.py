@@ -14,23 +14,23 @@ from typing import TYPE_CHECKING, Any
 
 from ray.exceptions import RayError, RayTaskError
 
-from pipeline.components.options import read_options
-from pipeline.errors import RunError, UsageError
-from pipeline.run.actors import ActorPool, PoolActor, PoolJob, describe_actor_error
-from pipeline.run.crash_history import CrashHistory
-from pipeline.run.errors import translate_write_errors
-from pipeline.run.health import HealthMonitor
-from pipeline.run.schedule import ActorReport, CrashBisection, Image, Schedule, Span
-from pipeline.run.status import ActorStatus, Status
-from pipeline.run.stopping import StopSignal
-from pipeline.run.worklist import Worklist
-from pipeline.storage import RunDir, Writer
-from pipeline.storage.writer import RowIdentity, register_writer
-from pipeline.studies.work import build_provenance
-from pipeline.system.error_messages import end_sentence
+from ..components.options import read_options
+from ..errors import RunError, UsageError
+from ..storage import RunDir, Writer
+from ..storage.writer import RowIdentity, register_writer
+from ..studies.work import build_provenance
+from ..system.error_messages import end_sentence
+from .actors import ActorPool, PoolActor, PoolJob, describe_actor_error
+from .crash_history import CrashHistory
+from .errors import translate_write_errors
+from .health import HealthMonitor
+from .schedule import ActorReport, CrashBisection, Image, Schedule, Span
+from .status import ActorStatus, Status
+from .stopping import StopSignal
+from .worklist import Worklist
 
 if TYPE_CHECKING:
-    from pipeline.run.early_stopping import EarlyStopping
+    from .early_stopping import EarlyStopping
 
 logger = logging.getLogger(__name__)
 

@@ -12,22 +12,22 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from pipeline.errors import UsageError
-from pipeline.metrics.direction import get_declared_directions
-from pipeline.run.schedule import Image, Span
-from pipeline.run.stopping import StopSignal
-from pipeline.run.worklist import Worklist
-from pipeline.statistics.bootstrap import hash_unit
-from pipeline.statistics.decision import (
+from ..errors import UsageError
+from ..metrics.direction import get_declared_directions
+from ..statistics.bootstrap import hash_unit
+from ..statistics.decision import (
     Decision,
     DecisionQuestion,
     PairedResults,
     build_decision_record,
     shuffle_images,
 )
-from pipeline.storage import RunDir, parts
-from pipeline.storage.writer import iter_staged_paths
-from pipeline.studies.work import Work
+from ..storage import RunDir, parts
+from ..storage.writer import iter_staged_paths
+from ..studies.work import Work
+from .schedule import Image, Span
+from .stopping import StopSignal
+from .worklist import Worklist
 
 logger = logging.getLogger(__name__)
 

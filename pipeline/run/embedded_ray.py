@@ -23,9 +23,9 @@ from ray import _raylet
 from ray._private import services, utils
 from ray._private.node import Node
 
-from pipeline.errors import UsageError
-from pipeline.run.settings import WORKER_ENVIRONMENT
-from pipeline.system.files import is_writable
+from ..errors import UsageError
+from ..system.files import is_writable
+from .settings import WORKER_ENVIRONMENT
 
 MAX_TEMP_DIR_LENGTH = 36
 """The longest path to which Ray can still append its socket names within the limit of 107 bytes."""

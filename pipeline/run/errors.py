@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pipeline.errors import RunError, UsageError
-from pipeline.system.error_messages import format_one_line
+from ..errors import RunError, UsageError
+from ..system.error_messages import format_one_line
 
 
 class ClusterLostError(RunError):

@@ -22,8 +22,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pipeline.data import build_dataset
-from pipeline.storage import Storage
+from ..data import build_dataset
+from ..storage import Storage
 
 logger = logging.getLogger(__name__)
 

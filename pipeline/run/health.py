@@ -10,7 +10,7 @@ import ray
 from ray._private import state, worker
 from ray.util.client import ray as client
 
-from pipeline.run.errors import ClusterLostError
+from .errors import ClusterLostError
 
 logger = logging.getLogger(__name__)
 

@@ -19,12 +19,12 @@ from functools import partial
 
 import torch
 
-from pipeline.counters import Counters
-from pipeline.engine import Engine
-from pipeline.run.schedule import ActorReport, Image, Lease
-from pipeline.storage import RunDir, Writer
-from pipeline.studies.work import KnownRows, Row, Work
-from pipeline.system.retry import call_with_retries
+from ..counters import Counters
+from ..engine import Engine
+from ..storage import RunDir, Writer
+from ..studies.work import KnownRows, Row, Work
+from ..system.retry import call_with_retries
+from .schedule import ActorReport, Image, Lease
 
 logger = logging.getLogger(__name__)
 

@@ -28,13 +28,11 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Self
 
-from pipeline.errors import RunError, UsageError
-from pipeline.run.processes import read_machine_id, read_process_start_time
-from pipeline.run.stopping import StopSignal as StopSignal
-from pipeline.run.stopping import listen_for_stop as listen_for_stop
-from pipeline.storage.directory import Storage
-from pipeline.system.credentials import redact_secrets
-from pipeline.system.retry import call_with_retries
+from ..errors import RunError, UsageError
+from ..storage.files import Storage
+from ..system.credentials import redact_secrets
+from ..system.retry import call_with_retries
+from .processes import read_machine_id, read_process_start_time
 
 logger = logging.getLogger(__name__)
 

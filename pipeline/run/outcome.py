@@ -3,11 +3,11 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from pipeline.counters import Counters
-from pipeline.errors import RunError, UsageError
-from pipeline.run.row_counts import RowCounts as RowCounts
-from pipeline.system.error_messages import end_sentence
-from pipeline.system.failures import format_failure_summary
+from ..counters import Counters
+from ..errors import RunError, UsageError
+from ..system.error_messages import end_sentence
+from ..system.failures import format_failure_summary
+from .row_counts import RowCounts
 
 
 @dataclass(frozen=True, kw_only=True)

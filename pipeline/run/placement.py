@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 import ray
 
-from pipeline.errors import UsageError
-from pipeline.run.settings import ClusterSettings
+from ..errors import UsageError
+from .settings import ClusterSettings
 
 logger = logging.getLogger(__name__)
 

@@ -12,12 +12,12 @@ from typing import Any, TextIO
 
 from tqdm import tqdm
 
-from pipeline.errors import UsageError
-from pipeline.run.rate import RateEstimator as RateEstimator
-from pipeline.run.status import Status as Status
-from pipeline.storage import Storage
-from pipeline.system.credentials import redact_secrets
-from pipeline.system.failures import format_failure_reasons, group_failure_reasons
+from ..errors import UsageError
+from ..storage import Storage
+from ..system.credentials import redact_secrets
+from ..system.failures import format_failure_reasons, group_failure_reasons
+from .rate import RateEstimator
+from .status import Status
 
 logger = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from pipeline.run.status import Status
+from .status import Status
 
 SAMPLE_INTERVAL_S = 5.0
 MAX_SAMPLES = 60

@@ -14,14 +14,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline import studies
-from pipeline.compat.old_settings import upgrade_settings
-from pipeline.data.tar_index import ShardIndex
-from pipeline.errors import UsageError
-from pipeline.storage import RunDir, rewrite
+from .. import studies
+from ..compat.old_settings import upgrade_settings
+from ..data.shard_index import ShardIndex
+from ..errors import UsageError
+from ..storage import RunDir, rewrite
 
 if TYPE_CHECKING:
-    from pipeline.studies.work import Work
+    from ..studies.work import Work
 
 READER_THREADS = 8
 MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")

@@ -9,15 +9,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.data.tar_index import ShardIndex
-from pipeline.errors import RunError
-from pipeline.run.fingerprint_cache import CachedFingerprints
-from pipeline.run.worklist import ShardSelection
-from pipeline.storage import CommittedIndex, RunDir
-from pipeline.storage.writer import RowIdentity
+from ..data.shard_index import ShardIndex
+from ..errors import RunError
+from ..storage import CommittedIndex, RunDir
+from ..storage.writer import RowIdentity
+from .fingerprint_cache import CachedFingerprints
+from .worklist import ShardSelection
 
 if TYPE_CHECKING:
-    from pipeline.studies.work import Work
+    from ..studies.work import Work
 
 UNKNOWN_ERROR = "No error message was stored."
 RowRequest = tuple["CachedFingerprints | Work", Iterable[ShardSelection]]

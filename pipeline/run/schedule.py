@@ -18,9 +18,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from pipeline.counters import Counters
-from pipeline.data import SampleRef
-from pipeline.storage import PartRef
+from ..counters import Counters
+from ..data import SampleRef
+from ..storage import PartRef
 
 Image = tuple[int, int]
 """An image as the number of its shard in the worklist and its position in that shard's index."""

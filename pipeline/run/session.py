@@ -10,35 +10,35 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from pipeline import studies
-from pipeline.components.options import read_options
-from pipeline.data import build_dataset
-from pipeline.errors import RunError
-from pipeline.run.errors import translate_write_errors
-from pipeline.run.fingerprint_cache import (
+from .. import studies
+from ..components.options import read_options
+from ..data import build_dataset
+from ..errors import RunError
+from ..storage import RunDir
+from .errors import translate_write_errors
+from .fingerprint_cache import (
     CachedFingerprints,
     compute_cache_key,
     load_cached_fingerprints,
     save_cached_fingerprints,
 )
-from pipeline.run.lock import Lock
-from pipeline.run.outcome import Outcome, merge_outcomes
-from pipeline.run.progress import Progress
-from pipeline.run.resume import drop_outdated_rows
-from pipeline.run.row_counts import RowCounts, RowRequest, count_rows
-from pipeline.run.settings import ClusterSettings
-from pipeline.run.stamps import ShardStamps
-from pipeline.run.status import Status
-from pipeline.run.stopping import StopSignal, listen_for_stop
-from pipeline.run.worker_cache import WorkerCache, build_model_key
-from pipeline.run.worklist import ShardSelection, Worklist, prepare_worklist, select_samples
-from pipeline.storage import RunDir
+from .lock import Lock
+from .outcome import Outcome, merge_outcomes
+from .progress import Progress
+from .resume import drop_outdated_rows
+from .row_counts import RowCounts, RowRequest, count_rows
+from .settings import ClusterSettings
+from .stamps import ShardStamps
+from .status import Status
+from .stopping import StopSignal, listen_for_stop
+from .worker_cache import WorkerCache, build_model_key
+from .worklist import ShardSelection, Worklist, prepare_worklist, select_samples
 
 if TYPE_CHECKING:
-    from pipeline.models import Model
-    from pipeline.run.actors import ActorPool
-    from pipeline.run.early_stopping import EarlyStopping
-    from pipeline.studies.work import Work
+    from ..models import Model
+    from ..studies.work import Work
+    from .actors import ActorPool
+    from .early_stopping import EarlyStopping
 
 SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
@@ -311,7 +311,7 @@ class RunSession(ExitStack):
         """Return the driver's CPU copy of the model, reusing the previous run's if it is equal."""
         model_key = build_model_key(settings)
         if self._model is None or self._model_key != model_key:
-            from pipeline.studies.work import load_configured_model
+            from ..studies.work import load_configured_model
 
             self._model = None  # This frees the old model before the new one is loaded.
             self._recomputed_fingerprints = {}
@@ -351,7 +351,7 @@ class RunSession(ExitStack):
         until = run.options.until
         if not until or not until.get("method"):
             return None
-        from pipeline.run.early_stopping import EarlyStopping
+        from .early_stopping import EarlyStopping
 
         return EarlyStopping(run.directory, work, until, self.stop)
 
@@ -359,7 +359,7 @@ class RunSession(ExitStack):
         self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"
     ) -> Outcome:
         """Let the workers compute a worklist. The outcome has an error if they were stopped."""
-        from pipeline.run.driver import Driver
+        from .driver import Driver
 
         started_at = time.monotonic()
         if self.on_worklist:

@@ -8,10 +8,10 @@ import json
 import time
 from typing import Any
 
-from pipeline.data.shards import STAMP_SEPARATOR
-from pipeline.data.tar_index import ShardIndex
-from pipeline.storage import RunDir
-from pipeline.system.retry import call_with_retries
+from ..data.shard_index import ShardIndex
+from ..data.shards import STAMP_SEPARATOR
+from ..storage import RunDir
+from ..system.retry import call_with_retries
 
 STAMPS_FILE = "shards.json"
 SAVE_INTERVAL_S = 10.0

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from pipeline.counters import Counters
+from ..counters import Counters
 
 
 @dataclass(frozen=True, kw_only=True)

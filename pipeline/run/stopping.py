@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
-from pipeline.run.settings import ClusterSettings
+from .settings import ClusterSettings
 
 DUPLICATE_SIGTERM_S = 2.0
 """A SIGTERM that follows another within this time is the same request.

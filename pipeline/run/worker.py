@@ -14,12 +14,12 @@ from typing import Any
 
 import ray
 
-from pipeline.components.options import read_options
-from pipeline.errors import UsageError
-from pipeline.run.schedule import ActorReport, Image, Lease
-from pipeline.run.settings import ClusterSettings
-from pipeline.storage import RunDir, Writer
-from pipeline.system.files import ensure_writable_cache_dirs
+from ..components.options import read_options
+from ..errors import UsageError
+from ..storage import RunDir, Writer
+from ..system.files import ensure_writable_cache_dirs
+from .schedule import ActorReport, Image, Lease
+from .settings import ClusterSettings
 
 
 @dataclass(frozen=True)
@@ -60,8 +60,8 @@ class Worker:
         gc.disable()  # Garbage collection would take a fifth of the import time and free nothing.
         import torch
 
-        from pipeline.engine import Engine
-        from pipeline.studies.work import load_configured_model
+        from ..engine import Engine
+        from ..studies.work import load_configured_model
 
         gc.freeze()  # Later collections skip the imported objects, so they do not stall the device.
         gc.enable()
@@ -86,9 +86,9 @@ class Worker:
             The number of images that can be in flight here, the ID of this Ray node, and the name
             of this host.
         """
-        from pipeline import studies
-        from pipeline.run.image_pipeline import ImagePipeline
-        from pipeline.studies.work import build_provenance
+        from .. import studies
+        from ..studies.work import build_provenance
+        from .image_pipeline import ImagePipeline
 
         options = read_options(_WorkerOptions, settings)
         work = studies.build_work(study, settings, model=self.model)

@@ -6,10 +6,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
-from pipeline.run.settings import ClusterSettings
+from .settings import ClusterSettings
 
 if TYPE_CHECKING:
-    from pipeline.run.actors import ActorPool
+    from .actors import ActorPool
 
 
 def build_model_key(settings: Mapping[str, Any]) -> str:
@@ -74,9 +74,9 @@ class WorkerCache(ExitStack):
 
     def _create_pool(self, settings: Mapping[str, Any]) -> "ActorPool":
         """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
-        from pipeline.run.actors import ActorPool
-        from pipeline.run.cluster import connect_to_ray
-        from pipeline.run.placement import plan_actor_layout
+        from .actors import ActorPool
+        from .cluster import connect_to_ray
+        from .placement import plan_actor_layout
 
         cluster: ClusterSettings = settings["cluster"]
         if not self._is_connected:

@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
-from pipeline.data.tar_index import ShardIndex
-from pipeline.errors import UsageError
-from pipeline.run.resume import drop_changed_rows, drop_failed_rows
-from pipeline.run.schedule import Image, Lease, Span
-from pipeline.run.stamps import ShardStamps as ShardStamps
-from pipeline.storage import CommittedIndex, PartRef, RunDir
-from pipeline.storage.writer import RowIdentity, recover_staging
+from ..data.shard_index import ShardIndex
+from ..errors import UsageError
+from ..storage import CommittedIndex, PartRef, RunDir
+from ..storage.writer import RowIdentity, recover_staging
+from .resume import drop_changed_rows, drop_failed_rows
+from .schedule import Image, Lease, Span
+from .stamps import ShardStamps
 
 if TYPE_CHECKING:
-    from pipeline.studies.work import RequestedRows, Work
+    from ..studies.work import RequestedRows, Work
 
 LABEL_CHECK_SAMPLES = 3
 """The number of samples that are checked for a label before any work starts."""

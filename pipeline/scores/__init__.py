@@ -5,8 +5,8 @@ number, and a larger number is better for every objective. For insertion, F eval
 only S visible. For deletion, F evaluates the image with S hidden. A submodular score can use both.
 """
 
-from pipeline.scores.base import HasProbability, Score, SetFunction, SetValues
-from pipeline.scores.curve import (
+from .base import HasProbability, Score, SetFunction, SetValues
+from .curve import (
     compute_curve_drop,
     get_curve_height,
     get_curve_heights,

@@ -7,7 +7,7 @@ from typing import Any, Protocol, runtime_checkable
 import torch
 from torch import Tensor
 
-from pipeline.game import Game, Objective, Outputs, Query
+from ..game import Game, Objective, Outputs, Query
 
 
 @dataclass(frozen=True)

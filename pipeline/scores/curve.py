@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from pipeline.scores.base import HasProbability, SetFunction, SetValues
+from .base import HasProbability, SetFunction, SetValues
 
 
 def get_probability(set_function: SetFunction, point: SetValues) -> float | None:

@@ -7,15 +7,15 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component
-from pipeline.errors import UsageError
-from pipeline.game import Coalitions, Game, Objective, Outputs, Query
-from pipeline.scores.base import SetValues
-from pipeline.scores.terms import Term, TermInputs, TermRequirement
-from pipeline.scores.terms.collaboration import Collaboration
-from pipeline.scores.terms.confidence import Confidence
-from pipeline.scores.terms.consistency import Consistency
-from pipeline.scores.terms.effectiveness import Effectiveness, compute_angular_distances
+from ..components.limits import Component
+from ..errors import UsageError
+from ..game import Coalitions, Game, Objective, Outputs, Query
+from .base import SetValues
+from .terms import Term, TermInputs, TermRequirement
+from .terms.collaboration import Collaboration
+from .terms.confidence import Confidence
+from .terms.consistency import Consistency
+from .terms.effectiveness import Effectiveness, compute_angular_distances
 
 TIE_TOLERANCE_PER_TERM = 2e-6
 """The tie tolerance of a term with weight 1. It is just above the fp32 noise of a probability."""

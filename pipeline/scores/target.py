@@ -7,9 +7,9 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component, one_of, setting
-from pipeline.game import Coalitions, Game, Objective, Outputs, Query
-from pipeline.scores.base import SetValues
+from ..components.limits import Component, one_of, setting
+from ..game import Coalitions, Game, Objective, Outputs, Query
+from .base import SetValues
 
 TIE_TOLERANCES = {"log_odds": 1e-5, "probability": 1e-7}
 """The difference below which two values count as equal, for each kind of output.

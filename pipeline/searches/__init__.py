@@ -9,9 +9,9 @@ is the log-odds of a probability, the curve shows that probability. Otherwise it
 Settings such as `risk` and `exchange` are measured in the units of the curve.
 """
 
-from pipeline.searches.base import Search, SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, argsort_descending, build_candidate_sets
-from pipeline.searches.walk import Walk, append_players
+from .base import Search, SearchResult, Stop
+from .candidates import argmax_with_ties, argsort_descending, build_candidate_sets
+from .walk import Walk, append_players
 
 __all__ = [
     "Search",

@@ -8,14 +8,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component, at_least, between, setting
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, SetValues, compute_curve_drop
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argsort_descending, build_candidate_sets
-from pipeline.searches.probes.kv_frozen import KvFrozen, run_with_probe
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, between, setting
+from ..errors import UsageError
+from ..game import Game, Query
+from ..scores import SetFunction, SetValues, compute_curve_drop
+from .base import SearchResult, Stop
+from .candidates import argsort_descending, build_candidate_sets
+from .probes.kv_frozen import KvFrozen, run_with_probe
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

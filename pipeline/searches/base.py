@@ -4,8 +4,8 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, SetValues, get_curve_height
+from ..game import Game, Query
+from ..scores import SetFunction, SetValues, get_curve_height
 
 
 @dataclass(frozen=True, kw_only=True)

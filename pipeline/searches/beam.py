@@ -8,12 +8,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, SetValues
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, setting
+from ..game import Game, Query
+from ..scores import SetFunction, SetValues
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, build_candidate_sets
+from .walk import Walk
 
 
 class _BeamEntry(NamedTuple):

@@ -6,12 +6,12 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, argsort_descending, build_candidate_sets
-from pipeline.searches.walk import Walk, append_players
+from ..components.limits import Component, at_least, setting
+from ..game import Game, Query
+from ..scores import SetFunction
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, argsort_descending, build_candidate_sets
+from .walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,14 +6,14 @@ from typing import Any, ClassVar
 
 import torch
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, get_probability
-from pipeline.searches.backward import Backward
-from pipeline.searches.base import Search, SearchResult, Stop
-from pipeline.searches.screened import Screened
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, setting
+from ..errors import UsageError
+from ..game import Game, Query
+from ..scores import SetFunction, get_probability
+from .backward import Backward
+from .base import Search, SearchResult, Stop
+from .screened import Screened
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,15 +6,15 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component, at_least, setting, up_to
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, SetValues, get_curve_heights
-from pipeline.searches.backward import Backward
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
-from pipeline.searches.exchange import swap_neighbours
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, setting, up_to
+from ..errors import UsageError
+from ..game import Game, Query
+from ..scores import SetFunction, SetValues, get_curve_heights
+from .backward import Backward
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, build_candidate_sets
+from .exchange import swap_neighbours
+from .walk import Walk
 
 MAX_EXCHANGE_ROUNDS = 3
 """The largest number of rounds of swaps. A round evaluates at most one set per neighbour pair."""

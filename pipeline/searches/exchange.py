@@ -5,9 +5,9 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.game import Query
-from pipeline.players import build_prefix_coalitions
-from pipeline.scores import SetFunction, SetValues, predict_curve_rise
+from ..game import Query
+from ..players import build_prefix_coalitions
+from ..scores import SetFunction, SetValues, predict_curve_rise
 
 
 def swap_neighbours(

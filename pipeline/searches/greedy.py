@@ -4,13 +4,12 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from pipeline.components.limits import Component
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.verified import VerifiedSetFunction
-from pipeline.searches.verified import run_in_reduced_precision as run_in_reduced_precision
-from pipeline.searches.walk import Walk
+from ..components.limits import Component
+from ..game import Game, Query
+from ..scores import SetFunction
+from .base import SearchResult, Stop
+from .verified import VerifiedSetFunction
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

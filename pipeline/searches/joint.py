@@ -9,13 +9,13 @@ from typing import Any, ClassVar
 import numpy as np
 import torch
 
-from pipeline.components.limits import Component, at_least, between, setting
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, argsort_descending
-from pipeline.searches.walk import Walk, append_players
+from ..components.limits import Component, at_least, between, setting
+from ..errors import UsageError
+from ..game import Game, Query
+from ..scores import SetFunction
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, argsort_descending
+from .walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)

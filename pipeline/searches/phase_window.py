@@ -6,13 +6,13 @@ from typing import Any, ClassVar, Literal
 
 import numpy as np
 
-from pipeline.components.limits import Component, between, setting, up_to
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, SetValues
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, argsort_descending
-from pipeline.searches.walk import Walk, append_players
+from ..components.limits import Component, between, setting, up_to
+from ..errors import UsageError
+from ..game import Game, Query
+from ..scores import SetFunction, SetValues
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, argsort_descending
+from .walk import Walk, append_players
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,15 +6,15 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, SetValues, get_curve_heights
-from pipeline.searches.backward import Backward
-from pipeline.searches.base import Search, SearchResult, Stop
-from pipeline.searches.exchange import swap_neighbours
-from pipeline.searches.greedy import Greedy
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, setting
+from ..errors import UsageError
+from ..game import Game, Query
+from ..scores import SetFunction, SetValues, get_curve_heights
+from .backward import Backward
+from .base import Search, SearchResult, Stop
+from .exchange import swap_neighbours
+from .greedy import Greedy
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -4,13 +4,13 @@ from collections.abc import Generator
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
-from pipeline.components.limits import Component
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction, get_curve_heights, get_probability
-from pipeline.searches.backward import Backward
-from pipeline.searches.base import Search, SearchResult, Stop
-from pipeline.searches.greedy import Greedy
-from pipeline.searches.walk import Walk
+from ..components.limits import Component
+from ..game import Game, Query
+from ..scores import SetFunction, get_curve_heights, get_probability
+from .backward import Backward
+from .base import Search, SearchResult, Stop
+from .greedy import Greedy
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,17 +7,16 @@ from typing import Any, ClassVar
 import numpy as np
 import torch
 
-from pipeline.components.limits import Component, at_least, inside, setting
-from pipeline.game import Game, Query
-from pipeline.players import build_prefix_coalitions
-from pipeline.scores import SetFunction, SetValues, get_curve_slope
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
-from pipeline.searches.probe_error import SHARED_VARIANCE_FRACTION as SHARED_VARIANCE_FRACTION
-from pipeline.searches.probe_error import ProbeErrorFilter
-from pipeline.searches.probes import Probe
-from pipeline.searches.probes.stale import Stale
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, inside, setting
+from ..game import Game, Query
+from ..players import build_prefix_coalitions
+from ..scores import SetFunction, SetValues, get_curve_slope
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, build_candidate_sets
+from .probe_error import ProbeErrorFilter
+from .probes import Probe
+from .probes.stale import Stale
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

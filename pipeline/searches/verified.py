@@ -8,10 +8,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.engine import map_requests
-from pipeline.game import Coalitions, Query
-from pipeline.game.reduced_precision import ReducedPrecisionQuery
-from pipeline.scores import SetFunction, SetValues, get_probability
+from ..engine import map_requests
+from ..game import Coalitions, Query
+from ..game.reduced_precision import ReducedPrecisionQuery
+from ..scores import SetFunction, SetValues, get_probability
 
 ERROR_QUANTILE = 0.999
 """The quantile of the observed errors that serves as the error bound."""

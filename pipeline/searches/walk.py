@@ -6,11 +6,11 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.game import Game, Query
-from pipeline.players import build_prefix_coalitions
-from pipeline.scores import SetFunction, SetValues, get_curve_height
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argmax_with_ties, build_candidate_sets
+from ..game import Game, Query
+from ..players import build_prefix_coalitions
+from ..scores import SetFunction, SetValues, get_curve_height
+from .base import SearchResult, Stop
+from .candidates import argmax_with_ties, build_candidate_sets
 
 AREA_TOLERANCE = 1e-9
 """Allows for rounding errors when the players' fractions of the pixels are summed."""

@@ -6,12 +6,12 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.base import SearchResult, Stop
-from pipeline.searches.candidates import argsort_descending
-from pipeline.searches.walk import Walk
+from ..components.limits import Component, at_least, setting
+from ..game import Game, Query
+from ..scores import SetFunction
+from .base import SearchResult, Stop
+from .candidates import argsort_descending
+from .walk import Walk
 
 
 @dataclass(frozen=True, kw_only=True)

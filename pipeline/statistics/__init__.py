@@ -18,15 +18,15 @@ Inference:
     decision: Decides between two methods as early as possible.
 """
 
-from pipeline.statistics.bootstrap import Band, compute_bootstrap_intervals, draw_weight_blocks
-from pipeline.statistics.groups import (
+from .bootstrap import Band, compute_bootstrap_intervals, draw_weight_blocks
+from .groups import (
     IMAGE_COLUMNS,
     LABEL_COLUMNS,
     count_images,
     group_rows,
     summarize_failures,
 )
-from pipeline.statistics.summary_files import (
+from .summary_files import (
     build_typed_table,
     fill_missing_columns,
     replace_table,

@@ -17,14 +17,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components import build_component
-from pipeline.data import SampleRef
-from pipeline.data.members import read_sample_members
-from pipeline.errors import UsageError
-from pipeline.statistics.directions import read_metric_directions as read_metric_directions
-from pipeline.statistics.value_ranges import get_difference_range as get_difference_range
-from pipeline.statistics.value_ranges import get_value_range as get_value_range
-from pipeline.storage import RunDir
+from ..components import build_component
+from ..data import SampleRef
+from ..data.members import read_sample_members
+from ..errors import UsageError
+from ..storage import RunDir
 
 READER_THREADS = 16
 MAX_LISTED_VALUES = 5

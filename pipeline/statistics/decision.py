@@ -18,21 +18,21 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline.components import suggest_names
-from pipeline.errors import UsageError
-from pipeline.metrics.direction import Directions, get_direction_sign
-from pipeline.statistics.bootstrap import hash_unit
-from pipeline.statistics.certainty import (
+from ..components import suggest_names
+from ..errors import UsageError
+from ..metrics.direction import Directions, get_direction_sign
+from .bootstrap import hash_unit
+from .certainty import (
     estimate_mean,
     get_min_sample_size,
     has_too_few_samples,
     locate_interval,
 )
-from pipeline.statistics.confidence_sequence import (
+from .confidence_sequence import (
     compute_confidence_sequence,
     find_refutation_time,
 )
-from pipeline.statistics.groups import IMAGE_COLUMNS
+from .groups import IMAGE_COLUMNS
 
 VERDICTS = {"above": "better", "below": "worse", "within": "equivalent"}
 """The verdict for each position of the interval relative to the margin."""

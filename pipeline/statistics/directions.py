@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from pipeline.components import build_component
-from pipeline.errors import UsageError
-from pipeline.metrics.direction import Directions, get_declared_directions
+from ..components import build_component
+from ..errors import UsageError
+from ..metrics.direction import Directions, get_declared_directions
 
 
 def read_metric_directions(

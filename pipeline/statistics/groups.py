@@ -7,8 +7,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.storage import RunDir, parts
-from pipeline.system.failures import format_failure_summary
+from ..storage import RunDir, parts
+from ..system.failures import format_failure_summary
 
 LABEL_COLUMNS = (
     "dataset",

@@ -11,15 +11,13 @@ from dataclasses import dataclass
 import numpy as np
 from scipy import special, stats
 
-from pipeline.statistics.certainty import (
+from .certainty import (
     Estimate,
     apply_holm_steps,
     estimate_mean,
     get_min_sample_size,
     locate_interval,
 )
-from pipeline.statistics.two_phase import TwoPhaseEstimate as TwoPhaseEstimate
-from pipeline.statistics.two_phase import estimate_two_phase_mean as estimate_two_phase_mean
 
 POWER = 0.8
 """The probability with which a planned sample detects a true difference."""

@@ -24,8 +24,8 @@ from typing import Any
 import numpy as np
 from scipy import stats
 
-from pipeline.statistics.bootstrap import BootstrapSums, compute_widening_factor, draw_unit_weights
-from pipeline.statistics.certainty import compute_probability_above, estimate_mean
+from .bootstrap import BootstrapSums, compute_widening_factor, draw_unit_weights
+from .certainty import compute_probability_above, estimate_mean
 
 IMAGES_PER_BLOCK = 4096
 """The number of images whose bootstrap weights are in memory at once."""

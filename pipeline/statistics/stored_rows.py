@@ -14,9 +14,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.errors import UsageError
-from pipeline.statistics.groups import IMAGE_COLUMNS, LABEL_COLUMNS
-from pipeline.storage import RunDir, parts
+from ..errors import UsageError
+from ..storage import RunDir, parts
+from .groups import IMAGE_COLUMNS, LABEL_COLUMNS
 
 logger = logging.getLogger(__name__)
 

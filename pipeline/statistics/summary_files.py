@@ -12,8 +12,8 @@ import pyarrow as pa
 import pyarrow.csv
 import pyarrow.parquet as pq
 
-from pipeline.statistics.groups import LABEL_COLUMNS
-from pipeline.storage import Storage
+from ..storage import Storage
+from .groups import LABEL_COLUMNS
 
 TEXT_COLUMNS = {*LABEL_COLUMNS, "measure", "published_source", "against", "other"}
 """The text columns that may have no value in a whole run."""

@@ -15,11 +15,11 @@ Terms:
         once.
 """
 
-from pipeline.compat.old_rows import METADATA_KEY
-from pipeline.storage.committed import CommittedIndex, PartRef
-from pipeline.storage.directory import RunDir
-from pipeline.storage.files import Storage
-from pipeline.storage.row_kind import RowKind
-from pipeline.storage.writer import Writer
+from ..compat.old_rows import METADATA_KEY
+from .committed import CommittedIndex, PartRef
+from .directory import RunDir
+from .files import Storage
+from .row_kind import RowKind
+from .writer import Writer
 
 __all__ = ["METADATA_KEY", "CommittedIndex", "PartRef", "RowKind", "RunDir", "Storage", "Writer"]

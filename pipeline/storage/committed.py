@@ -18,10 +18,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.compat.old_rows import MIGRATED_KEY
-from pipeline.storage import parts
-from pipeline.storage.directory import RunDir
-from pipeline.storage.row_kind import RowKind
+from ..compat.old_rows import MIGRATED_KEY
+from . import parts
+from .directory import RunDir
+from .row_kind import RowKind
 
 WantedRows = Sequence[tuple[str, Any]]
 """The fingerprint and the value of the variant column for each row that a sample should have."""

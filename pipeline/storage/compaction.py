@@ -12,10 +12,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pipeline.compat.old_rows import METADATA_KEY
-from pipeline.storage import parts
-from pipeline.storage.directory import RunDir
-from pipeline.storage.replacement import recover_rewrite, remove_rows_from_part, replace_parts
+from ..compat.old_rows import METADATA_KEY
+from . import parts
+from .directory import RunDir
+from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 
 @dataclass(frozen=True)

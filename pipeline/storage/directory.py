@@ -10,11 +10,11 @@ from typing import Any, TypeVar
 
 import pyarrow as pa
 
-from pipeline.compat.old_rows import MIGRATED_KEY
-from pipeline.errors import UsageError
-from pipeline.storage import parts
-from pipeline.storage.files import Storage
-from pipeline.storage.row_kind import RowKind
+from ..compat.old_rows import MIGRATED_KEY
+from ..errors import UsageError
+from . import parts
+from .files import Storage
+from .row_kind import RowKind
 
 logger = logging.getLogger(__name__)
 

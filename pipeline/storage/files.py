@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 import fsspec
 
-from pipeline.system.files import write_atomically
-from pipeline.system.retry import call_with_retries
+from ..system.files import write_atomically
+from ..system.retry import call_with_retries
 
 logger = logging.getLogger(__name__)
 

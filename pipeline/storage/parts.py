@@ -13,16 +13,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from pipeline.compat.old_rows import (
+from ..compat.old_rows import (
     METADATA_KEY,
     MigrationFinder,
     find_no_migration,
     migrate_table,
     select_rows,
 )
-from pipeline.errors import UsageError
-from pipeline.system.credentials import redact_secrets
-from pipeline.system.error_messages import format_one_line
+from ..errors import UsageError
+from ..system.credentials import redact_secrets
+from ..system.error_messages import format_one_line
 
 ROWS_PER_GROUP = 128
 """The size of a Parquet row group. It is small, so that reading one image reads little else."""

@@ -18,10 +18,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline.errors import UsageError
-from pipeline.storage import parts
-from pipeline.storage.directory import RunDir
-from pipeline.system.retry import call_with_retries
+from ..errors import UsageError
+from ..system.retry import call_with_retries
+from . import parts
+from .directory import RunDir
 
 REWRITE_PLAN_FILE = "rewrite.json"
 

@@ -9,12 +9,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.compat.old_rows import METADATA_KEY
-from pipeline.storage import parts
-from pipeline.storage.compaction import PartSizeLimit as PartSizeLimit
-from pipeline.storage.compaction import compact_parts as compact_parts
-from pipeline.storage.directory import RunDir
-from pipeline.storage.replacement import recover_rewrite, remove_rows_from_part, replace_parts
+from ..compat.old_rows import METADATA_KEY
+from . import parts
+from .directory import RunDir
+from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 
 def discard_rows(run: RunDir, drop: Callable[[pa.Table], np.ndarray]) -> int:

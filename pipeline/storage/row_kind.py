@@ -6,7 +6,7 @@ from importlib import import_module
 
 import pyarrow as pa
 
-from pipeline.compat.old_rows import METADATA_KEY, RowMigration
+from ..compat.old_rows import METADATA_KEY, RowMigration
 
 _LEGACY_SCHEMA_VERSION = re.compile(rb'"schema_version": [12]\b')
 

@@ -24,11 +24,11 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.compat.old_rows import METADATA_KEY
-from pipeline.errors import RunError
-from pipeline.storage import parts
-from pipeline.storage.directory import RunDir
-from pipeline.system.retry import call_with_retries
+from ..compat.old_rows import METADATA_KEY
+from ..errors import RunError
+from ..system.retry import call_with_retries
+from . import parts
+from .directory import RunDir
 
 _STAGED_FILE_NAME = re.compile(r"(\d{6})\.(claim|parquet)")
 

@@ -14,12 +14,12 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.compat.old_rows import METADATA_KEY
-from pipeline.storage import parts, staging
-from pipeline.storage.directory import RunDir
-from pipeline.storage.replacement import REWRITE_PLAN_FILE, recover_rewrite
-from pipeline.storage.staging import FencedError
-from pipeline.system.retry import call_with_retries
+from ..compat.old_rows import METADATA_KEY
+from ..system.retry import call_with_retries
+from . import parts, staging
+from .directory import RunDir
+from .replacement import REWRITE_PLAN_FILE, recover_rewrite
+from .staging import FencedError
 
 MAX_KEPT_CLAIMS = 20
 """The number of recent claims that a writer keeps, so that listing its directory stays cheap.

@@ -13,8 +13,8 @@ Modules:
 Importing this package does not import PyTorch. Importing `work` does.
 """
 
-from pipeline.studies.options import AggregationOptions
-from pipeline.studies.registry import (
+from .options import AggregationOptions
+from .registry import (
     STUDY_NAMES,
     STUDY_PACKAGES,
     Study,
@@ -25,7 +25,7 @@ from pipeline.studies.registry import (
     load_study,
     summarize_run,
 )
-from pipeline.studies.summary import CellScore, Chart, StudySummary
+from .summary import CellScore, Chart, StudySummary
 
 __all__ = [
     "STUDY_NAMES",

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,15 +14,15 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from pipeline.components.options import read_options
-from pipeline.errors import UsageError
-from pipeline.storage import RowKind, RunDir
-from pipeline.studies.options import AggregationOptions
-from pipeline.studies.summary import StudySummary
+from ..components.options import read_options
+from ..errors import UsageError
+from ..storage import RowKind, RunDir
+from .options import AggregationOptions
+from .summary import StudySummary
 
 if TYPE_CHECKING:
-    from pipeline.models import Model
-    from pipeline.studies.work import Work
+    from ..models import Model
+    from .work import Work
 
 STUDY_PACKAGES = {"curves": "evaluation", "evidence": "findings", "masks": "undesirable"}
 """The package that implements each study."""

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pyarrow as pa
 
-from pipeline.storage import RunDir
+from ..storage import RunDir
 
 if TYPE_CHECKING:
-    from pipeline.report import Section
-    from pipeline.report.tables import Table
-    from pipeline.statistics import Band
+    from ..report import Section
+    from ..report.tables import Table
+    from ..statistics import Band
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pipeline.report import GroupName
+from ..report import GroupName
 
 GroupKey = Mapping[str, Any]
 """The label columns and the fingerprint of a group of rows."""

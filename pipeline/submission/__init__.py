@@ -4,6 +4,6 @@ Each backend is a frozen dataclass in its own module that implements `Backend`. 
 the actions that users request (submit, wait, stop), which work the same way on every backend.
 """
 
-from pipeline.submission.backend import Backend, Job, State
+from .backend import Backend, Job, State
 
 __all__ = ["Backend", "Job", "State"]

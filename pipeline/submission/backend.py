@@ -4,9 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol, cast
 
-from pipeline.compat.imports import get_job_module_arguments
-from pipeline.components import compute_fingerprint
-from pipeline.run.settings import ClusterSettings
+from ..compat.imports import get_job_module_arguments
+from ..components import compute_fingerprint
+from ..run.settings import ClusterSettings
 
 Log = Callable[[str], None]
 """A function that shows one message to the user."""

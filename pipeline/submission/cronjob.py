@@ -4,15 +4,15 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar
 
-from pipeline.errors import RunError
-from pipeline.submission.backend import Job, Log, State
-from pipeline.submission.kubectl import (
+from ..errors import RunError
+from .backend import Job, Log, State
+from .kubectl import (
     compute_pod_grace_s,
     fetch_object,
     run_kubectl,
     validate_manifest,
 )
-from pipeline.submission.templates import render_template
+from .templates import render_template
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,9 +11,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from pipeline.errors import RunError
-from pipeline.storage.directory import Storage
-from pipeline.submission.backend import State
+from ..errors import RunError
+from ..storage.files import Storage
+from .backend import State
 
 
 @dataclass(frozen=True)

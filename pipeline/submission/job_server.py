@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 import requests
 from requests.auth import AuthBase
 
-from pipeline.errors import RunError, UsageError
-from pipeline.system.credentials import read_ray_token
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..errors import RunError, UsageError
+from ..system.credentials import read_ray_token
+from ..system.error_messages import end_sentence, format_one_line
 
 REQUEST_TIMEOUT_S = 60.0
 MAX_MESSAGE_LENGTH = 500

@@ -4,10 +4,10 @@ import json
 import re
 from typing import Any
 
-from pipeline.errors import RunError, UsageError
-from pipeline.submission.backend import Job
-from pipeline.submission.programs import run_command
-from pipeline.system.error_messages import end_sentence
+from ..errors import RunError, UsageError
+from ..system.error_messages import end_sentence
+from .backend import Job
+from .programs import run_command
 
 REQUEST_TIMEOUT_S = 60
 POD_SHUTDOWN_MARGIN_S = 30

@@ -7,16 +7,16 @@ from dataclasses import asdict, dataclass
 from importlib.metadata import version
 from typing import Any, ClassVar
 
-from pipeline.errors import UsageError
-from pipeline.submission.backend import Job, Log, State, get_cluster_settings
-from pipeline.submission.kubectl import (
+from ..errors import UsageError
+from ..system.error_messages import format_one_line
+from .backend import Job, Log, State, get_cluster_settings
+from .kubectl import (
     compute_pod_grace_s,
     fetch_object,
     run_kubectl,
     validate_manifest,
 )
-from pipeline.submission.templates import render_template
-from pipeline.system.error_messages import format_one_line
+from .templates import render_template
 
 QUEUE_LABEL = "kueue.x-k8s.io/queue-name"
 JOB_STATUS_PHASES = {

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
-from pipeline.errors import RunError, UsageError
-from pipeline.submission.backend import Backend, Job, Log, State
-from pipeline.system.retry import call_with_retries
+from ..errors import RunError, UsageError
+from ..system.retry import call_with_retries
+from .backend import Backend, Job, Log, State
 
 Result = TypeVar("Result")
 FAILED_LOG_LINES = 20

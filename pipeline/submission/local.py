@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from pipeline.run.processes import read_process_start_time
-from pipeline.submission.backend import Job, Log, State
-from pipeline.submission.job_folder import SubmissionFolder
-from pipeline.submission.templates import render_template
+from ..run.processes import read_process_start_time
+from .backend import Job, Log, State
+from .job_folder import SubmissionFolder
+from .templates import render_template
 
 
 @dataclass(frozen=True, kw_only=True)

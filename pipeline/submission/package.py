@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pipeline.data.shard_listing import expand_braces
-from pipeline.errors import UsageError
-from pipeline.submission.git_state import run_git
+from ..data.patterns import expand_braces
+from ..errors import UsageError
+from .git_state import run_git
 
 EXCLUDED_DIRECTORIES = ("runs", "data", "outputs", "multirun", "wandb")
 """The top-level directories that are sent only if `submit.include` names them."""

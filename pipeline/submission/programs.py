@@ -4,9 +4,9 @@ import re
 import subprocess
 from collections.abc import Sequence
 
-from pipeline.errors import RunError
-from pipeline.system.error_messages import format_one_line
-from pipeline.system.retry import call_with_retries
+from ..errors import RunError
+from ..system.error_messages import format_one_line
+from ..system.retry import call_with_retries
 
 RETRY_DELAYS_S = (1.0, 2.0, 4.0)
 """The delays before a query is repeated. A job may well outlast an outage of the server."""

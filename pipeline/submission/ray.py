@@ -9,14 +9,14 @@ from functools import cached_property
 from importlib.metadata import version
 from typing import Any, ClassVar
 
-from pipeline.errors import UsageError
-from pipeline.run.settings import ClusterSettings
-from pipeline.submission.backend import Job, Log, State, get_cluster_settings
-from pipeline.submission.job_server import JobServer
-from pipeline.submission.package import Package, build_package, find_unpackaged_files
-from pipeline.system.credentials import redact_secrets
-from pipeline.system.error_messages import format_one_line
-from pipeline.system.retry import call_with_retries
+from ..errors import UsageError
+from ..run.settings import ClusterSettings
+from ..system.credentials import redact_secrets
+from ..system.error_messages import format_one_line
+from ..system.retry import call_with_retries
+from .backend import Job, Log, State, get_cluster_settings
+from .job_server import JobServer
+from .package import Package, build_package, find_unpackaged_files
 
 STOP_MARGIN_S = 15
 """The time that a job gets to stop, in addition to its own `cluster.grace_s`."""
@@ -189,7 +189,7 @@ def _describe_unplaceable_workers(
     nodes: Sequence[Mapping[str, float]], total: Mapping[str, float], cluster: ClusterSettings
 ) -> list[str]:
     """Return a sentence for each kind of worker that is too large for every node."""
-    from pipeline.run.placement import plan_actor_layout  # This imports Ray, which is slow.
+    from ..run.placement import plan_actor_layout  # This imports Ray, which is slow.
 
     if not total["CPU"]:
         return ["The cluster has no CPU for workers."]

@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from pipeline.errors import RunError, UsageError
-from pipeline.submission.backend import Job, Log, State
-from pipeline.submission.job_folder import SubmissionFolder
-from pipeline.submission.programs import run_command
-from pipeline.submission.templates import render_template
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..errors import RunError, UsageError
+from ..system.error_messages import end_sentence, format_one_line
+from .backend import Job, Log, State
+from .job_folder import SubmissionFolder
+from .programs import run_command
+from .templates import render_template
 
 PENDING_STATES = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD
 RESV_DEL_HOLD SPECIAL_EXIT EXPEDITING SUSPENDED""".split()

@@ -6,8 +6,8 @@ orders that earlier cells have stored. A grid runs all combinations, and an adap
 each cell from the results of the earlier cells.
 """
 
-from pipeline.sweep.cell_records import CellRecord, load_cell_records, save_cell_records
-from pipeline.sweep.definition import Axis, Combination, Sweep, format_options
+from .cell_records import CellRecord, load_cell_records, save_cell_records
+from .definition import Axis, Combination, Sweep, format_options
 
 __all__ = [
     "Axis",

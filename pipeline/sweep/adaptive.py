@@ -14,12 +14,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components import compute_fingerprint
-from pipeline.components.limits import at_least, check_limits, setting
-from pipeline.errors import UsageError
-from pipeline.storage import RunDir, Storage
-from pipeline.studies import Study
-from pipeline.sweep.definition import Axis, format_options
+from ..components import compute_fingerprint
+from ..components.limits import at_least, check_limits, setting
+from ..errors import UsageError
+from ..storage import RunDir, Storage
+from ..studies import Study
+from .definition import Axis, format_options
 
 if TYPE_CHECKING:
     import optuna

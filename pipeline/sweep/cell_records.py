@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any
 
-from pipeline.errors import UsageError
-from pipeline.system.retry import call_with_retries
+from ..errors import UsageError
+from ..system.retry import call_with_retries
 
 if TYPE_CHECKING:
-    from pipeline.storage import Storage
+    from ..storage import Storage
 
 CELL_RECORDS_FILE = "sweep.json"
 

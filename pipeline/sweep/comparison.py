@@ -12,11 +12,12 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
-from pipeline.report import Section, figures
-from pipeline.report.tables import Table, choose_number_format, format_number, render_template
-from pipeline.studies import CellScore
-from pipeline.sweep.cell_records import CellRecord
-from pipeline.sweep.definition import Axis, format_options
+from ..report import Section, figures
+from ..report.tables import Table, choose_number_format, format_number
+from ..report.templates import render_template
+from ..studies import CellScore
+from .cell_records import CellRecord
+from .definition import Axis, format_options
 
 MAX_CHART_VALUES = 12
 """An option with more values than this is not used as an axis of a chart."""

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from pipeline.errors import RunError, UsageError
+from ..errors import RunError, UsageError
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pipeline.errors import UsageError
-from pipeline.sweep.definition import Axis
+from ..errors import UsageError
+from .definition import Axis
 
 
 @dataclass(frozen=True, kw_only=True)

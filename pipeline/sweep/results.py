@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pipeline.errors import RunError, UsageError
-from pipeline.report.tables import format_text_table
-from pipeline.run.outcome import Outcome
-from pipeline.sweep.definition import Combination
-from pipeline.system.error_messages import format_one_line
+from ..errors import RunError, UsageError
+from ..report.tables import format_text_table
+from ..run.outcome import Outcome
+from ..system.error_messages import format_one_line
+from .definition import Combination
 
 MAX_STATUS_LENGTH = 100
 """The number of characters of an error that the table shows."""

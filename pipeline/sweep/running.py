@@ -4,21 +4,21 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pipeline.components import build_component
-from pipeline.errors import RunError, UsageError
-from pipeline.run.errors import ClusterLostError
-from pipeline.run.outcome import Outcome
-from pipeline.run.session import RunSession, SettingsRecorder
-from pipeline.run.stopping import listen_for_stop
-from pipeline.run.worker_cache import build_model_key
-from pipeline.storage import RowKind, RunDir, Storage
-from pipeline.studies import load_study
-from pipeline.sweep.adaptive import Adaptive
-from pipeline.sweep.cell_records import CellRecord, save_cell_records
-from pipeline.sweep.definition import Combination, Sweep, format_options
-from pipeline.sweep.grid import iterate_combinations
-from pipeline.sweep.results import CellResult, SweepResult
-from pipeline.system.error_messages import format_one_line
+from ..components import build_component
+from ..errors import RunError, UsageError
+from ..run.errors import ClusterLostError
+from ..run.outcome import Outcome
+from ..run.session import RunSession, SettingsRecorder
+from ..run.stopping import listen_for_stop
+from ..run.worker_cache import build_model_key
+from ..storage import RowKind, RunDir, Storage
+from ..studies import load_study
+from ..system.error_messages import format_one_line
+from .adaptive import Adaptive
+from .cell_records import CellRecord, save_cell_records
+from .definition import Combination, Sweep, format_options
+from .grid import iterate_combinations
+from .results import CellResult, SweepResult
 
 PrepareSettings = Callable[[Mapping[str, Any]], dict[str, Any]]
 """Resolves what a cell's settings refer to, and raises `UsageError` if something is missing."""

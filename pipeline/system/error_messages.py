@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from pipeline.errors import RunError, UsageError
+from ..errors import RunError, UsageError
 
 MAX_FOREIGN_MESSAGE_LENGTH = 500
 """The number of characters that are kept of another library's error message."""

@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from collections.abc import Mapping
 
-from pipeline.system.error_messages import format_one_line
+from .error_messages import format_one_line
 
 MAX_LISTED_REASONS = 3
 MAX_REASON_LENGTH = 240

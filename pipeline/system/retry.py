@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..errors import UsageError
+from .error_messages import end_sentence, format_one_line
 
 logger = logging.getLogger(__name__)
 

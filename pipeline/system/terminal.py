@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, TextIO
 
-from pipeline.system.credentials import redact_secrets
+from .credentials import redact_secrets
 
 
 def guard_output() -> None:

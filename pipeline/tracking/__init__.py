@@ -9,10 +9,10 @@ Results are written to disk before they are logged, and a tracking error never f
 - `sync` uploads offline runs later.
 """
 
-from pipeline.tracking.evaluation_run import EvaluationTracker, track_evaluation
-from pipeline.tracking.metadata import sanitize_artifact_name
-from pipeline.tracking.summaries import log_aggregation, log_sweep_cell, log_verdict
-from pipeline.tracking.tracker import Tracker, check_tracker_available
+from .evaluation_run import EvaluationTracker, track_evaluation
+from .metadata import sanitize_artifact_name
+from .summaries import log_aggregation, log_sweep_cell, log_verdict
+from .tracker import Tracker, check_tracker_available
 
 __all__ = [
     "EvaluationTracker",

@@ -11,7 +11,7 @@ from typing import Any
 
 import wandb
 
-from pipeline.studies import Chart
+from ..studies import Chart
 
 logger = logging.getLogger(__name__)
 

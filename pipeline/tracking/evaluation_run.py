@@ -6,12 +6,12 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from pipeline.storage import Storage
-from pipeline.tracking import metadata, records
-from pipeline.tracking.options import TrackingOptions
-from pipeline.tracking.progress import ProgressWatcher
-from pipeline.tracking.records import RunRecord
-from pipeline.tracking.tracker import (
+from ..storage import Storage
+from . import metadata, records
+from .options import TrackingOptions
+from .progress import ProgressWatcher
+from .records import RunRecord
+from .tracker import (
     Tracker,
     check_tracker_available,
     close_without_raising,
@@ -19,7 +19,7 @@ from pipeline.tracking.tracker import (
 )
 
 if TYPE_CHECKING:
-    from pipeline.run.outcome import Outcome
+    from ..run.outcome import Outcome
 
 logger = logging.getLogger(__name__)
 

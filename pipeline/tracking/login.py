@@ -8,8 +8,8 @@ import os
 
 import wandb
 
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import end_sentence, format_one_line
+from ..errors import UsageError
+from ..system.error_messages import end_sentence, format_one_line
 
 MODES_WITHOUT_SERVER = ("offline", "dryrun", "disabled")
 

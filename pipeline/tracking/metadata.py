@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pipeline.components import compute_fingerprint
-from pipeline.storage import Storage
-from pipeline.studies import StudySummary
-from pipeline.system.credentials import redact_secrets
+from ..components import compute_fingerprint
+from ..storage import Storage
+from ..studies import StudySummary
+from ..system.credentials import redact_secrets
 
 UNLOGGED_SETTINGS = ("cluster", "lock", "tracking", "retry", "max_failed", "published", "table")
 """Settings that do not affect the results, or by which runs are not compared."""

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from pipeline.components.options import read_options
+from ..components.options import read_options
 
 
 @dataclass(frozen=True, kw_only=True)

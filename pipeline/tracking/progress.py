@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from pipeline.storage import Storage
+from ..storage import Storage
 
 POLL_INTERVAL_S = 5.0
 STOP_TIMEOUT_S = 60.0

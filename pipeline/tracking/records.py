@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 
-from pipeline.storage import Storage
+from ..storage import Storage
 
 RECORDS_DIRECTORY = "wandb-runs"
 

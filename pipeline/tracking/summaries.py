@@ -10,13 +10,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from pipeline.components import compute_fingerprint
-from pipeline.storage import Storage
-from pipeline.studies import StudySummary
-from pipeline.tracking import metadata, records
-from pipeline.tracking.options import TrackingOptions
-from pipeline.tracking.records import RunRecord
-from pipeline.tracking.tracker import Tracker, close_without_raising, open_tracker
+from ..components import compute_fingerprint
+from ..storage import Storage
+from ..studies import StudySummary
+from . import metadata, records
+from .options import TrackingOptions
+from .records import RunRecord
+from .tracker import Tracker, close_without_raising, open_tracker
 
 logger = logging.getLogger(__name__)
 

@@ -15,13 +15,13 @@ from typing import Any
 
 import wandb
 
-from pipeline.components.options import read_options
-from pipeline.errors import RunError, UsageError
-from pipeline.storage import Storage
-from pipeline.system.error_messages import end_sentence
-from pipeline.tracking import charts, login, records
-from pipeline.tracking.metadata import sanitize_name
-from pipeline.tracking.records import RunRecord
+from ..components.options import read_options
+from ..errors import RunError, UsageError
+from ..storage import Storage
+from ..system.error_messages import end_sentence
+from . import charts, login, records
+from .metadata import sanitize_name
+from .records import RunRecord
 
 logger = logging.getLogger(__name__)
 

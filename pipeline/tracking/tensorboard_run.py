@@ -8,11 +8,11 @@ from typing import Any
 import numpy as np
 from torch.utils import tensorboard
 
-from pipeline.statistics import fill_missing_columns
-from pipeline.storage import Storage
-from pipeline.studies import Chart, StudySummary
-from pipeline.tracking.metadata import flatten_settings, format_value
-from pipeline.tracking.options import TrackingOptions
+from ..statistics import fill_missing_columns
+from ..storage import Storage
+from ..studies import Chart, StudySummary
+from .metadata import flatten_settings, format_value
+from .options import TrackingOptions
 
 PROGRESS_FIELDS = ("done", "in_flight", "share", "forwards_per_s", "failed_rows")
 

@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
 from typing import Any, Protocol
 
-from pipeline.errors import UsageError
-from pipeline.storage import Storage
-from pipeline.studies import StudySummary
-from pipeline.system.error_messages import format_one_line
-from pipeline.tracking.options import TrackingOptions
+from ..errors import UsageError
+from ..storage import Storage
+from ..studies import StudySummary
+from ..system.error_messages import format_one_line
+from .options import TrackingOptions
 
 logger = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ def check_tracker_available(settings: Mapping[str, Any]) -> None:
 
 def _check_wandb_login() -> None:
     """Raise `UsageError` unless W&B has credentials."""
-    from pipeline.tracking import login
+    from . import login
 
     try:
         login.require_login("use tracking=offline and upload later with `pixel-quorum sync`")
@@ -128,10 +128,10 @@ def open_tracker(
         The open run, which the caller must close.
     """
     if options.mode == "tensorboard":
-        from pipeline.tracking.tensorboard_run import TensorBoardRun
+        from .tensorboard_run import TensorBoardRun
 
         return TensorBoardRun(options, job, run_id, config)
-    from pipeline.tracking.wandb_run import WandbRun
+    from .wandb_run import WandbRun
 
     return WandbRun(options, job, run_id, config)
 

@@ -15,15 +15,15 @@ import wandb
 from wandb.sdk.artifacts.artifact_manifest_entry import ArtifactManifestEntry
 from wandb.sdk.lib.paths import LogicalPath
 
-from pipeline.errors import RunError
-from pipeline.statistics import fill_missing_columns
-from pipeline.storage import Storage
-from pipeline.studies import Chart, StudySummary
-from pipeline.system.credentials import redact_secrets
-from pipeline.system.error_messages import end_sentence, format_one_line
-from pipeline.tracking import charts
-from pipeline.tracking.metadata import get_directory_name, resolve_location, sanitize_name
-from pipeline.tracking.options import TrackingOptions
+from ..errors import RunError
+from ..statistics import fill_missing_columns
+from ..storage import Storage
+from ..studies import Chart, StudySummary
+from ..system.credentials import redact_secrets
+from ..system.error_messages import end_sentence, format_one_line
+from . import charts
+from .metadata import get_directory_name, resolve_location, sanitize_name
+from .options import TrackingOptions
 
 logger = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import one_hot
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 MIN_FEATURE_STD = 1e-6
 """A feature that varies less than this on the training images is ignored."""

@@ -8,12 +8,11 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.data import SampleRef
-from pipeline.data.shards import Shards
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.studies.work import read_image
-from pipeline.training.prototypes import compute_prototypes as compute_prototypes
+from ..data import SampleRef
+from ..data.shards import Shards
+from ..errors import UsageError
+from ..models import Model
+from ..studies.work import read_image
 
 BATCH_SIZE = 64
 

@@ -8,7 +8,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 WARM_UP_FRACTION = 0.1
 MAX_GRADIENT_NORM = 1.0

@@ -12,7 +12,7 @@ with plain means, and 37% if the mean embedding was subtracted from the prototyp
 from torch import Tensor
 from torch.nn.functional import normalize
 
-from pipeline.errors import UsageError
+from ..errors import UsageError
 
 
 def compute_prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool) -> Tensor:

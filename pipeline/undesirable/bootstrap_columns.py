@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from pipeline.statistics import draw_weight_blocks
-from pipeline.statistics.bootstrap import compute_interval_from_draws
+from ..statistics import draw_weight_blocks
+from ..statistics.bootstrap import compute_interval_from_draws
 
 FRACTION_COLUMN_PREFIXES = (
     "undesirable",

@@ -4,18 +4,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pipeline.components import compute_fingerprint, describe_component
-from pipeline.components.options import read_options
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.studies.work import (
+from ..components import compute_fingerprint, describe_component
+from ..components.options import read_options
+from ..errors import UsageError
+from ..models import Model
+from ..studies.work import (
     Work,
     build_methods,
     load_configured_model,
     open_dataset_for_model,
     resolve_target,
 )
-from pipeline.undesirable.work import MasksWork
+from .work import MasksWork
 
 
 @dataclass(frozen=True, kw_only=True)

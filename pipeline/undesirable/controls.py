@@ -15,9 +15,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.methods.subset import Subset
-from pipeline.scores.target import Target
-from pipeline.searches.greedy import Greedy
+from ..methods.subset import Subset
+from ..scores.target import Target
+from ..searches.greedy import Greedy
 
 SAME_AREA_CONTROLS = ("random", "shifted", "inverse_saliency")
 CELL_MASK_CONTROLS = (*SAME_AREA_CONTROLS, "full_blur")

@@ -4,9 +4,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.methods.undesirable import OptimisedMasks, Undesirable
-from pipeline.studies.work import Row
-from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
+from ..methods.undesirable import OptimisedMasks, Undesirable
+from ..studies.work import Row
+from .rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
 
 CONVERGED_LOSS_CHANGE = 0.01
 

@@ -6,11 +6,11 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from pipeline.engine import ForwardCounter, ObjectRows
-from pipeline.engine.device import to_device, to_host
-from pipeline.masking import WholeImageProgram
-from pipeline.methods.undesirable import OptimisedMasks, Undesirable, optimise_masks
-from pipeline.models import Model
+from ..engine import ForwardCounter, ObjectRows
+from ..engine.device import to_device, to_host
+from ..masking import WholeImageProgram
+from ..methods.undesirable import OptimisedMasks, Undesirable, optimise_masks
+from ..models import Model
 
 
 class MaskedImage(NamedTuple):

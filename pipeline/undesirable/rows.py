@@ -2,8 +2,8 @@
 
 import pyarrow as pa
 
-from pipeline.components.limits import MASK_CONTROLS
-from pipeline.storage import RowKind
+from ..components.limits import MASK_CONTROLS
+from ..storage import RowKind
 
 BLUR_THRESHOLD = 0.6
 """A pixel counts as undesirable if its blur 1 - M' is above this value."""

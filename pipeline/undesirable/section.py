@@ -9,16 +9,18 @@ import torch
 from markupsafe import Markup
 from torch.nn.functional import adaptive_avg_pool2d
 
-from pipeline.components.limits import MASK_CONTROLS
-from pipeline.report import Section, encoding, figures
-from pipeline.report.gallery import Gallery, GalleryRow, RunImageReader
-from pipeline.report.tables import Table, format_image_count, format_interval, render_template
-from pipeline.statistics import count_images
-from pipeline.storage import RunDir
-from pipeline.studies.titles import LABEL_HEADINGS, find_varying_labels
-from pipeline.undesirable.controls import SAME_AREA_CONTROLS
-from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
-from pipeline.undesirable.statistics import PROBABILITY_BINS, MaskAggregate, MaskGroup
+from ..components.limits import MASK_CONTROLS
+from ..report import Section, encoding, figures
+from ..report.gallery import Gallery
+from ..report.image_reader import GalleryRow, RunImageReader
+from ..report.tables import Table, format_image_count, format_interval
+from ..report.templates import render_template
+from ..statistics import count_images
+from ..storage import RunDir
+from ..studies.titles import LABEL_HEADINGS, find_varying_labels
+from .controls import SAME_AREA_CONTROLS
+from .rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
+from .statistics import PROBABILITY_BINS, MaskAggregate, MaskGroup
 
 Summary = Mapping[str, Any]
 ColumnFormats = dict[str, tuple[str, str]]

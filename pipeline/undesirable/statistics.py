@@ -9,16 +9,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import torch
 
-from pipeline.components.limits import MASK_CONTROLS
-from pipeline.methods.undesirable import Undesirable
-from pipeline.report import GroupName
-from pipeline.statistics import IMAGE_COLUMNS, Band, compute_bootstrap_intervals, group_rows
-from pipeline.statistics.attributes import select_subset
-from pipeline.storage import RunDir
-from pipeline.studies import AggregationOptions
-from pipeline.studies.titles import build_group_names
-from pipeline.undesirable.bootstrap_columns import BootstrapColumns
-from pipeline.undesirable.rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
+from ..components.limits import MASK_CONTROLS
+from ..methods.undesirable import Undesirable
+from ..report import GroupName
+from ..statistics import IMAGE_COLUMNS, Band, compute_bootstrap_intervals, group_rows
+from ..statistics.attributes import select_subset
+from ..storage import RunDir
+from ..studies import AggregationOptions
+from ..studies.titles import build_group_names
+from .bootstrap_columns import BootstrapColumns
+from .rows import BLUR_THRESHOLD, BLUR_THRESHOLDS
 
 MIN_RESIDUAL = 1e-4
 """An image with a smaller residual is saturated. Its phi divides by almost zero and is left out."""

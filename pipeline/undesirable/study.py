@@ -6,11 +6,11 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.storage import RunDir
-from pipeline.studies import AggregationOptions, CellScore, Chart, Study, StudySummary
-from pipeline.undesirable.rows import BLUR_THRESHOLDS, MASKS
-from pipeline.undesirable.section import build_section, build_summary_table
-from pipeline.undesirable.statistics import ABOVE_BASE_COLUMNS, aggregate_mask_rows
+from ..storage import RunDir
+from ..studies import AggregationOptions, CellScore, Chart, Study, StudySummary
+from .rows import BLUR_THRESHOLDS, MASKS
+from .section import build_section, build_summary_table
+from .statistics import ABOVE_BASE_COLUMNS, aggregate_mask_rows
 
 TRACKED_COLUMNS = ("phi", "phi_ratio", "undesirable")
 """The summary columns that are sent to an experiment tracker, with their intervals."""

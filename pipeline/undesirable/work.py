@@ -9,21 +9,21 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import MASK_CONTROLS
-from pipeline.data import Sample, SampleRef
-from pipeline.engine import Engine, ObjectRows, Request, Task
-from pipeline.errors import UsageError
-from pipeline.game import create_sample_rng
-from pipeline.game.session import EngineCoroutine, ImageSession
-from pipeline.masking import count_gradient_tokens
-from pipeline.masking.blur import Blur
-from pipeline.methods.undesirable import OptimisedMasks, Undesirable
-from pipeline.models.layers import make_example_image
-from pipeline.players import View
-from pipeline.players.patch_grid import PatchGrid
-from pipeline.storage import RowKind
-from pipeline.studies.work import KnownRows, RequestedRows, Row, Work
-from pipeline.undesirable.controls import (
+from ..components.limits import MASK_CONTROLS
+from ..data import Sample, SampleRef
+from ..engine import Engine, ObjectRows, Request, Task
+from ..errors import UsageError
+from ..game import create_sample_rng
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import count_gradient_tokens
+from ..masking.blur import Blur
+from ..methods.undesirable import OptimisedMasks, Undesirable
+from ..models.layers import make_example_image
+from ..players import View
+from ..players.patch_grid import PatchGrid
+from ..storage import RowKind
+from ..studies.work import KnownRows, RequestedRows, Row, Work
+from .controls import (
     CELL_MASK_CONTROLS,
     DRAWS_PER_CONTROL,
     SAME_AREA_CONTROLS,
@@ -31,15 +31,15 @@ from pipeline.undesirable.controls import (
     build_greedy_control,
     scale_to_area,
 )
-from pipeline.undesirable.measurements import compute_residual, measure_mask
-from pipeline.undesirable.programs import (
+from .measurements import compute_residual, measure_mask
+from .programs import (
     MaskedImage,
     MaskedLogits,
     MaskRequest,
     MeanSaliency,
     OptimiseMasks,
 )
-from pipeline.undesirable.rows import MASKS
+from .rows import MASKS
 
 TYPICAL_MASK_AREA = 0.02
 """The mean blur of a typical mask. It is only used to estimate the cost of the greedy control."""

@@ -9,7 +9,7 @@ fingerprints are taken from the result files.
 - `row_check` compares the existing rows with the expected rows.
 """
 
-from pipeline.verification.expectations import read_last_accepted_settings
-from pipeline.verification.row_check import RowCheck, Tally, verify_run
+from .expectations import read_last_accepted_settings
+from .row_check import RowCheck, Tally, verify_run
 
 __all__ = ["RowCheck", "Tally", "read_last_accepted_settings", "verify_run"]

@@ -7,11 +7,11 @@ from typing import Any
 
 import yaml
 
-from pipeline.data import get_dataset_fingerprint_settings
-from pipeline.errors import UsageError
-from pipeline.storage import RunDir
-from pipeline.studies import get_study_name
-from pipeline.verification.survey import PartSurvey, RowKey
+from ..data import get_dataset_fingerprint_settings
+from ..errors import UsageError
+from ..storage import RunDir
+from ..studies import get_study_name
+from .survey import PartSurvey, RowKey
 
 IGNORED_SETTINGS = (
     *("out", "cluster", "tracking", "lock", "retry", "max_failed", "plugins"),

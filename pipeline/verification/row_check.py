@@ -12,16 +12,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.data import build_dataset
-from pipeline.storage import CommittedIndex, RunDir
-from pipeline.storage.committed import ShardRowStatus
-from pipeline.verification.expectations import (
+from ..data import build_dataset
+from ..storage import CommittedIndex, RunDir
+from ..storage.committed import ShardRowStatus
+from .expectations import (
     DatasetRequest,
     Settings,
     collect_expected_rows,
     read_last_accepted_settings,
 )
-from pipeline.verification.survey import PartSurvey, RowKey, survey_part
+from .survey import PartSurvey, RowKey, survey_part
 
 MAX_EXAMPLES = 10
 

@@ -20,7 +20,7 @@ from pipeline.answers import AnswerInput
 from pipeline.answers.words import Words, compute_token_offsets, find_phrase_tokens
 from pipeline.api import explain
 from pipeline.data import Sample
-from pipeline.data.labels import PHRASE_SEPARATOR, find_phrase_span, split_at_phrase
+from pipeline.data.reply_phrases import PHRASE_SEPARATOR, find_phrase_span, split_at_phrase
 from pipeline.errors import UsageError
 from pipeline.models import Model, language_inputs
 from pipeline.models.language import LanguageModel

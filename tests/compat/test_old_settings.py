@@ -142,7 +142,7 @@ def test_options_of_earlier_commands_are_taken(method, option, expected):
 
 
 def test_odd_numbers_of_antithetic_orders_are_refused():
-    with pytest.raises(UsageError, match="permutations=3: antithetic orders come in pairs"):
+    with pytest.raises(UsageError, match="permutations=3: Antithetic orders come in pairs"):
         ShapleyPermutation(permutations=3)
 
 
@@ -179,7 +179,7 @@ def test_masks_have_their_settings_still():
 
 def test_a_setting_of_an_earlier_default_brings_the_others_of_then():
     data = ["dataset.name=x", "dataset.shards=x.tar", "out=nowhere"]
-    found = evaluate.main._composed([*data, "methods.moxi_insertion.budget=3"])
+    found = evaluate.main._compose_settings([*data, "methods.moxi_insertion.budget=3"])
     assert found["methods"]["moxi_insertion"]["budget"] == 3 and "moxi_minus" in found["methods"]
-    chosen = evaluate.main._composed([*data, "methods=[gradcam]"])
+    chosen = evaluate.main._compose_settings([*data, "methods=[gradcam]"])
     assert list(chosen["methods"]) == ["gradcam"]

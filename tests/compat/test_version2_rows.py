@@ -13,7 +13,7 @@ from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import CommittedIndex, RunDir, Writer
-from pipeline.storage.rewrite import PartSizeLimit, compact_parts
+from pipeline.storage.compaction import PartSizeLimit, compact_parts
 from pipeline.storage.writer import recover_staging, register_writer
 from pipeline.undesirable.rows import MASKS
 from tests.support.processes import ROOT

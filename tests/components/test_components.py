@@ -197,7 +197,7 @@ def test_missing_arguments_and_targets_are_named():
         UsageError, match=r"dataset\.shards is not set: give it a value, as Shards needs one"
     ):
         build_component({"_target_": "pipeline.data.shards.Shards", "name": "x"}, "dataset")
-    with pytest.raises(UsageError, match=r"methods\.x: no _target_"):
+    with pytest.raises(UsageError, match=r"methods\.x: The settings have no _target_"):
         build_component({"grid": 2}, "methods.x")
     wrong = {"_target_": "pipeline.methods.random.Random", "seed": "a"}
     with pytest.raises(

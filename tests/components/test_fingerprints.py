@@ -146,7 +146,7 @@ def test_presets_are_the_callers_own():
 
 
 def test_what_was_made_is_found_again():
-    """After increasing a `version` on purpose, run `python -m tests.support.preset_fingerprints`."""
+    """After increasing a `version`, run `python -m tests.support.preset_fingerprints`."""
     kept = {
         p: a for p, a in json.loads(KEPT.read_text()).items() if not p.startswith("experiment/")
     }

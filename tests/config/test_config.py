@@ -122,8 +122,8 @@ def test_a_misspelt_setting_is_told_before_the_one_that_is_missing():
 @pytest.mark.parametrize(
     ("overrides", "said"),
     [
-        (["model.name=resnet81"], ["resnet81", "close"]),
-        (["players.grid=9"], ["players.grid=9", "160x160", "use one of"]),
+        (["model.name=resnet81"], ["resnet81", "Similar names: resnet18"]),
+        (["players.grid=9"], ["players.grid=9", "160x160", "Use one of"]),
         (["+players.gird=9"], ["players.gird", "Use one of grid"]),
         (["players.grid=many"], ["players.grid='many': The value must be a whole number"]),
         (["target=label2"], ["target='label2'", "'prediction' or 'label'"]),

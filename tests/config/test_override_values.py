@@ -25,7 +25,7 @@ def found(command, *overrides: str, key: str = ""):
 
 def test_names_are_taken_as_they_are_typed():
     for name in NAMES.split("|"):
-        for kind in (SettingKind(text=True), SettingKind(text=True, many=True)):
+        for kind in (SettingKind(accepts_text=True), SettingKind(accepts_text=True, many=True)):
             several = kind.many and name.startswith("[") and name.endswith("]")
             assert parse_override_value(name, kind) == ([name[1:-1]] if several else name)
             assert parse_override_value(f"/data/{name}", kind) == f"/data/{name}"
@@ -103,31 +103,39 @@ def test_a_sweep_is_split_where_somebody_means_several():
         (
             evaluate,
             "out=x|photos",
-            "if it belongs to out=x, write 'out=x photos'",
+            "If it belongs to out=x, write 'out=x photos'",
         ),
-        (evaluate, "out|=|runs/x", "out =: write out=runs/x, without blanks"),
+        (evaluate, "out|=|runs/x", "out =: Write out=runs/x, without spaces"),
         (evaluate, "out=|runs/x", "write out=runs/x"),
-        (evaluate, "--out|runs/x", "--out: settings are given without dashes: out=runs/x"),
-        (evaluate, "--out=runs/x", "settings are given without dashes: out=runs/x"),
-        (evaluate, "--max-failed=1", "settings are given without dashes: max_failed=1"),
-        (show, "runs/x", "'runs/x': give key=value, such as out=runs/x"),
-        (evaluate, "quickstart", "'quickstart': give key=value, such as experiment=quickstart"),
-        (evaluate, "dataset.limit=1,000", "write dataset.limit=1000, without commas"),
-        (evaluate, "players.grid=7,14", "players.grid=7,14: give one value; with -m each is tried"),
-        (evaluate, "methods=[GradCAM]", "methods/GradCAM does not exist: use gradcam"),
-        (evaluate, "methods=[grad-cam]", "methods/grad-cam does not exist: use gradcam"),
+        (evaluate, "--out|runs/x", "--out: Settings are written without dashes. Write out=runs/x"),
+        (evaluate, "--out=runs/x", "Settings are written without dashes. Write out=runs/x"),
+        (evaluate, "--max-failed=1", "Settings are written without dashes. Write max_failed=1"),
+        (show, "runs/x", "'runs/x': Write settings as key=value, such as out=runs/x"),
+        (
+            evaluate,
+            "quickstart",
+            "'quickstart': Write settings as key=value, such as experiment=quickstart",
+        ),
+        (evaluate, "dataset.limit=1,000", "Write dataset.limit=1000, without commas"),
+        (
+            evaluate,
+            "players.grid=7,14",
+            "players.grid=7,14: Give one value, or add -m to run once for each",
+        ),
+        (evaluate, "methods=[GradCAM]", "methods/GradCAM does not exist. Use gradcam"),
+        (evaluate, "methods=[grad-cam]", "methods/grad-cam does not exist. Use gradcam"),
         (
             evaluate,
             "players=blur",
-            "blur is of masking, write masking=blur",
+            "blur belongs to the group masking, so write masking=blur",
         ),
-        (evaluate, "limit=5", "limit: no such setting; use dataset.limit"),
+        (evaluate, "limit=5", "limit: There is no such setting. Use dataset.limit"),
         (
             evaluate,
             r"out=C:\data\pets",
-            "a path of Windows; WSL has it as /mnt/c/data/pets",
+            "a Windows path. In WSL, write /mnt/c/data/pets",
         ),
-        (show, "out=x|ky=5", "ky: no such setting; use one of key"),
+        (show, "out=x|ky=5", "ky: There is no such setting. Use one of key"),
     ],
 )
 def test_a_mistake_is_answered_with_what_to_write(command, words, said):

@@ -73,7 +73,7 @@ def test_a_mistake_is_told_with_its_line(tmp_path, right, wrong, said):
 
 
 def test_a_code_page_is_named(tmp_path):
-    with pytest.raises(UsageError, match=r"own.yaml:1: '# Café' is in a code page"):
+    with pytest.raises(UsageError, match=r"own.yaml:1: '# Café' is in an unknown code page"):
         loaded(tmp_path, GOOD.replace("写真", "x").encode("cp1252"))
 
 

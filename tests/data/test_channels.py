@@ -17,7 +17,7 @@ from pipeline.masking.corruption import Corruption
 from pipeline.models import ImagePreprocessor
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
-from pipeline.players.label_maps import transform_regions
+from pipeline.players.label_transform import transform_regions
 from tests.support.files import encode, write_tar
 
 pytestmark = pytest.mark.usefixtures("one_thread")

@@ -19,7 +19,7 @@ from pipeline.masking.zero import Zero
 from pipeline.models import Model
 from pipeline.preflight import check_model_and_data
 from pipeline.studies.work import build_provenance, match_classes, open_dataset_for_model
-from pipeline.undesirable.build import MasksWork
+from pipeline.undesirable.work import MasksWork
 from tests.support.files import encode, write_tar
 
 INFO = ImageNetInfo()

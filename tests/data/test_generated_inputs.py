@@ -15,9 +15,9 @@ from PIL import Image
 
 from pipeline.data.byte_ranges import RangeReader
 from pipeline.data.images import decode_image
+from pipeline.data.key_lists import KeyList
 from pipeline.data.labels import parse_label
 from pipeline.data.patterns import expand_braces
-from pipeline.data.selection import KeyList
 from pipeline.data.tar_index import deserialize_index, load_tar_index
 from pipeline.data.tar_index import scan_index_content as scanned
 from pipeline.data.text_reading import read_required_text

@@ -125,7 +125,8 @@ def on_its_side(turn: int, kind: str = "JPEG") -> bytes:
 def test_photographs_are_upright_and_what_belongs_to_them_turns_with_them(tmp_path, kind):
     from pipeline.data.images import decode_image, read_image_size
     from pipeline.players import View
-    from pipeline.players.label_maps import LabelMaps, rasterise_boxes
+    from pipeline.players.bounding_boxes import rasterise_boxes
+    from pipeline.players.label_maps import LabelMaps
 
     shape = {"input_size": (3, 32, 16), "crop_pct": 1.0, "mean": (0,) * 3, "std": (1,) * 3}
     shape |= {"interpolation": "bilinear", "crop_mode": "squash"}
@@ -149,7 +150,7 @@ def test_photographs_are_upright_and_what_belongs_to_them_turns_with_them(tmp_pa
 
 
 def test_boxes_that_fit_the_upright_photograph_alone_are_refused(tmp_path):
-    from pipeline.players.label_maps import rasterise_boxes
+    from pipeline.players.bounding_boxes import rasterise_boxes
 
     shape = {"input_size": (3, 32, 16), "crop_pct": 1.0, "crop_mode": "squash"}
     members = {"a.jpg": on_its_side(6)}

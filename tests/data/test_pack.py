@@ -76,7 +76,7 @@ def test_cub(tmp_path):
 
 
 def test_packed_boxes_are_what_judges_read(tmp_path):
-    from pipeline.players.label_maps import rasterise_boxes, read_sample_boxes
+    from pipeline.players.bounding_boxes import rasterise_boxes, read_sample_boxes
 
     packed(layouts.cub(tmp_path / "CUB"), tmp_path / "out", "dataset=cub")
     data = Shards(name="x", shards=f"{tmp_path}/out", split="train")

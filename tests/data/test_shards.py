@@ -14,7 +14,8 @@ from fsspec.implementations.memory import MemoryFileSystem
 from PIL import Image
 
 from pipeline.data import StorageUnavailableError, patterns
-from pipeline.data.images import PixelBudget, check_image_size, decode_image
+from pipeline.data.image_limits import PixelBudget, check_image_size
+from pipeline.data.images import decode_image
 from pipeline.data.patterns import expand_braces
 from pipeline.data.shards import Shards
 from pipeline.data.tar_index import load_tar_index

@@ -19,7 +19,7 @@ from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import RunDir
-from pipeline.storage.directory import Storage
+from pipeline.storage.files import Storage
 from tests.support.files import encode, write_tar
 from tests.support.processes import job
 

@@ -22,7 +22,9 @@ import yaml
 from jobs.submit import _get_first_cell_overrides
 from pipeline.data import build_dataset
 from pipeline.evaluation.analysis import paper_tables
-from pipeline.run.progress import RateEstimator, Status, build_progress_record
+from pipeline.run.progress import build_progress_record
+from pipeline.run.rate import RateEstimator
+from pipeline.run.status import Status
 from tests.support.processes import ROOT
 from tests.support.synthetic import curve, made, seal
 

@@ -69,7 +69,7 @@ def test_a_heat_map_ranks_players_and_refuses_what_it_cannot_compute(mypkg, tiny
     image_CHW[:, :80, 80:] = 1  # the second of four patches
     found = explain(tiny_model, image_CHW, method=mypkg["Contrast"](power=2.0), grid=2)
     assert found.order[0][0] == 1
-    with pytest.raises(UsageError, match="power=0: give more than 0"):
+    with pytest.raises(UsageError, match="power=0: The value must be more than 0"):
         mypkg["Contrast"](power=0)
 
 
@@ -98,7 +98,7 @@ def test_a_function_is_explained(mypkg):
     model = FunctionModel(function="mypkg.redness.redness").load(plugins=["mypkg"])
     found = explain(model, Image.fromarray(image_HWC), method="moxi_insertion", grid=2)
     assert found.order[0][0] == 2 and found.said == [{"answer": "score"}]
-    with pytest.raises(UsageError, match=r"not imported: allow it with plugins=\[mypkg\]"):
+    with pytest.raises(UsageError, match=r"not be imported\. Allow it with plugins=\[mypkg\]"):
         FunctionModel(function="mypkg.redness.redness").load()
 
 

@@ -9,7 +9,7 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from pipeline.engine import Engine, ObjectRows, PerRowProgram, Request
 from pipeline.engine.budget import TokenBudget
-from pipeline.game.session import CoalitionProgram, CoalitionRows, ReadoutSpec, compute_readout
+from pipeline.game.program import CoalitionProgram, CoalitionRows, ReadoutSpec, compute_readout
 from pipeline.masking.blur import Blur
 from pipeline.masking.zero import Zero
 from pipeline.models import Model

@@ -4,10 +4,12 @@ import pytest
 import torch
 
 from pipeline.engine import Engine, ObjectRows
-from pipeline.game.session import CoalitionProgram, CoalitionRows, ImageSession, ReadoutSpec
+from pipeline.game.program import CoalitionProgram, CoalitionRows, ReadoutSpec
+from pipeline.game.session import ImageSession
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
-from pipeline.methods.undesirable import MaskLoss, Undesirable, optimise_masks
+from pipeline.methods.undesirable import Undesirable, optimise_masks
+from pipeline.methods.undesirable_loss import MaskLoss
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid

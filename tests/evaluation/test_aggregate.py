@@ -9,7 +9,7 @@ import pytest
 from jobs import aggregate as job
 from pipeline import studies
 from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.curve_sums import compute_highest_confidence
+from pipeline.evaluation.analysis.curve_readout import compute_highest_confidence
 from pipeline.evaluation.report.gallery_tiles import compute_pick_heatmap
 from pipeline.statistics import compute_bootstrap_intervals
 from pipeline.storage import RunDir

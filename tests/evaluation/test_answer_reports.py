@@ -9,9 +9,9 @@ import pytest
 from PIL import Image
 
 from pipeline import studies
-from pipeline.evaluation.analysis.curve_sums import compute_least_removed
+from pipeline.evaluation.analysis.curve_readout import compute_least_removed
 from pipeline.report import page
-from pipeline.report.gallery import RunImageReader
+from pipeline.report.image_reader import RunImageReader
 from tests.evaluation.test_aggregate import curves_of
 from tests.support.files import encode, write_tar
 from tests.support.shown import list_views, read_image_index, read_inline_images, read_json_element

@@ -10,7 +10,7 @@ import pytest
 from jobs import aggregate as job
 from pipeline import studies
 from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.curve_sums import RaggedCurves
+from pipeline.evaluation.analysis.curve_readout import RaggedCurves
 from pipeline.evaluation.rows import CURVES
 from pipeline.statistics.stored_rows import StoredRows
 from pipeline.storage import RunDir

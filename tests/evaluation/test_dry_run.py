@@ -17,7 +17,7 @@ from pipeline.methods.undesirable import Undesirable
 from pipeline.metrics.regions import Regions
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.system.credentials import read_ray_token
-from pipeline.undesirable.build import MasksWork
+from pipeline.undesirable.work import MasksWork
 from tests.support.files import encode, write_tar
 from tests.support.games import moxi
 

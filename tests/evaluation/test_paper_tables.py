@@ -9,7 +9,8 @@ from benchmarks import papers
 from pipeline import studies
 from pipeline.errors import UsageError
 from pipeline.evaluation.analysis import paper_tables
-from pipeline.report.tables import Table, key_to_file_name, slugify
+from pipeline.report.file_names import key_to_file_name, slugify
+from pipeline.report.tables import Table
 from tests.support.synthetic import curve, made, seal
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}

@@ -21,7 +21,8 @@ from pipeline.evaluation.rows import CURVES, ORDER_COLUMNS
 from pipeline.evaluation.stored_orders import resolve_stored_orders
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.run.image_pipeline import ImagePipeline
-from pipeline.run.worklist import ShardStamps, prepare_worklist
+from pipeline.run.stamps import ShardStamps
+from pipeline.run.worklist import prepare_worklist
 from pipeline.storage import RunDir, Writer
 from pipeline.storage.writer import register_writer
 from pipeline.studies import build_work

@@ -24,8 +24,8 @@ from pipeline.export.projection import compute_input_coordinates, project_to_ori
 from pipeline.export.sinks import FileSink, ZarrSink
 from pipeline.export.write_errors import wrap_write_errors
 from pipeline.players import png
-from pipeline.players.label_maps import transform_label_map
-from pipeline.report.gallery import RunImageReader
+from pipeline.players.label_transform import transform_label_map
+from pipeline.report.image_reader import RunImageReader
 from pipeline.storage import RunDir, Storage
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import PREPROCESSING, curve, made, seal

@@ -49,7 +49,7 @@ from pipeline.metrics.boxes import Boxes
 from pipeline.models import Model, build_resize_config
 from pipeline.players.patch_grid import PatchGrid
 from pipeline.report import Section, page
-from pipeline.report.gallery import RunImageReader
+from pipeline.report.image_reader import RunImageReader
 from pipeline.storage import RunDir
 from pipeline.studies import AggregationOptions
 from tests.support.files import encode, write_tar

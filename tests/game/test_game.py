@@ -12,7 +12,8 @@ from pipeline.engine import Engine, Reply
 from pipeline.errors import UsageError
 from pipeline.evaluation.dry_run import RandomOutputs
 from pipeline.game import Coalitions, Outputs, VariantGameQuery
-from pipeline.game.session import CoalitionProgram, ImageSession
+from pipeline.game.program import CoalitionProgram
+from pipeline.game.session import ImageSession
 from pipeline.masking import PixelMasking
 from pipeline.masking.blur import Blur
 from pipeline.masking.token_drop import TokenDrop

@@ -42,7 +42,9 @@ def test_photographs_of_another_folder_of_the_same_name_stay_apart(tmp_path, mon
     Path("runs/pets/config.yaml").write_text(yaml.safe_dump(asked("a/pets")))
     run.check_run_directory(asked("a/pets/"))
     run.check_run_directory(asked("a/pets/*.jpg"))
-    with pytest.raises(UsageError, match=r"runs/pets has results of .*/a/pets: give out=runs/"):
+    with pytest.raises(
+        UsageError, match=r"runs/pets already has results for .*/a/pets\. Add out=runs/"
+    ):
         run.check_run_directory(asked("b/pets"))
     monkeypatch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", "run", "out=runs/pets"])
     run.check_run_directory(asked("b/pets"))
@@ -103,7 +105,9 @@ def test_a_package_of_ones_own_needs_no_fork(tmp_path, demo_shards, shared_ray, 
     asked += ["model.name=test_resnet", "model.weights=random", shared_ray]
     asked += [f"hydra.searchpath=[file://{ROOT}/tests/fixtures/tinypkg/conf]"]
     asked += ["tracking=disabled", "cluster.actors=1"]
-    with pytest.raises(UsageError, match=r"_target_: tinypkg\.parts\.\w+ is not part of pipeline"):
+    with pytest.raises(
+        UsageError, match=r"_target_: tinypkg\.parts\.\w+ is not part of Pixel Quorum"
+    ):
         evaluate.main.settings(asked)
     job("evaluate", *asked, "plugins=[tinypkg]")
     kept = yaml.safe_load((out / "config.yaml").read_text())
@@ -121,7 +125,7 @@ def test_a_package_of_ones_own_needs_no_fork(tmp_path, demo_shards, shared_ray, 
     }
     monkeypatch.syspath_prepend(ROOT / "tests" / "fixtures")
     given = [f"out={out}", "tracking=disabled", "resamples=10"]
-    with pytest.raises(UsageError, match=r"tinypkg\.parts\.Stripes is not part of pipeline"):
+    with pytest.raises(UsageError, match=r"tinypkg\.parts\.Stripes is not part of Pixel Quorum"):
         aggregate.main.job(aggregate.main.settings(given))
     aggregate.main.job(aggregate.main.settings([*given, "plugins=[tinypkg]"]))
     assert Path(out / "report" / "index.html").exists()

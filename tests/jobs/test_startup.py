@@ -58,7 +58,7 @@ def test_a_mistake_is_told_without_what_computes():
 @pytest.mark.thorough
 def test_verify_needs_no_pytorch(tmp_path):
     said, names = loaded("jobs.verify", f"out={tmp_path}")
-    assert "no rows there" in said
+    assert "The directory has no rows" in said
     assert "pyarrow" in names and names & {"torch", "ray", "scipy", "wandb"} == set()
 
 
@@ -67,7 +67,7 @@ def test_a_submission_is_looked_for_without_pytorch(tmp_path):
     job = ["jobs.evaluate", "dataset.name=x", "dataset.shards=x.tar", "players.grid=3", "out=x"]
     own = ["submit=local", f"submit.folder={tmp_path}", "--status"]
     said, names = loaded("jobs.submit", *own, "--", "python", "-m", *job)
-    assert "nobody has submitted it" in said
+    assert "There is no such submission" in said
     assert names & {"torch", "ray", "scipy", "wandb"} == set()
 
 

@@ -8,8 +8,8 @@ from torch.nn.functional import interpolate
 from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.methods.fullgrad import FullGrad
+from pipeline.models.bias_contributions import record_bias_contributions
 from pipeline.models.loading import prepare_model
-from pipeline.models.relevance import record_bias_contributions
 from tests.support.small_cnns import NAMES, SIDE, build_cnn, compute_logits
 
 pytestmark = pytest.mark.usefixtures("one_thread")

@@ -6,7 +6,8 @@ from torch.nn.functional import interpolate
 
 from pipeline.game import Game, Outputs, drive_coroutine
 from pipeline.methods import rank_players_by_heatmap
-from pipeline.methods.gradcam import GradCam, project_on_first_component
+from pipeline.methods.feature_layer import project_on_first_component
+from pipeline.methods.gradcam import GradCam
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid

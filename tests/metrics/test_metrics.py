@@ -45,7 +45,7 @@ from pipeline.players import (
     encode_heatmap,
     upsample_heatmap,
 )
-from pipeline.players.label_maps import rasterise_boxes
+from pipeline.players.bounding_boxes import rasterise_boxes
 from pipeline.players.patch_grid import PatchGrid
 from tests.support.files import encode
 

@@ -30,7 +30,7 @@ from pipeline.models.class_prompts import resolve_class_names, resolve_templates
 from pipeline.models.clip import Clip
 from pipeline.models.text_prototypes import TextPrototypes, load_or_compute_prototypes
 from pipeline.players.patch_grid import PatchGrid
-from pipeline.report.gallery import RunImageReader
+from pipeline.report.image_reader import RunImageReader
 from pipeline.studies import work
 from tests.support.games import logits, prepared
 from tests.support.small_clip import SIZE, WIDTH, randomise_weights, save_small_models

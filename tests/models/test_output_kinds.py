@@ -13,7 +13,7 @@ from pipeline.evaluation.build import build_curves_work
 from pipeline.evaluation.rows import CURVES, SCHEMA
 from pipeline.evaluation.study import summarize_curves
 from pipeline.evaluation.work import CurvesWork
-from pipeline.game.session import PREDICTED_CLASS, compute_readout
+from pipeline.game.program import PREDICTED_CLASS, compute_readout
 from pipeline.masking.zero import Zero
 from pipeline.methods.random import Random
 from pipeline.methods.rise import Rise

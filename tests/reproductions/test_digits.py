@@ -38,7 +38,7 @@ from pipeline.reproductions.digits.training import (
     train_if_missing,
 )
 from pipeline.reproductions.setsum.digits import load_digit_splits
-from pipeline.storage.directory import Storage
+from pipeline.storage.files import Storage
 from tests.support.processes import Started
 
 FEW = SingleLossTraining(steps=3, batch=4)

@@ -7,7 +7,8 @@ import pytest
 
 from jobs import aggregate, evaluate
 from pipeline.errors import RunError
-from pipeline.run.outcome import Outcome, RowCounts
+from pipeline.run.outcome import Outcome
+from pipeline.run.row_counts import RowCounts
 from tests.support.synthetic import curve, made, seal
 
 

@@ -15,7 +15,7 @@ import pytest
 from pipeline.errors import RunError, UsageError
 from pipeline.run import lock
 from pipeline.run.lock import Lock
-from pipeline.storage.directory import Storage
+from pipeline.storage.files import Storage
 from tests.support.processes import ROOT
 
 Quick = partial(Lock, wait_s=20.0, heartbeat_s=0.05, expiry_s=2.0, log=lambda _: None)

@@ -11,8 +11,9 @@ from pipeline.methods.subset import Subset
 from pipeline.players import build_prefix_coalitions
 from pipeline.scores.target import Target
 from pipeline.searches.backward import Backward
+from pipeline.searches.exchange import swap_neighbours
 from pipeline.searches.greedy import Greedy
-from pipeline.searches.revised import Revised, swap_neighbours
+from pipeline.searches.revised import Revised
 from tests.support.games import moxi
 from tests.support.searches import (
     MOXI_SCORES,

@@ -14,15 +14,11 @@ from pipeline.masking.zero import Zero
 from pipeline.methods import play
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
+from pipeline.searches.probe_error import SHARED_VARIANCE_FRACTION, ProbeErrorFilter
 from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
 from pipeline.searches.probes.kv_frozen import KvFrozen
 from pipeline.searches.probes.stale import Stale
-from pipeline.searches.screened import (
-    SHARED_VARIANCE_FRACTION,
-    ProbeErrorFilter,
-    Screened,
-    compute_expected_improvement,
-)
+from pipeline.searches.screened import Screened, compute_expected_improvement
 from tests.support.games import moxi
 from tests.support.searches import MOXI_SCORES, build_screened_method, build_small_vit
 

@@ -8,11 +8,7 @@ from scipy import stats
 
 from pipeline.statistics import bootstrap, certainty
 from pipeline.statistics.certainty import estimate_mean
-from pipeline.statistics.paired import (
-    apply_holm_correction,
-    compare_paired,
-    estimate_two_phase_mean,
-)
+from pipeline.statistics.paired import apply_holm_correction, compare_paired
 from pipeline.statistics.standings import (
     compute_kendall_tau,
     compute_krippendorff_alpha,
@@ -20,6 +16,7 @@ from pipeline.statistics.standings import (
     compute_standings,
     rank_methods,
 )
+from pipeline.statistics.two_phase import estimate_two_phase_mean
 
 COVERS = (0.93, 0.97)
 RUNS = 1000

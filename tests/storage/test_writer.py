@@ -9,8 +9,8 @@ import pytest
 
 from pipeline.evaluation.rows import CURVES
 from pipeline.storage import METADATA_KEY, RunDir, Storage, Writer, parts, staging, writer
+from pipeline.storage.staging import FencedError
 from pipeline.storage.writer import (
-    FencedError,
     recover_staging,
     register_writer,
     remove_writer,

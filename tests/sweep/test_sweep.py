@@ -21,7 +21,8 @@ from pipeline.evaluation.rows import CURVES
 from pipeline.run.image_pipeline import ImagePipeline
 from pipeline.run.outcome import Outcome
 from pipeline.run.row_counts import RowCounts, count_rows
-from pipeline.run.worklist import ShardStamps, Worklist, prepare_worklist
+from pipeline.run.stamps import ShardStamps
+from pipeline.run.worklist import Worklist, prepare_worklist
 from pipeline.storage import CommittedIndex, RunDir, Storage, Writer, parts
 from pipeline.storage.writer import recover_staging, register_writer
 from pipeline.studies import CellScore, build_work, load_study

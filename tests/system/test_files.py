@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from pipeline.config.composition import expand_home_paths
-from pipeline.data.tar_index import get_cache_directory
+from pipeline.data.cache_files import get_cache_directory
 from pipeline.errors import UsageError
 from pipeline.system import files as system
 

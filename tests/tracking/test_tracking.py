@@ -20,7 +20,8 @@ from pipeline import statistics, studies, tracking
 from pipeline.engine import Counters
 from pipeline.errors import UsageError
 from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
-from pipeline.run.outcome import Outcome, RowCounts
+from pipeline.run.outcome import Outcome
+from pipeline.run.row_counts import RowCounts
 from pipeline.statistics import Band
 from pipeline.studies import Chart
 from pipeline.tracking import charts, evaluation_run, metadata, records, summaries, tracker

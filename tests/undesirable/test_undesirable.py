@@ -13,7 +13,8 @@ from pipeline.engine import Engine, ObjectRows, Request
 from pipeline.errors import UsageError
 from pipeline.methods import HeatmapProgram, HeatmapRow, play
 from pipeline.methods.subset import Subset
-from pipeline.methods.undesirable import MaskLoss, Undesirable, optimise_masks
+from pipeline.methods.undesirable import Undesirable, optimise_masks
+from pipeline.methods.undesirable_loss import MaskLoss
 from pipeline.models import Model
 from pipeline.scores.target import Target
 from pipeline.searches.greedy import Greedy

@@ -5,6 +5,6 @@ follows the protocol `Reader` and is named by a file in `conf/source`. `pipeline
 the entries of a reader into tars.
 """
 
-from pipeline.data.packers.entries import Box, Entry, Reader, derive_key
+from .entries import Box, Entry, Reader, derive_key
 
 __all__ = ["Box", "Entry", "Reader", "derive_key"]

@@ -5,10 +5,11 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
-from pipeline.data.number_parsing import parse_integer, parse_number
-from pipeline.data.packers.directories import locate_in_distribution, require_directory
-from pipeline.data.packers.entries import Entry, derive_key
-from pipeline.data.packers.lines import (
+from ...errors import UsageError
+from ..number_parsing import parse_integer, parse_number
+from .directories import locate_in_distribution, require_directory
+from .entries import Entry, derive_key
+from .lines import (
     WORD_PATTERN,
     FieldParser,
     KeyedAnnotations,
@@ -18,7 +19,6 @@ from pipeline.data.packers.lines import (
     read_keyed_annotations,
     read_numbered_lines,
 )
-from pipeline.errors import UsageError
 
 SPLITS = ("train", "validation", "test")
 """The splits that 0, 1 and 2 stand for in list_eval_partition.txt."""

@@ -6,8 +6,8 @@ All column names here are normalised with `normalize_name`.
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from pipeline.data.strings import flatten_whitespace, normalize_name
-from pipeline.errors import UsageError
+from ...errors import UsageError
+from ..strings import flatten_whitespace, normalize_name
 
 PATH_COLUMN_NAMES = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
 """The other accepted names of the column `path`."""

@@ -9,30 +9,30 @@ from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
 from typing import ClassVar
 
-from pipeline.data.labels import (
+from ..labels import (
     AmbiguousLabelError,
     LabelColumn,
     check_labels_setting,
     group_similar_names,
     interpret_label_column,
 )
-from pipeline.data.number_parsing import detect_decimal_mark, is_missing_value, parse_number
-from pipeline.data.packers.column_names import (
+from ..number_parsing import detect_decimal_mark, is_missing_value, parse_number
+from ..path_conventions import find_split_directory
+from .column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
     collect_class_names,
     find_label_column,
 )
-from pipeline.data.packers.directories import require_directory
-from pipeline.data.packers.entries import Box, Entry, derive_key
-from pipeline.data.packers.lines import (
+from .directories import require_directory
+from .entries import Box, Entry, derive_key
+from .lines import (
     EXPECTED_UNAMBIGUOUS_NUMBERS,
     UNAMBIGUOUS_NUMBERS_ADVICE,
     build_line_error,
 )
-from pipeline.data.packers.list_formats import read_as_csv_text
-from pipeline.data.packers.table import SourceTable, parse_source_table
-from pipeline.data.path_conventions import find_split_directory
+from .list_formats import read_as_csv_text
+from .table import SourceTable, parse_source_table
 
 logger = logging.getLogger(__name__)
 

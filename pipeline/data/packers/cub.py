@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from pipeline.data.number_parsing import parse_integer, parse_number
-from pipeline.data.packers.directories import require_directory
-from pipeline.data.packers.entries import Entry, derive_key
-from pipeline.data.packers.lines import (
+from ..number_parsing import parse_integer, parse_number
+from .directories import require_directory
+from .entries import Entry, derive_key
+from .lines import (
     KeyedAnnotations,
     box_from_xywh,
     build_choice_parser,

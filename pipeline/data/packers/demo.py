@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
 
-from pipeline.data.packers.entries import Entry
-from pipeline.errors import UsageError
+from ...errors import UsageError
+from .entries import Entry
 
 DEMO_IMAGES = (
     ("skimage", "data/chelsea.png", 282),  # tiger cat

@@ -4,10 +4,10 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from pipeline.data.file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, is_junk
-from pipeline.data.images import read_image_size
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import translate_errors
+from ...errors import UsageError
+from ...system.error_messages import translate_errors
+from ..file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, is_junk
+from ..images import read_image_size
 
 _IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 _ARRAY_SUFFIXES = tuple(f".{extension}" for extension in EXTENSIONS_BY_FORMAT["NPY"])

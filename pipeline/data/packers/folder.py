@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from pipeline.data.packers.directories import find_images_below, require_directory
-from pipeline.data.packers.entries import Entry, derive_key
+from .directories import find_images_below, require_directory
+from .entries import Entry, derive_key
 
 
 @dataclass(frozen=True, kw_only=True)

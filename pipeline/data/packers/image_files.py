@@ -9,15 +9,15 @@ from typing import Any, NamedTuple
 
 import fsspec
 
-from pipeline.data.byte_ranges import get_file_stamp
-from pipeline.data.file_types import IMAGE_EXTENSIONS, is_junk
-from pipeline.data.labels import index_class_directories, interpret_label_column, list_class_names
-from pipeline.data.locations import to_local_path, translate_storage_errors
-from pipeline.data.packers.directories import find_images_below
-from pipeline.data.packers.entries import Entry, derive_key
-from pipeline.data.path_conventions import infer_splits_and_classes, parse_label_directory
-from pipeline.data.patterns import escape_existing_prefix, is_glob_pattern
-from pipeline.errors import UsageError
+from ...errors import UsageError
+from ..byte_ranges import get_file_stamp
+from ..file_types import IMAGE_EXTENSIONS, is_junk
+from ..labels import index_class_directories, interpret_label_column, list_class_names
+from ..locations import to_local_path, translate_storage_errors
+from ..path_conventions import infer_splits_and_classes, parse_label_directory
+from ..patterns import escape_existing_prefix, is_glob_pattern
+from .directories import find_images_below
+from .entries import Entry, derive_key
 
 
 class ImageFile(NamedTuple):

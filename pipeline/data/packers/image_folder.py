@@ -5,15 +5,15 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
-from pipeline.data.labels import check_labels_setting, index_class_directories, list_class_names
-from pipeline.data.packers.directories import (
+from ...errors import UsageError
+from ..labels import check_labels_setting, index_class_directories, list_class_names
+from ..path_conventions import are_split_directories
+from .directories import (
     find_images_below,
     list_subdirectories,
     require_directory,
 )
-from pipeline.data.packers.entries import Entry, derive_key
-from pipeline.data.path_conventions import are_split_directories
-from pipeline.errors import UsageError
+from .entries import Entry, derive_key
 
 
 @dataclass(frozen=True, kw_only=True)

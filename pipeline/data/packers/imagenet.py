@@ -11,24 +11,24 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pipeline.data.class_matching import load_imagenet_spellings
-from pipeline.data.number_parsing import parse_number
-from pipeline.data.packers.directories import (
+from ...errors import UsageError
+from ...system.error_messages import translate_errors
+from ..class_matching import load_imagenet_spellings
+from ..number_parsing import parse_number
+from ..strings import flatten_whitespace
+from .directories import (
     find_images_below,
     list_subdirectories,
     require_directory,
 )
-from pipeline.data.packers.entries import Box, Entry, derive_key
-from pipeline.data.packers.lines import (
+from .entries import Box, Entry, derive_key
+from .lines import (
     WORD_PATTERN,
     build_line_error,
     detect_separator,
     read_numbered_lines,
     split_fields,
 )
-from pipeline.data.strings import flatten_whitespace
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import translate_errors
 
 _WORDNET_ID = re.compile(r"n[0-9]{8}")
 _CLASS_LINE = re.compile(r'"?(n[0-9]{8})"?(?:[\s,;|]+"?(.*?)[",;|\s]*)?')

@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any
 
-from pipeline.data.file_types import IMAGE_EXTENSIONS
-from pipeline.data.packers.entries import Entry, Reader
-from pipeline.data.tar_headers import TAR_BLOCK_BYTES, escape_member_name, pad_to_block
-from pipeline.data.tar_scan import split_member_name
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from ...errors import UsageError
+from ...system.error_messages import format_one_line
+from ..file_types import IMAGE_EXTENSIONS
+from ..tar_headers import TAR_BLOCK_BYTES, escape_member_name, pad_to_block
+from ..tar_scan import split_member_name
+from .entries import Entry, Reader
 
 ENTRIES_PER_BATCH = 4096
 """The number of files that are inspected between two progress reports."""

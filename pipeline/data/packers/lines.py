@@ -10,12 +10,12 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from pipeline.data.number_parsing import detect_decimal_mark, parse_number
-from pipeline.data.packers.entries import Box
-from pipeline.data.strings import compose_accents, strip_quotes
-from pipeline.data.text_encoding import decode_text
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import translate_errors
+from ...errors import UsageError
+from ...system.error_messages import translate_errors
+from ..number_parsing import detect_decimal_mark, parse_number
+from ..strings import compose_accents, strip_quotes
+from ..text_encoding import decode_text
+from .entries import Box
 
 FieldParser = Callable[[str], Any]
 """Converts the text of one field into a value, and raises ValueError if the text is invalid."""

@@ -10,10 +10,10 @@ from typing import Any
 
 import pyarrow.parquet as pq
 
-from pipeline.data.file_types import IMAGE_EXTENSIONS
-from pipeline.data.labels import format_cell
-from pipeline.data.packers.lines import build_line_error, read_annotation_text, read_numbered_lines
-from pipeline.system.error_messages import translate_errors
+from ...system.error_messages import translate_errors
+from ..file_types import IMAGE_EXTENSIONS
+from ..labels import format_cell
+from .lines import build_line_error, read_annotation_text, read_numbered_lines
 
 LIST_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
 """The suffixes of text files that list images."""

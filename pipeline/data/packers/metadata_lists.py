@@ -8,9 +8,9 @@ from glob import escape, glob
 from itertools import product
 from pathlib import PurePosixPath
 
-from pipeline.data.packers.entries import Entry, Reader
-from pipeline.data.path_conventions import find_split_directory
-from pipeline.errors import UsageError
+from ...errors import UsageError
+from ..path_conventions import find_split_directory
+from .entries import Entry, Reader
 
 METADATA_FILE_NAMES = ("metadata.csv", "metadata.jsonl", "metadata.parquet", "images.csv")
 """The names that the `datasets` library and `pixel-quorum pack` use for a list beside images."""

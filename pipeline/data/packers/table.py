@@ -8,9 +8,9 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from pipeline.data.packers.lines import build_line_error
-from pipeline.data.strings import normalize_name, strip_quotes
-from pipeline.errors import UsageError
+from ...errors import UsageError
+from ..strings import normalize_name, strip_quotes
+from .lines import build_line_error
 
 SEPARATORS = (",", ";", "\t", "|")
 MAX_HEADER_SEARCH_ROWS = 30

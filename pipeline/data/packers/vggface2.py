@@ -4,21 +4,21 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pipeline.data.number_parsing import parse_integer, parse_number
-from pipeline.data.packers.directories import (
+from ...errors import UsageError
+from ..number_parsing import parse_integer, parse_number
+from .directories import (
     find_images_below,
     list_subdirectories,
     locate_in_distribution,
     require_directory,
 )
-from pipeline.data.packers.entries import Entry, derive_key
-from pipeline.data.packers.lines import (
+from .entries import Entry, derive_key
+from .lines import (
     KeyedAnnotations,
     box_from_xywh,
     build_choice_parser,
     read_keyed_annotations,
 )
-from pipeline.errors import UsageError
 
 
 @dataclass(frozen=True, kw_only=True)

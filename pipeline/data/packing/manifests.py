@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pipeline.data.packers.entries import Entry
-from pipeline.data.packing.planning import PACKING_FORMAT_VERSION, PackingPlan
+from ..packers.entries import Entry
+from .planning import PACKING_FORMAT_VERSION, PackingPlan
 
 
 def build_manifest(

@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from pipeline.data.packers.entries import Entry, Reader
-from pipeline.data.packers.inspection import (
+from ...errors import UsageError
+from ..packers.entries import Entry, Reader
+from ..packers.inspection import (
     PlannedSample,
     check_file_name_part,
     format_missing_images,
     inspect_entries,
 )
-from pipeline.errors import UsageError
 
 PACKING_FORMAT_VERSION = 1
 """A part of every plan's digest. Increase it when a change alters the bytes of a tar."""

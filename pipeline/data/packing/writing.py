@@ -12,22 +12,22 @@ from typing import Any
 
 import pyarrow as pa
 
-from pipeline.data.byte_ranges import RangeReader
-from pipeline.data.images import read_image_size
-from pipeline.data.packers.inspection import PlannedSample
-from pipeline.data.packing.manifests import build_manifest
-from pipeline.data.packing.planning import PackingPlan, ShardPlan
-from pipeline.data.shard_listing import CLASS_NAMES_FILE, MANIFEST_FILE
-from pipeline.data.tar_index import (
+from ...errors import RunError, UsageError
+from ...storage.files import TEMPORARY_NAME_PATTERN, Storage
+from ...system.error_messages import end_sentence, format_one_line, translate_errors
+from ...system.retry import call_with_retries
+from ..byte_ranges import RangeReader
+from ..images import read_image_size
+from ..packers.inspection import PlannedSample
+from ..shard_listing import CLASS_NAMES_FILE, MANIFEST_FILE
+from ..tar_index import (
     INDEX_SUFFIX,
     deserialize_index,
     scan_index_content,
     serialize_index,
 )
-from pipeline.errors import RunError, UsageError
-from pipeline.storage.files import TEMPORARY_NAME_PATTERN, Storage
-from pipeline.system.error_messages import end_sentence, format_one_line, translate_errors
-from pipeline.system.retry import call_with_retries
+from .manifests import build_manifest
+from .planning import PackingPlan, ShardPlan
 
 _CHECK_PERMISSIONS = "Check the path and its permissions."
 

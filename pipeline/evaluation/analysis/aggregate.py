@@ -13,11 +13,23 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components.limits import AUC_COLUMNS, NORMALISED_AUC
-from pipeline.evaluation.analysis.best_method import BestMethod, find_best_methods
-from pipeline.evaluation.analysis.comparison_groups import ScoredRows
-from pipeline.evaluation.analysis.comparisons import Comparisons, compare_methods
-from pipeline.evaluation.analysis.curve_sums import (
+from ...components.limits import AUC_COLUMNS, NORMALISED_AUC
+from ...metrics.direction import Directions, get_direction_sign
+from ...report import GroupName
+from ...report.tables import Table
+from ...statistics import Band, group_rows
+from ...statistics.attributes import read_attribute, select_subset
+from ...statistics.bootstrap import BootstrapSums, hash_units
+from ...statistics.directions import read_metric_directions
+from ...statistics.stored_rows import StoredRows
+from ...statistics.value_ranges import get_value_range
+from ...storage import RunDir
+from ...studies import AggregationOptions
+from ...studies.titles import GroupKey, build_group_names
+from .best_method import BestMethod, find_best_methods
+from .comparison_groups import ScoredRows
+from .comparisons import Comparisons, compare_methods
+from .curve_sums import (
     CORRECTNESS_NAMES,
     CURVE_COLUMNS,
     DEFAULT_MEASURE,
@@ -29,25 +41,13 @@ from pipeline.evaluation.analysis.curve_sums import (
     GroupSums,
     accumulate_sums,
 )
-from pipeline.evaluation.analysis.paper_tables import (
+from .paper_tables import (
     build_paper_tables,
     build_published_columns,
     collect_published_entries,
 )
-from pipeline.evaluation.analysis.seed_pools import PooledSeeds, find_seed_pools
-from pipeline.evaluation.analysis.sufficiency import Sufficiency, measure_sufficiency
-from pipeline.metrics.direction import Directions, get_direction_sign
-from pipeline.report import GroupName
-from pipeline.report.tables import Table
-from pipeline.statistics import Band, group_rows
-from pipeline.statistics.attributes import read_attribute, select_subset
-from pipeline.statistics.bootstrap import BootstrapSums, hash_units
-from pipeline.statistics.directions import read_metric_directions
-from pipeline.statistics.stored_rows import StoredRows
-from pipeline.statistics.value_ranges import get_value_range
-from pipeline.storage import RunDir
-from pipeline.studies import AggregationOptions
-from pipeline.studies.titles import GroupKey, build_group_names
+from .seed_pools import PooledSeeds, find_seed_pools
+from .sufficiency import Sufficiency, measure_sufficiency
 
 UNIT_RANGE_COLUMNS = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
 """The quantities that lie between 0 and 1. Their intervals are clipped to that range."""

@@ -10,12 +10,12 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.evaluation.analysis.comparison_groups import GROUP_LABELS, ComparisonGroup
-from pipeline.statistics.standings import (
+from ...statistics.standings import (
     compute_kendall_tau,
     compute_krippendorff_alpha,
     rank_methods,
 )
+from .comparison_groups import GROUP_LABELS, ComparisonGroup
 
 SCORING_LABELS = ("curve_masking", "judge", "measure")
 SHARED_LABELS = tuple(label for label in GROUP_LABELS if label not in SCORING_LABELS)

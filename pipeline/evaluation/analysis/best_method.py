@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pipeline.evaluation.analysis.comparison_groups import GROUP_LABELS
-from pipeline.evaluation.analysis.comparisons import TOO_FEW_IMAGES, Comparisons
-from pipeline.report.tables import choose_number_format, format_interval, format_number
-from pipeline.statistics.certainty import get_min_sample_size
-from pipeline.studies.titles import LABEL_HEADINGS, shorten_title
+from ...report.tables import choose_number_format, format_interval, format_number
+from ...statistics.certainty import get_min_sample_size
+from ...studies.titles import LABEL_HEADINGS, shorten_title
+from .comparison_groups import GROUP_LABELS
+from .comparisons import TOO_FEW_IMAGES, Comparisons
 
 Row = Mapping[str, Any]
 MAX_NAMED_METHODS = 3

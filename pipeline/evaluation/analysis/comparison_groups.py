@@ -13,13 +13,13 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.components import build_component
-from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.seed_pools import PooledSeeds
-from pipeline.metrics.direction import Directions, get_direction_sign
-from pipeline.report import GroupName
-from pipeline.statistics.stored_rows import StoredRows
-from pipeline.studies.titles import GroupKey
+from ...components import build_component
+from ...errors import UsageError
+from ...metrics.direction import Directions, get_direction_sign
+from ...report import GroupName
+from ...statistics.stored_rows import StoredRows
+from ...studies.titles import GroupKey
+from .seed_pools import PooledSeeds
 
 GROUP_LABELS = (
     "dataset",

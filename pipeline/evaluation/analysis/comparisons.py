@@ -7,28 +7,28 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.components import suggest_names
-from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.agreement import iter_agreement_rows
-from pipeline.evaluation.analysis.comparison_groups import (
-    ComparedMethod,
-    ComparisonGroup,
-    ScoredRows,
-    build_comparison_groups,
-)
-from pipeline.statistics.attributes import read_attribute
-from pipeline.statistics.certainty import (
+from ...components import suggest_names
+from ...errors import UsageError
+from ...statistics.attributes import read_attribute
+from ...statistics.certainty import (
     Conclusion,
     Estimate,
     compute_probability_above,
     draw_conclusions,
     estimate_mean,
 )
-from pipeline.statistics.paired import compare_paired, estimate_more_images
-from pipeline.statistics.standings import Standings, compute_performance_profile, compute_standings
-from pipeline.statistics.two_phase import estimate_two_phase_mean
-from pipeline.statistics.value_ranges import get_difference_range, get_value_range
-from pipeline.studies import AggregationOptions
+from ...statistics.paired import compare_paired, estimate_more_images
+from ...statistics.standings import Standings, compute_performance_profile, compute_standings
+from ...statistics.two_phase import estimate_two_phase_mean
+from ...statistics.value_ranges import get_difference_range, get_value_range
+from ...studies import AggregationOptions
+from .agreement import iter_agreement_rows
+from .comparison_groups import (
+    ComparedMethod,
+    ComparisonGroup,
+    ScoredRows,
+    build_comparison_groups,
+)
 
 Row = dict[str, Any]
 

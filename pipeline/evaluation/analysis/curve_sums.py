@@ -14,8 +14,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.components.limits import AUC_COLUMNS, NORMALISED_AUC
-from pipeline.evaluation.analysis.curve_readout import (
+from ...components.limits import AUC_COLUMNS, NORMALISED_AUC
+from ...statistics.bootstrap import BootstrapSums, draw_unit_weights
+from ...statistics.stored_rows import StoredRows
+from ...studies import AggregationOptions
+from .curve_readout import (
     AREA_BUDGETS_PERCENT,
     SMALL_AREA_PERCENT,
     RaggedCurves,
@@ -23,9 +26,6 @@ from pipeline.evaluation.analysis.curve_readout import (
     compute_least_removed,
     to_float_array,
 )
-from pipeline.statistics.bootstrap import BootstrapSums, draw_unit_weights
-from pipeline.statistics.stored_rows import StoredRows
-from pipeline.studies import AggregationOptions
 
 DEFAULT_MEASURE = "auc_probability"
 """The measure of a row that names no other measure."""

@@ -23,10 +23,10 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.errors import UsageError
-from pipeline.evaluation.analysis.curve_readout import AREA_BUDGETS_PERCENT
-from pipeline.game import OBJECTIVES
-from pipeline.report.tables import Table
+from ...errors import UsageError
+from ...game import OBJECTIVES
+from ...report.tables import Table
+from .curve_readout import AREA_BUDGETS_PERCENT
 
 PUBLISHED_VALUE_COUNTS = {"insertion": 1, "deletion": 1, "highest": len(AREA_BUDGETS_PERCENT)}
 """The number of values under each numeric key of an entry of `published`."""

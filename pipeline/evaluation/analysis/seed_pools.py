@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pipeline.report import GroupName
-from pipeline.studies.titles import GroupKey
+from ...report import GroupName
+from ...studies.titles import GroupKey
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,16 +11,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipeline.evaluation.analysis.comparison_groups import (
+from ...metrics.direction import is_most_important_first
+from ...statistics.stored_rows import StoredRows
+from ...studies.titles import LABEL_HEADINGS, shorten_title
+from .comparison_groups import (
     GROUP_LABELS,
     ComparisonGroup,
     ScoredRows,
     build_comparison_groups,
 )
-from pipeline.evaluation.analysis.curve_readout import to_float_array
-from pipeline.metrics.direction import is_most_important_first
-from pipeline.statistics.stored_rows import StoredRows
-from pipeline.studies.titles import LABEL_HEADINGS, shorten_title
+from .curve_readout import to_float_array
 
 
 @dataclass(frozen=True, kw_only=True)

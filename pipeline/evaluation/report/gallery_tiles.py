@@ -10,11 +10,11 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.errors import UsageError
-from pipeline.metrics.direction import is_most_important_first
-from pipeline.players import compute_assigned_values, compute_two_sided_values
-from pipeline.report import encoding
-from pipeline.report.gallery import GalleryRow, RunImageReader
+from ...errors import UsageError
+from ...metrics.direction import is_most_important_first
+from ...players import compute_assigned_values, compute_two_sided_values
+from ...report import encoding
+from ...report.image_reader import GalleryRow, RunImageReader
 
 CURVE_ENCODERS = {
     "fraction": encoding.encode_unit_uint16,

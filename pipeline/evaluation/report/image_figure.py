@@ -11,12 +11,13 @@ import pyarrow.compute as pc
 from matplotlib.figure import Figure
 from PIL import Image
 
-from pipeline.errors import UsageError
-from pipeline.evaluation.report.gallery_tiles import compute_row_heatmap, format_caption, sort_rows
-from pipeline.report import GalleryEntry, GroupName, figures
-from pipeline.report.gallery import Gallery, GalleryRow, RunImageReader
-from pipeline.statistics import IMAGE_COLUMNS
-from pipeline.storage import RunDir
+from ...errors import UsageError
+from ...report import GalleryEntry, GroupName, figures
+from ...report.gallery import Gallery
+from ...report.image_reader import GalleryRow, RunImageReader
+from ...statistics import IMAGE_COLUMNS
+from ...storage import RunDir
+from .gallery_tiles import compute_row_heatmap, format_caption, sort_rows
 
 PANELS_PER_ROW = 4
 PANEL_SIZE_INCHES = 2.4

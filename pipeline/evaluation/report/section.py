@@ -11,10 +11,19 @@ from typing import Any
 
 import numpy as np
 
-from pipeline.evaluation.analysis.aggregate import CurvesAggregate, GroupSummary
-from pipeline.evaluation.analysis.curve_sums import CURVE_COLUMNS
-from pipeline.evaluation.report.gallery_tiles import build_tiles
-from pipeline.evaluation.report.tables import (
+from ...game import OBJECTIVES
+from ...metrics.direction import is_most_important_first
+from ...report import MeanCurve, Section
+from ...report.gallery import Gallery
+from ...report.tables import Table
+from ...report.templates import render_template
+from ...storage import RunDir
+from ...studies import AggregationOptions
+from ...studies.titles import LABEL_HEADINGS
+from ..analysis.aggregate import CurvesAggregate, GroupSummary
+from ..analysis.curve_sums import CURVE_COLUMNS
+from .gallery_tiles import build_tiles
+from .tables import (
     Summary,
     build_auc_table,
     build_changes_table,
@@ -22,14 +31,6 @@ from pipeline.evaluation.report.tables import (
     build_two_phase_table,
     format_published_sources,
 )
-from pipeline.game import OBJECTIVES
-from pipeline.metrics.direction import is_most_important_first
-from pipeline.report import MeanCurve, Section
-from pipeline.report.gallery import Gallery
-from pipeline.report.tables import Table, render_template
-from pipeline.storage import RunDir
-from pipeline.studies import AggregationOptions
-from pipeline.studies.titles import LABEL_HEADINGS
 
 AUC_HEADINGS = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
 

@@ -9,23 +9,18 @@ from typing import Any
 
 import pyarrow.compute as pc
 
-from pipeline.evaluation.analysis.aggregate import CurvesAggregate
-from pipeline.evaluation.analysis.comparison_groups import GROUP_LABELS
-from pipeline.evaluation.analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
-from pipeline.evaluation.analysis.curve_sums import (
+from ...game import OBJECTIVES
+from ...report.file_names import slugify
+from ...report.tables import Table, format_image_count, format_interval, format_number
+from ...studies.titles import LABEL_HEADINGS, find_varying_labels
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.comparison_groups import GROUP_LABELS
+from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
+from ..analysis.curve_sums import (
     DEFAULT_MEASURE,
     HIGHEST_COLUMNS,
     REMOVAL_COLUMNS,
 )
-from pipeline.game import OBJECTIVES
-from pipeline.report.tables import (
-    Table,
-    format_image_count,
-    format_interval,
-    format_number,
-    slugify,
-)
-from pipeline.studies.titles import LABEL_HEADINGS, find_varying_labels
 
 Summary = Mapping[str, Any]
 """One row of summary.parquet."""

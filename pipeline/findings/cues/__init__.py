@@ -6,14 +6,14 @@ something other than the object. Pasting whole regions of evidence would not sho
 dog's face makes any image a dog.
 """
 
-from pipeline.findings.cues.base import Cue
-from pipeline.findings.cues.colours import ColourCast, ObjectColour
-from pipeline.findings.cues.image_batch import ImageBatch
-from pipeline.findings.cues.image_ops import compute_background_colour
-from pipeline.findings.cues.kinds import CUE_TYPES
-from pipeline.findings.cues.marks import FixedMark, MovingMark
-from pipeline.findings.cues.pattern import OverlaidPattern
-from pipeline.findings.cues.position import ObjectPosition
+from .base import Cue
+from .colours import ColourCast, ObjectColour
+from .image_batch import ImageBatch
+from .image_ops import compute_background_colour
+from .kinds import CUE_TYPES
+from .marks import FixedMark, MovingMark
+from .pattern import OverlaidPattern
+from .position import ObjectPosition
 
 __all__ = [
     "CUE_TYPES",

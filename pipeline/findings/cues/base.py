@@ -5,7 +5,7 @@ from typing import ClassVar, Self
 
 from torch import Tensor
 
-from pipeline.findings.cues.image_batch import ImageBatch
+from .image_batch import ImageBatch
 
 
 class Cue(ABC):

@@ -6,9 +6,9 @@ from typing import Self
 import torch
 from torch import Tensor
 
-from pipeline.findings.cues.base import Cue
-from pipeline.findings.cues.image_batch import ImageBatch
-from pipeline.findings.cues.image_ops import PIXEL_NOISE_STD
+from .base import Cue
+from .image_batch import ImageBatch
+from .image_ops import PIXEL_NOISE_STD
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from pipeline.findings.cues.image_ops import (
+from .image_ops import (
     PIXEL_NOISE_STD,
     box_blur,
     compute_background_colour,

@@ -1,10 +1,10 @@
 """The kinds of cue that are tried for every group."""
 
-from pipeline.findings.cues.base import Cue
-from pipeline.findings.cues.colours import ColourCast, ObjectColour
-from pipeline.findings.cues.marks import FixedMark, MovingMark
-from pipeline.findings.cues.pattern import OverlaidPattern
-from pipeline.findings.cues.position import ObjectPosition
+from .base import Cue
+from .colours import ColourCast, ObjectColour
+from .marks import FixedMark, MovingMark
+from .pattern import OverlaidPattern
+from .position import ObjectPosition
 
 CUE_TYPES: dict[str, type[Cue]] = {
     "colour": ColourCast,

@@ -8,9 +8,9 @@ from skimage.measure import label
 from torch import Tensor
 from torch.nn.functional import avg_pool2d, max_pool2d, normalize
 
-from pipeline.findings.cues.base import Cue
-from pipeline.findings.cues.image_batch import ImageBatch
-from pipeline.findings.cues.image_ops import (
+from .base import Cue
+from .image_batch import ImageBatch
+from .image_ops import (
     PIXEL_NOISE_STD,
     add_margin,
     compute_edges,

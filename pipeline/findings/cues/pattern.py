@@ -7,9 +7,9 @@ import torch
 from torch import Tensor
 from torch.nn.functional import normalize
 
-from pipeline.findings.cues.base import Cue
-from pipeline.findings.cues.image_batch import ImageBatch
-from pipeline.findings.cues.image_ops import (
+from .base import Cue
+from .image_batch import ImageBatch
+from .image_ops import (
     PIXEL_NOISE_STD,
     add_margin,
     box_blur,

@@ -6,9 +6,9 @@ from typing import Self
 from torch import Tensor
 from torch.nn.functional import normalize
 
-from pipeline.findings.cues.base import Cue
-from pipeline.findings.cues.image_batch import ImageBatch
-from pipeline.findings.cues.image_ops import cross_correlate, find_peaks, shift_images
+from .base import Cue
+from .image_batch import ImageBatch
+from .image_ops import cross_correlate, find_peaks, shift_images
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ between blocks. `transformer` is the entry point, `network` defines the interfac
 adapter, and the other modules hold the adapters for each library.
 """
 
-from pipeline.models.tokens.transformer import (
+from .transformer import (
     TRIAL_LOCK,
     PlainTransformer,
     find_plain_transformer,

@@ -13,8 +13,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import scaled_dot_product_attention
 
-from pipeline.models.function_overrides import FunctionOverrides, TensorFunction
-from pipeline.models.layers import enter_all, override_attribute
+from ..function_overrides import FunctionOverrides, TensorFunction
+from ..layers import enter_all, override_attribute
 
 
 class AttentionHeads(NamedTuple):

@@ -6,7 +6,7 @@ from typing import Any
 
 from torch import Tensor, nn
 
-from pipeline.models.tokens.network import (
+from .network import (
     AttentionCallback,
     ExampleGetter,
     HeadsCallback,

@@ -11,7 +11,7 @@ from timm.models.vision_transformer import Block, VisionTransformer
 from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
-from pipeline.models.tokens.network import (
+from .network import (
     AttentionCallback,
     ExampleGetter,
     HeadsCallback,

@@ -9,8 +9,8 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 from torchvision.models import VisionTransformer
 
-from pipeline.models.layers import enter_all
-from pipeline.models.tokens.network import (
+from ..layers import enter_all
+from .network import (
     AttentionCallback,
     AttentionHeads,
     ExampleGetter,

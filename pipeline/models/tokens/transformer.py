@@ -15,9 +15,9 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor, nn
 
-from pipeline.models.layers import make_example_image, replace_submodule
-from pipeline.models.tokens import openclip_vit, timm, torchvision_vit, transformers_vit
-from pipeline.models.tokens.network import ExampleGetter, TokenNetwork, replace_forward
+from ..layers import make_example_image, replace_submodule
+from . import openclip_vit, timm, torchvision_vit, transformers_vit
+from .network import ExampleGetter, TokenNetwork, replace_forward
 
 Result = TypeVar("Result")
 

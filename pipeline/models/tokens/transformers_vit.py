@@ -10,8 +10,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from pipeline.models.layers import enter_all, override_attribute, replace_submodule
-from pipeline.models.tokens.network import (
+from ..layers import enter_all, override_attribute, replace_submodule
+from .network import (
     AttentionCallback,
     ExampleGetter,
     HeadsCallback,

@@ -14,19 +14,19 @@ from torch import Tensor
 from torch.nn.functional import binary_cross_entropy_with_logits
 from torchvision.ops import box_convert, box_iou, generalized_box_iou
 
-from pipeline.reproductions.digits.images import (
+from ..setsum.digits import Digits
+from .images import (
     CELLS_PER_SIDE,
     DIGIT_NAMES,
     IMAGE_PIXELS,
     N_CELLS,
     DigitImages,
 )
-from pipeline.reproductions.digits.training import (
+from .training import (
     SingleLossTraining,
     normalise_images,
     save_network,
 )
-from pipeline.reproductions.setsum.digits import Digits
 
 HIDDEN_SIZE = 64
 L1_LOSS_WEIGHT = 5

@@ -8,15 +8,15 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from pipeline.report.tables import format_text_table
-from pipeline.reproductions.digits.images import (
+from ...report.tables import format_text_table
+from ...statistics.certainty import estimate_proportion
+from .images import (
     CELL_PIXELS,
     CELLS_PER_SIDE,
     DIGIT_NAMES,
     IMAGE_PIXELS,
     DigitImages,
 )
-from pipeline.statistics.certainty import estimate_proportion
 
 ORDER_COLUMNS = ("key", "method", "fingerprint", "objective", "status", "order")
 ANSWER_COLUMNS = ("answer", "box", "region", "phrase")

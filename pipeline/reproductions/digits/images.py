@@ -12,8 +12,8 @@ import numpy as np
 import torch
 from torch.nn.functional import interpolate
 
-from pipeline.data.packers import Entry
-from pipeline.reproductions.setsum.digits import Digits, encode_png, format_sample_key
+from ...data.packers import Entry
+from ..setsum.digits import Digits, encode_png, format_sample_key
 
 CELL_PIXELS = 24
 CELLS_PER_SIDE = 4

@@ -7,17 +7,17 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pipeline.models.transformers import use_transformers
-from pipeline.reproductions.digits.detector import measure_detector_accuracy, train_detector
-from pipeline.reproductions.digits.images import DigitImages
-from pipeline.reproductions.digits.reader import (
+from ...models.transformers_utils import use_transformers
+from ..setsum.digits import Digits
+from .detector import measure_detector_accuracy, train_detector
+from .images import DigitImages
+from .reader import (
     ReaderTraining,
     measure_reader_accuracy,
     train_reader,
 )
-from pipeline.reproductions.digits.segmenter import measure_segmenter_accuracy, train_segmenter
-from pipeline.reproductions.digits.training import SingleLossTraining, train_if_missing
-from pipeline.reproductions.setsum.digits import Digits
+from .segmenter import measure_segmenter_accuracy, train_segmenter
+from .training import SingleLossTraining, train_if_missing
 
 
 class NetworkRecipe(NamedTuple):

@@ -20,7 +20,9 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from pipeline.reproductions.digits.images import (
+from ...training.loop import OneCycleOptimiser
+from ..setsum.digits import Digits
+from .images import (
     CELL_PIXELS,
     DIGIT_NAMES,
     IMAGE_PIXELS,
@@ -30,15 +32,13 @@ from pipeline.reproductions.digits.images import (
     DigitImages,
     DigitPainter,
 )
-from pipeline.reproductions.digits.training import (
+from .training import (
     LOG_INTERVAL_STEPS,
     PIXEL_STD,
     TrainingSettings,
     expand_cells_to_pixels,
     normalise_images,
 )
-from pipeline.reproductions.setsum.digits import Digits
-from pipeline.training.loop import OneCycleOptimiser
 
 PAD_TOKEN = "<pad>"
 END_TOKEN = "</s>"

@@ -8,14 +8,14 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
-from pipeline.reproductions.digits.images import DIGIT_NAMES, DigitImages
-from pipeline.reproductions.digits.training import (
+from ..setsum.digits import Digits
+from .images import DIGIT_NAMES, DigitImages
+from .training import (
     SingleLossTraining,
     expand_cells_to_pixels,
     normalise_images,
     save_network,
 )
-from pipeline.reproductions.setsum.digits import Digits
 
 CLASS_NAMES = ("background", *DIGIT_NAMES)
 BACKGROUND_LOSS_WEIGHT = 0.05

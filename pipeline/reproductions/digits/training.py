@@ -13,9 +13,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.errors import UsageError
-from pipeline.models.transformers import use_transformers
-from pipeline.reproductions.digits.images import (
+from ...errors import UsageError
+from ...models.transformers_utils import use_transformers
+from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
+from ..setsum.digits import Digits
+from .images import (
     CELL_PIXELS,
     CELLS_PER_SIDE,
     IMAGE_PIXELS,
@@ -23,8 +25,6 @@ from pipeline.reproductions.digits.images import (
     DigitImages,
     DigitPainter,
 )
-from pipeline.reproductions.setsum.digits import Digits
-from pipeline.training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
 
 PIXEL_STD = 0.5
 """Pixels from 0 to 1 are divided by this. No mean is subtracted, so hidden black cells are 0."""

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 from PIL import Image
 
-from pipeline.data.packers import Entry
-from pipeline.errors import UsageError
+from ...data.packers import Entry
+from ...errors import UsageError
 
 TILE_PIXELS = 8
 N_TILES = 4

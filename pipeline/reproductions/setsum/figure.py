@@ -14,10 +14,10 @@ import numpy as np
 import pyarrow as pa
 from matplotlib.figure import Figure
 
-from pipeline.errors import UsageError
-from pipeline.reproductions.setsum.digits import N_TILES, compute_set_sum
-from pipeline.statistics import Band, compute_bootstrap_intervals
-from pipeline.storage import RunDir
+from ...errors import UsageError
+from ...statistics import Band, compute_bootstrap_intervals
+from ...storage import RunDir
+from .digits import N_TILES, compute_set_sum
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -13,12 +13,12 @@ from timm.layers import PatchEmbed
 from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.models.loading import hash_weights, prepare_model
-from pipeline.models.weight_matching import load_matching_weights
-from pipeline.models.weights import read_weights
-from pipeline.reproductions.setsum.digits import N_CLASSES, TILE_PIXELS
+from ...errors import UsageError
+from ...models import Model
+from ...models.loading import hash_weights, prepare_model
+from ...models.weight_matching import load_matching_weights
+from ...models.weights import read_weights
+from .digits import N_CLASSES, TILE_PIXELS
 
 PREPROCESSING: Mapping[str, Any] = {
     "input_size": (3, 2 * TILE_PIXELS, 2 * TILE_PIXELS),

@@ -16,10 +16,10 @@ from torch import Tensor
 from torch.nn.functional import cross_entropy
 from tqdm import tqdm
 
-from pipeline.reproductions.setsum.digits import N_CLASSES, N_TILES, Digits, compute_set_sum
-from pipeline.reproductions.setsum.model import build_network, normalise_composites
-from pipeline.storage import Storage
-from pipeline.training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
+from ...storage import Storage
+from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
+from .digits import N_CLASSES, N_TILES, Digits, compute_set_sum
+from .model import build_network, normalise_composites
 
 PROGRESS_INTERVAL_S = 10.0
 """The time between two progress lines when there is no terminal for a progress bar."""

@@ -1,6 +1,6 @@
 """The terms of a submodular score (SMDL, ICLR 2024). Each term rates one property of a set."""
 
-from pipeline.scores.terms.base import (
+from .base import (
     Term,
     TermInputs,
     TermRequirement,

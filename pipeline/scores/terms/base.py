@@ -6,7 +6,7 @@ from typing import Literal, Protocol
 
 from torch import Tensor
 
-from pipeline.game import Outputs
+from ...game import Outputs
 
 TermRequirement = Literal["shown", "left", "entropy", "features", "singles", "whole"]
 """An input that a term can request.

@@ -10,10 +10,10 @@ import torch
 from safetensors import SafetensorError, safe_open
 from torch import Tensor
 
-from pipeline.components.limits import Component
-from pipeline.errors import UsageError
-from pipeline.game import Outputs
-from pipeline.scores.terms.base import TermInputs
+from ...components.limits import Component
+from ...errors import UsageError
+from ...game import Outputs
+from .base import TermInputs
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,8 +5,8 @@ from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
-from pipeline.components.limits import Component
-from pipeline.scores.terms.base import TermInputs, compute_feature_cosine, get_target_probability
+from ...components.limits import Component
+from .base import TermInputs, compute_feature_cosine, get_target_probability
 
 
 @dataclass(frozen=True, kw_only=True)

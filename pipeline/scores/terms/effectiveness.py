@@ -6,8 +6,8 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import Component
-from pipeline.scores.terms.base import TermInputs
+from ...components.limits import Component
+from .base import TermInputs
 
 SETS_PER_CHUNK = 64
 """The number of unrelated sets that are rated at once. Each set needs N x N distances in memory."""

@@ -5,7 +5,7 @@ fast that error changes (`pipeline.searches.probe_error`). A probe is most usefu
 similar from step to step.
 """
 
-from pipeline.searches.probes.base import (
+from .base import (
     Probe,
     ProbeEstimator,
     check_probe_steps,

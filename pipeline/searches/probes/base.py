@@ -5,10 +5,10 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from pipeline.errors import UsageError
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.walk import Walk
+from ...errors import UsageError
+from ...game import Game, Query
+from ...scores import SetFunction
+from ..walk import Walk
 
 
 class Probe(Protocol):

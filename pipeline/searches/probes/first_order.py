@@ -20,15 +20,15 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from pipeline.components.limits import at_least, setting
-from pipeline.engine import ForwardCounter, ObjectRows, Request
-from pipeline.engine.device import to_device, to_host
-from pipeline.errors import UsageError
-from pipeline.game import Coalitions, GameContext, Outputs, Query
-from pipeline.game.session import CoalitionRows, compute_readout
-from pipeline.masking.token_drop import EmbeddedImage, TokenDrop
-from pipeline.models import Model
-from pipeline.searches.probes.frozen_tokens import (
+from ...components.limits import at_least, setting
+from ...engine import ForwardCounter, ObjectRows, Request
+from ...engine.device import to_device, to_host
+from ...errors import UsageError
+from ...game import Coalitions, GameContext, Outputs, Query
+from ...game.program import CoalitionRows, compute_readout
+from ...masking.token_drop import EmbeddedImage, TokenDrop
+from ...models import Model
+from .frozen_tokens import (
     FrozenTokenQuery,
     Toggles,
     find_toggles,
@@ -36,7 +36,7 @@ from pipeline.searches.probes.frozen_tokens import (
     group_indices_by_shape,
     require_timm_vit,
 )
-from pipeline.searches.probes.kv_frozen import KvFrozen
+from .kv_frozen import KvFrozen
 
 MIN_REMAINING_ATTENTION = 1e-3
 """The lower bound on a query's attention weight after a removal, which is used as a divisor."""

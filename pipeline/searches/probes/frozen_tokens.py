@@ -25,15 +25,15 @@ import torch
 from torch import Tensor
 from torch.nn.functional import scaled_dot_product_attention
 
-from pipeline.engine import ForwardCounter, ObjectRows, Request
-from pipeline.engine.device import to_device
-from pipeline.errors import UsageError
-from pipeline.game import Coalitions, GameContext, Outputs
-from pipeline.game.session import BatchReadout, CoalitionProgram, CoalitionRows
-from pipeline.masking import ImageCoalitions
-from pipeline.masking.token_drop import EmbeddedImage, TokenDrop, supports_frozen_tokens
-from pipeline.models import Model
-from pipeline.models.tokens.timm import run_block_on_first_tokens
+from ...engine import ForwardCounter, ObjectRows, Request
+from ...engine.device import to_device
+from ...errors import UsageError
+from ...game import Coalitions, GameContext, Outputs
+from ...game.program import BatchReadout, CoalitionProgram, CoalitionRows
+from ...masking import ImageCoalitions
+from ...masking.token_drop import EmbeddedImage, TokenDrop, supports_frozen_tokens
+from ...models import Model
+from ...models.tokens.timm import run_block_on_first_tokens
 
 
 @dataclass(frozen=True)

@@ -6,14 +6,14 @@ from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 
-from pipeline.components.limits import Component, at_least, between, setting
-from pipeline.engine import map_requests
-from pipeline.game import Coalitions, Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.candidates import build_candidate_sets
-from pipeline.searches.probes.base import get_current_value
-from pipeline.searches.probes.frozen_tokens import FrozenTokenQuery
-from pipeline.searches.walk import Walk
+from ...components.limits import Component, at_least, between, setting
+from ...engine import map_requests
+from ...game import Coalitions, Game, Query
+from ...scores import SetFunction
+from ..candidates import build_candidate_sets
+from ..walk import Walk
+from .base import get_current_value
+from .frozen_tokens import FrozenTokenQuery
 
 Result = TypeVar("Result")
 

@@ -6,11 +6,11 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from pipeline.components.limits import Component, at_least, setting
-from pipeline.game import Game, Query
-from pipeline.scores import SetFunction
-from pipeline.searches.probes.base import get_current_value
-from pipeline.searches.walk import Walk
+from ...components.limits import Component, at_least, setting
+from ...game import Game, Query
+from ...scores import SetFunction
+from ..walk import Walk
+from .base import get_current_value
 
 
 @dataclass(frozen=True, kw_only=True)

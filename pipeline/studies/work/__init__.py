@@ -9,26 +9,26 @@ Modules:
     provenance: The metadata that is stored in every Parquet file.
 """
 
-from pipeline.studies.work.base import KnownRows, RequestedRows, Row, Work
-from pipeline.studies.work.class_matching import (
+from .base import KnownRows, RequestedRows, Row, Work
+from .class_matching import (
     ClassMatch,
     match_classes,
     resolve_target,
     resolve_target_setting,
 )
-from pipeline.studies.work.fingerprints import (
+from .fingerprints import (
     SCHEMA_VERSION,
     get_architecture_name,
     select_model_identity,
 )
-from pipeline.studies.work.loading import (
+from .loading import (
     build_methods,
     load_configured_model,
     open_dataset_for_model,
     preprocess_sample,
     read_image,
 )
-from pipeline.studies.work.provenance import build_provenance
+from .provenance import build_provenance
 
 __all__ = [
     "SCHEMA_VERSION",

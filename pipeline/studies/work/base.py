@@ -13,17 +13,17 @@ from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
-from pipeline.answers import Answer
-from pipeline.data import Sample, SampleRef
-from pipeline.data.class_matching import remap_sample_label
-from pipeline.data.shards import Shards
-from pipeline.engine import Task
-from pipeline.errors import UsageError
-from pipeline.models import Model
-from pipeline.storage import RowKind
-from pipeline.studies.work.class_matching import ClassMatch
-from pipeline.studies.work.label_check import check_samples_have_labels
-from pipeline.studies.work.loading import preprocess_sample
+from ...answers import Answer
+from ...data import Sample, SampleRef
+from ...data.class_matching import remap_sample_label
+from ...data.shards import Shards
+from ...engine import Task
+from ...errors import UsageError
+from ...models import Model
+from ...storage import RowKind
+from .class_matching import ClassMatch
+from .label_check import check_samples_have_labels
+from .loading import preprocess_sample
 
 logger = logging.getLogger(__name__)
 

@@ -9,16 +9,16 @@ from dataclasses import dataclass, field
 from difflib import get_close_matches
 from typing import Any
 
-from pipeline.data.class_matching import (
+from ...data.class_matching import (
     ClassMapping,
     ClassSpellings,
     expand_class_spellings,
     load_imagenet_spellings,
     match_class_names,
 )
-from pipeline.data.shards import Shards
-from pipeline.errors import UsageError
-from pipeline.models import Model
+from ...data.shards import Shards
+from ...errors import UsageError
+from ...models import Model
 
 MIN_NAMES_FOR_SAME_ORDER = 100
 """With this many names, half of them cannot have the model's index by chance."""

@@ -7,9 +7,9 @@ rows.
 from collections.abc import Mapping
 from typing import Any
 
-from pipeline.data import get_dataset_fingerprint_settings
-from pipeline.models import Model
-from pipeline.models.questions import LogitsOf
+from ...data import get_dataset_fingerprint_settings
+from ...models import Model
+from ...models.logits_adapter import LogitsOf
 
 SCHEMA_VERSION = 3
 """A part of every fingerprint. Increase it when a change alters the content of any row."""

@@ -3,11 +3,11 @@
 import json
 from collections.abc import Iterable
 
-from pipeline.data import SampleRef
-from pipeline.data.members import read_sample_members
-from pipeline.data.shards import Shards
-from pipeline.errors import UsageError
-from pipeline.system.error_messages import format_one_line
+from ...data import SampleRef
+from ...data.members import read_sample_members
+from ...data.shards import Shards
+from ...errors import UsageError
+from ...system.error_messages import format_one_line
 
 
 def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:

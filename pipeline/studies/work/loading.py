@@ -5,14 +5,14 @@ from typing import Any, NamedTuple
 
 from torch import Tensor
 
-from pipeline.components import build_component, build_from_settings
-from pipeline.data import Sample, SampleRef, build_dataset
-from pipeline.data.images import read_sample_image
-from pipeline.data.shards import Shards
-from pipeline.errors import UsageError
-from pipeline.models import PRECISION_DTYPES, Model
-from pipeline.studies.work.class_matching import ClassMatch, match_classes, resolve_target
-from pipeline.studies.work.fingerprints import build_shared_identity
+from ...components import build_component, build_from_settings
+from ...data import Sample, SampleRef, build_dataset
+from ...data.images import read_sample_image
+from ...data.shards import Shards
+from ...errors import UsageError
+from ...models import PRECISION_DTYPES, Model
+from .class_matching import ClassMatch, match_classes, resolve_target
+from .fingerprints import build_shared_identity
 
 
 class MatchedDataset(NamedTuple):

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from importlib.metadata import version
 from typing import Any
 
-from pipeline.data.class_matching import load_imagenet_spellings
-from pipeline.studies.work.base import Work
-from pipeline.studies.work.fingerprints import SCHEMA_VERSION
-from pipeline.system.credentials import redact_secrets
+from ...data.class_matching import load_imagenet_spellings
+from ...system.credentials import redact_secrets
+from .base import Work
+from .fingerprints import SCHEMA_VERSION
 
 RECORDED_PACKAGES = ("pixel-quorum", "torch", "torchvision", "timm", "torchcam", "ray", "pyarrow")
 TIMM_IMAGENET_SUFFIXES = (".in1k", "_in1k")
