@@ -67,7 +67,10 @@ def test_what_works_passes(work):
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        ({"methods": {"mine": Rollout()}}, "methods.mine: rollout: EfficientNet is no plain Vis"),
+        (
+            {"methods": {"mine": Rollout()}},
+            "methods.mine: rollout: EfficientNet is not a supported plain",
+        ),
         ({"methods": {"mine": Broken()}}, "methods.mine: .* not implemented for BFloat16"),
         ({"judge": Broken()}, "judge: .* not implemented"),
         ({"masking": TokenDrop()}, "masking: token_drop: EfficientNet is not a supported plain"),

@@ -337,6 +337,7 @@ def test_a_whole_run_on_ray(shard, tmp_path, capsys, shared_ray):
     assert re.findall(r"^(\w+) +(\d+) ", capsys.readouterr().out, re.MULTILINE) == [
         ("moxi_insertion", f"{4 * 3}"),
         ("random_0", f"{4 * 2 * 3}"),
+        ("total", f"{4 * (2 + 3 * 3)}"),
     ]
     said = job("evaluate", *arguments, "max_failed=1", "cluster.actors=1", shared_ray).stdout
     spent = json.loads(Path(lender.out, "progress.json").read_text())["spent"]
