@@ -24,8 +24,8 @@ from tests.support.fake_gpu import HiddenWaitError, on_gpu
 from tests.support.processes import ROOT
 
 NETWORKS = {"test_efficientnet": "zero", "test_vit": "token_drop"}
-OTHERS = ("is no plain", "need masking=", "needs masking=", "Segment Anything", "computes tokens")
-"""What a method says that does not fit a network."""
+OTHERS = ("is not a supported plain", "need masking=", "Segment Anything", "computes tokens")
+"""Phrases in the errors of methods that do not support a network. Those cases are skipped."""
 
 
 @cache  # not where tests are collected, which each tester does

@@ -385,7 +385,7 @@ def test_a_job_in_the_background(tmp_path):
     assert "submitted" in first and "succeeded, exit status 0" in first
     assert len(list((tmp_path / "demo").glob("*.tar"))) == 2
     again = job("submit", *given, "--follow", *command).stdout
-    assert "has already succeeded. Add again=true" in again and "8 photographs in 2" in again
+    assert "has already succeeded. Add again=true" in again and "8 photographs into 2" in again
     assert "succeeded" in job("submit", *given, "--status", *command).stdout
     wrong = ["--", "jobs.pack", "dataset.name=x", f"images={tmp_path}/nowhere"]
     wrong += [f"out={tmp_path}/run"]

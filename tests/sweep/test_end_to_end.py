@@ -76,7 +76,7 @@ def test_a_sweep_computes_each_row_once_and_resumes_and_grows(shard, tmp_path, s
     assert f"{distinct} expected, {distinct} rows, 0 duplicates" in done.stdout
     first = re.search(r"(\d+) of \d+ rows are there", done.stdout)
     assert first and int(first[1])  # what was durable when the first was killed
-    assert (done.stdout + done.stderr).count("starting ...") <= 1
+    assert (done.stdout + done.stderr).count("Starting the workers ...") <= 1
     progress = json.loads((out / "progress.json").read_text())
     assert progress["state"] == "finished" and len(progress["cells"]) == 12
     assert len(progress["actors"]) == 1  # one actor, one model
@@ -147,6 +147,6 @@ def test_a_search_resumes_after_a_kill_without_repeating_a_trial(shard, tmp_path
         assert old["params"].items() <= new["params"].items()  # one under way is taken up again
     assert len({t["params"]["methods.rise_players.keep"] for t in after}) == 12
     assert done.stdout.count("\ntrial: ") + done.stdout.startswith("trial: ") == 12 - len(told)
-    assert (done.stdout + done.stderr).count("starting ...") <= 1
+    assert (done.stdout + done.stderr).count("Starting the workers ...") <= 1
     assert set(identities(out).values()) == {1}
     assert "best of 12 trials" in done.stdout

@@ -96,7 +96,7 @@ def test_a_wrong_cell_is_wrong_alone():
         "masking=nothing,zero", "out=runs/y"
     )
     assert good.error is None and other.error is None
-    assert "masking/nothing does not exist: choose masking from" in str(bad.error)
+    assert "masking/nothing does not exist. Choose masking from" in str(bad.error)
 
 
 @pytest.mark.parametrize(
