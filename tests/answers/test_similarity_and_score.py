@@ -80,7 +80,11 @@ def test_any_function_of_an_image_is_explained():
     [
         (lambda image: 3.0, {}, r"returns 3, not a number from 0 to 1\. .* output='scalar'"),
         (lambda image: "cat", {}, "function returns str, not a number"),
-        (white, {"method": "saliency"}, "needs gradients, and what the model says has none"),
+        (
+            white,
+            {"method": "saliency"},
+            "needs gradients, but the model's output is not differentiable",
+        ),
         (white, {"method": "gradcam"}, "a function has no layers"),
     ],
 )

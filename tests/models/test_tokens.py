@@ -178,7 +178,9 @@ class Both(torch.nn.Module):
 
 def test_attention_is_not_followed_in_a_part_of_a_model():
     for method, name in ((Rollout(), "rollout"), (AttentionRelevance(), "chefer")):
-        with pytest.raises(UsageError, match=rf"^{name}: Both is no plain [^\n]*gradcam"):
+        with pytest.raises(
+            UsageError, match=rf"^{name}: Both is not a supported plain [^\n]*gradcam"
+        ):
             method.heatmaps(wrap_as_model(Both()), images(), [1])
 
 

@@ -22,7 +22,7 @@ from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.image_processors import translate_processor, translate_processor_to_fixed_size
 from pipeline.models.transformers import TransformersModel
 from pipeline.models.transformers_utils import build_default_preprocessing
-from pipeline.studies.work import get_architecture_name, resolve_target_setting
+from pipeline.studies.work import get_architecture_name, resolve_target
 from tests.support import small_transformers
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -192,9 +192,9 @@ def test_a_target_may_be_one_of_the_model_s_classes(folder):
     assert TransformersModel(name=folder).load().class_names == []
     named = changed(folder, id2label={0: "cat", 1: "dog", 2: "eel"})
     names = TransformersModel(name=named).load().class_names
-    assert resolve_target_setting({"target": "eel"}, names) == 2
+    assert resolve_target("eel", names) == 2
     with pytest.raises(UsageError, match="Similar names: dog"):
-        resolve_target_setting({"target": "dig"}, names)
+        resolve_target("dig", names)
 
 
 def test_an_address_knows_what_a_configuration_changes(folder):
