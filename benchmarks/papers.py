@@ -66,7 +66,7 @@ PATCH_COLUMNS = [
     ("insertion", "top1@2"),
     ("deletion", "top1@5"),
 ]
-MOXI_BASELINES: Sequence[str] = (
+MOXI_BASELINES = (
     "moxi_minus",
     "gradcam",
     "rise",
@@ -74,8 +74,8 @@ MOXI_BASELINES: Sequence[str] = (
     "kernel_shap",
     "random_0",
 )
-AGAINST_MOXI_FAST = dict.fromkeys(MOXI_BASELINES, "moxi_fast")
-AGAINST_MOXI_EXACT = dict.fromkeys(MOXI_BASELINES, "moxi_insertion")
+AGAINST_MOXI_FAST: dict[str, str] = dict.fromkeys(MOXI_BASELINES, "moxi_fast")
+AGAINST_MOXI_EXACT: dict[str, str] = dict.fromkeys(MOXI_BASELINES, "moxi_insertion")
 AGAINST_OWN_PRIOR = {
     "saliency_ours": "saliency",
     "lime_ours": "lime_slico",

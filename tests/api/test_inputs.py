@@ -155,9 +155,9 @@ def test_logits_are_found_in_what_a_module_gives(form):
     ("form", "said"),
     [
         (lambda z, f: z.sigmoid(), "output='sigmoid'"),
-        (lambda z, f: (normalize(f), z), r"\(1, 8\).*wrap it"),
+        (lambda z, f: (normalize(f), z), r"\(1, 8\).*Wrap it"),
         (lambda z, f: z.argmax(1), "one output"),
-        (lambda z, f: z.softmax(1).topk(3), "in the order of their probability"),
+        (lambda z, f: z.softmax(1).topk(3), "sorts its outputs by probability"),
         (lambda z, f: z[..., None].expand(-1, -1, 4), r"\(1, 5, 4\) for one image"),
     ],
 )
@@ -249,7 +249,9 @@ def test_a_transform_for_training_and_a_function_of_tensors_are_refused():
     turning = transforms.Compose([transforms.RandomHorizontalFlip(), READ])
     with pytest.raises(UsageError, match=r"each time, like a transform for training.*evaluation"):
         explained(network(), image, transform=turning)
-    with pytest.raises(UsageError, match="given a PIL image and returns a number: for a network"):
+    with pytest.raises(
+        UsageError, match=r"take a PIL image and return a number\. To explain a net"
+    ):
         explained(network().forward, image, transform=None)
 
 
@@ -266,7 +268,7 @@ def test_timm_modules_of_another_size_and_of_one_channel():
     model = TimmModel(name="test_resnet", weights="random", kwargs=grey).load()
     assert model.preprocessing["mean"] == (0.5,) and model.transform(image).shape == (1, 160, 160)
     four = TimmModel(name="test_resnet", weights="random", kwargs=grey | {"in_chans": 4}).load()
-    with pytest.raises(UsageError, match="has 3 channels, the model reads 4"):
+    with pytest.raises(UsageError, match="has 3 channels, but the model reads 4"):
         four.transform(image)
 
 

@@ -151,7 +151,7 @@ def test_maps_that_do_not_find_a_photograph_are_told(tmp_path):
     found = colours(Colours([0, 1, 2]), tmp_path, methods=methods)
     said = [one for one in found.warnings if one.startswith(tuple(methods))]
     assert [one.partition(":")[0] for one in said] == ["saliency", "rollout"]
-    assert "grey background (AUC 0.50," in said[0] and "no plain Vision" in said[1]
+    assert "grey background (AUC 0.50," in said[0] and "not a supported plain Vision" in said[1]
     assert "input_x_gradient" in found.tables[-1] and "rollout" not in found.tables[-1]
 
 

@@ -113,7 +113,7 @@ def test_a_plan_is_about_what_is_explained(shard):
     nothing = replace(work, answer=Box(least=1.0))
     with pytest.raises(
         UsageError,
-        match=r"None of the 2 timed images has an answer to explain: the model finds 0 boxes",
+        match=r"None of the 2 timed images has an answer to explain: The model finds 0 boxes",
     ):
         estimate_costs(nothing, refs, timed_images=2)
 
@@ -142,7 +142,8 @@ def test_a_method_that_fails_on_an_image_has_a_plan(tiny_model, shard):
         order_fingerprints=dict.fromkeys(methods, "y"),
     )
     _, blind, chance = estimate_costs(work, list(work.data.index()), timed_images=2)
-    assert blind.failures == {"the heatmap is constant (0): it ranks nothing": 2}
+    ((message, count),) = blind.failures.items()
+    assert message.startswith("The heatmap is constant (0), so it cannot rank") and count == 2
     assert blind.forwards > 0 and not chance.failures
 
 
