@@ -14,7 +14,6 @@ from .class_matching import (
     ClassMatch,
     match_classes,
     resolve_target,
-    resolve_target_setting,
 )
 from .fingerprints import (
     SCHEMA_VERSION,
@@ -46,6 +45,5 @@ __all__ = [
     "preprocess_sample",
     "read_image",
     "resolve_target",
-    "resolve_target_setting",
     "select_model_identity",
 ]

@@ -116,11 +116,6 @@ def resolve_target(target: str, class_names: Sequence[str]) -> Any:
     )
 
 
-def resolve_target_setting(settings: Mapping[str, Any], names: Sequence[str]) -> Any:
-    """Call `resolve_target` with the setting `target`."""
-    return resolve_target(settings["target"], names)
-
-
 def _suggest_class_names(target: str, class_names: Sequence[str]) -> str:
     """Return a sentence, with a leading space, that helps to correct an unknown class name."""
     if not class_names:
