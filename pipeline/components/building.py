@@ -53,7 +53,8 @@ def build_component(node: Mapping[str, Any], name: str = "", allowed: Sequence[s
     if not isinstance(node, Mapping) or "_target_" not in node:
         raise UsageError(
             f"{name or 'component'}: The settings have no _target_, so their class is unknown. "
-            "Choose a preset by name; --help-all lists the presets."
+            "Choose a preset by name (--help-all lists the presets), or set "
+            f"{_join_keys(name, '_target_')} to a class, as package.module.Class."
         )
     return _build_tree(node, name, allowed)
 
@@ -133,7 +134,8 @@ def get_argument_types(node: Mapping[str, Any], allowed: Sequence[str] = ()) -> 
         allowed: The plugin packages whose classes may be named.
 
     Returns:
-        The type annotation of each argument, by name.
+        The type annotation of each argument, by name. An argument without an annotation has
+        `inspect.Parameter.empty`.
 
     Raises:
         UsageError: If the class is not allowed or not found.
@@ -221,7 +223,10 @@ def _build_tree(node: Any, name: str, allowed: Sequence[str]) -> Any:
 
 
 def _qualify_setting_name(message: str, arguments: Mapping[str, Any], name: str) -> str:
-    """Replace the field name that starts a component's error message with its full dotted key."""
+    """Replace the field name that starts a component's error message with its full dotted key.
+
+    Only a leading `field=` or `field:` is replaced. Any other message is returned unchanged.
+    """
     match = re.match(r"(?:\w+\.)*(\w+)(?=[=:])", message)
     if not name or match is None or match[1] not in arguments:
         return message

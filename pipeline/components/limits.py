@@ -36,7 +36,7 @@ class Limit(NamedTuple):
 
     Attributes:
         description: The words that complete "The value must be ...".
-        holds: Returns whether a value meets the condition.
+        holds: A function that returns whether a value meets the condition.
         is_local: Whether the condition inspects this machine. Such a condition is skipped for jobs
             that will run elsewhere.
     """

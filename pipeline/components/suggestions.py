@@ -16,7 +16,7 @@ def suggest_names(name: str, valid_names: Sequence[str]) -> str:
 
     Returns:
         A complete sentence such as "Use one of grid." It lists the similar names, or the first
-        valid names if none is similar.
+        valid names if none is similar. Without valid names, it states that there are none.
     """
     candidates = find_similar_names(name, valid_names) or sorted(valid_names)
     if not candidates:
@@ -37,7 +37,8 @@ def find_similar_names(
         min_similarity: The lowest accepted difflib ratio, from 0 to 1.
 
     Returns:
-        Up to three names, the most similar first. An exact match is returned alone.
+        Up to three names, the most similar first. An exact match is returned alone. The list is
+        empty if no name is similar enough.
     """
     by_normalized = {_normalize(valid_name): valid_name for valid_name in valid_names}
     normalized = _normalize(name)

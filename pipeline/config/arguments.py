@@ -52,7 +52,8 @@ def split_arguments(
             empty for jobs that take no such paths.
 
     Returns:
-        The value of each flag by its long name, and the overrides.
+        The value of each flag by its long name, and the overrides. A flag without a value has an
+        empty string. Paths without a key become the first override.
 
     Raises:
         UsageError: If a word is neither a flag, an override nor a path, or for mistakes that Hydra

@@ -57,7 +57,8 @@ def read_dataclass_fields(target: str) -> Mapping[str, FieldInfo] | None:
 
     Returns:
         The fields by name, inherited fields first. It is None for a class of another package, an
-        unknown class, or a class with its own `__init__`.
+        unknown class, or a class with its own `__init__`. The result is cached, so do not modify
+        it.
     """
     module_name, class_node = _find_definition(resolve_class_path(target))
     if not isinstance(class_node, ast.ClassDef):
@@ -117,8 +118,8 @@ def _read_comment(statement: ast.stmt, lines: Sequence[str]) -> str:
         comment_start -= 1
     last_line = lines[(statement.end_lineno or statement.lineno) - 1]
     trailing_text = last_line.encode()[statement.end_col_offset :].decode()
-    pieces = [*lines[comment_start:statement_start], trailing_text]
-    return " ".join(filter(None, (piece.strip().lstrip("# ") for piece in pieces)))
+    comments = [*lines[comment_start:statement_start], trailing_text]
+    return " ".join(filter(None, (comment.strip().lstrip("# ") for comment in comments)))
 
 
 def _list_choices(annotation: Any) -> str:

@@ -85,7 +85,13 @@ class Command:
         return settings
 
     def __call__(self) -> None:
-        """Run the command with the arguments in `sys.argv`, and exit if it fails."""
+        """Run the command with the arguments in `sys.argv`, and exit if it fails.
+
+        The exit status is 2 for a usage error, 1 if the work had to stop, and 130 after an
+        interrupt. Any other exception is raised again. A sweep always exits, with its own status.
+        The call also configures the whole process: its output streams, logging, import path and
+        cache directories.
+        """
         _prepare_process()
         try:
             self._dispatch(self.translate(sys.argv[1:]))
@@ -141,7 +147,11 @@ class Command:
         self.job(settings)
 
     def _run_sweep(self, sweep: Sweep) -> int:
-        """Run all cells of a sweep and return the exit status."""
+        """Run all cells of a sweep and return the exit status.
+
+        The job's `sweep` function decides the status. Without that function, the cells run in turn,
+        the first error is raised, and the status is 0 if there is no error.
+        """
         if self.sweep:
             if not sweep.axes:
                 raise UsageError(
@@ -166,6 +176,8 @@ def entry_point(
 ) -> Callable[[Callable[[dict[str, Any]], None]], Command]:
     """Return a decorator that turns a function of the settings into a `Command`.
 
+    The call also registers `schema` in Hydra's global config store.
+
     Args:
         name: The name of the command and of its file `conf/<name>.yaml`.
         schema: The dataclass with the types and limits of the settings.
@@ -183,7 +195,10 @@ def entry_point(
 
 
 def _prepare_process() -> None:
-    """Set up the encoding, output streams and import path of a command's own process."""
+    """Set up the encoding, output streams and import path of a command's own process.
+
+    In an ASCII locale, the process is replaced by a new run of the same command in UTF-8 mode.
+    """
     if sys.getfilesystemencoding() == "ascii" and os.environ.get("PYTHONUTF8") != "1":
         # File names with other characters cannot be read in this locale, so restart in UTF-8 mode.
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONUTF8": "1"})
@@ -228,7 +243,11 @@ def _format_config(config: DictConfig, flags: Mapping[str, str]) -> str:
 
 
 def _exit_with_message(error: BaseException) -> NoReturn:
-    """Exit with a one-line message if the user can fix the error. Re-raise any other error."""
+    """Exit with a one-line message if the user can fix the error. Re-raise any other error.
+
+    The exit status is 2 for a `UsageError`, 130 for an interrupt, and 1 for a `RunError` or a
+    failure of a disk or an object store.
+    """
     is_store_error = type(error).__module__.startswith(OBJECT_STORE_PACKAGES)
     if isinstance(error, UsageError | RunError):
         message = format_one_line(error)

@@ -160,7 +160,8 @@ def list_presets(group: str) -> list[str]:
         group: A directory of `conf/`, such as `masking`.
 
     Returns:
-        The sorted names of its YAML files, without the extension.
+        The sorted names of its YAML files, without the extension. The list is empty for an unknown
+        group.
     """
     return sorted(path.stem for path in (CONF_DIR / group).glob("*.yaml"))
 
@@ -291,7 +292,7 @@ def _assign_value(
 
 
 def _allow_model_package(config: DictConfig, assignments: Sequence[str]) -> None:
-    """Add the package of a model class or function that the command line names to `plugins`.
+    """Add to `config.plugins` the package of a model that the command line names by import path.
 
     Only the command line can grant this trust. Files in a run directory may come from anyone.
     """
@@ -314,7 +315,10 @@ def _continues_old_run(config: DictConfig) -> bool:
 
 
 def _find_shorthand(group: str, text: str, overrides: Sequence[str]) -> Shorthand | None:
-    """Interpret a group's value as a model name or data path, unless a preset has that name."""
+    """Interpret a group's value as a model name or data path, unless a preset has that name.
+
+    The result is None for a preset, for a group without shorthands, and for unrecognised text.
+    """
     if group not in SHORTHAND_GROUPS:
         return None
     is_short = len(text.encode(errors="replace")) < MAX_PRESET_NAME_BYTES

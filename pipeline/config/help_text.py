@@ -64,7 +64,7 @@ def format_help(
 
 
 def _collect_composed_files(job: str, choices: Sequence[str]) -> _ComposedFiles:
-    """Ask Hydra which files it would merge for a job, and sort them by their role."""
+    """Return the files that Hydra would merge for a job, grouped by their role."""
     with hydra_context() as loader:
         defaults = loader.compute_defaults_list(job, list(choices), RunMode.RUN).defaults
     files = _ComposedFiles()

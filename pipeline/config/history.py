@@ -49,7 +49,8 @@ def read_command_history(out: str) -> str:
         out: The path or URL of the run directory.
 
     Returns:
-        The text of `command.txt`, one line per command, or an empty string if there is none.
+        The text of `command.txt`, one line per command. It is empty if the file does not exist, or
+        if a local file cannot be read.
     """
     if "://" not in out:  # A local file is read without the storage layer, which is slow to import.
         try:

@@ -208,7 +208,10 @@ def get_setting_kind(annotation: Any) -> SettingKind:
 def _get_component_annotations(
     node: Mapping[str, Any], plugins: Sequence[str]
 ) -> Mapping[str, Any]:
-    """Return the types of a component's settings, without importing its class if possible."""
+    """Return the types of a component's settings, without importing its class if possible.
+
+    The result is empty if the class is not allowed or cannot be imported.
+    """
     fields = read_dataclass_fields(str(node["_target_"]))
     if fields is not None:
         return {name: field.annotation for name, field in fields.items()}

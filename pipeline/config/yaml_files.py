@@ -227,7 +227,10 @@ def _pop_blocks(lines: list[str], indent: str) -> dict[str, str]:
 
 
 def _format_component(target: str, blocks: dict[str, str], indent: str) -> list[str]:
-    """Return the YAML lines of all settings of a component, given the blocks that its file sets."""
+    """Return the YAML lines of all settings of a component, given the blocks that its file sets.
+
+    The entries for the class's fields are removed from `blocks`.
+    """
     lines: list[str] = []
     for name, field in (read_dataclass_fields(target) or {}).items():
         comment = f"  # {field.comment}" if field.comment else ""
@@ -288,4 +291,4 @@ def _explain_yaml_error(error: yaml.MarkedYAMLError, text: str, path: str) -> st
     for pattern, advice in _ADVICE_BY_YAML_PROBLEM.items():
         if match := re.search(pattern, problem):
             return f"{path}:{line_index + 1}: {match.expand(advice)}"
-    return f"{path}:{line_index + 1}: The line is not valid YAML: {problem}."
+    return f"{path}:{line_index + 1}: The line is not valid YAML: {problem}. Correct its syntax."

@@ -29,7 +29,8 @@ class LazyArray(NamedTuple):
 
     Attributes:
         shape: The shape that the file's header declares.
-        load: Decodes and returns the values.
+        load: Decodes and returns the values. For a `.npy` file, they are a read-only view of the
+            file's bytes.
     """
 
     shape: tuple[int, ...]
@@ -163,7 +164,8 @@ def convert_channels(image: np.ndarray, channels: int) -> np.ndarray:
         channels: The number of channels that the model takes.
 
     Returns:
-        An array of shape (H, W, channels).
+        An array of shape (H, W, channels). If the number of channels already fits, it is `image`
+        itself or a view of it.
 
     Raises:
         ValueError: If the numbers of channels differ in any way other than grey versus RGB.

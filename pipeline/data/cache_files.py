@@ -10,13 +10,14 @@ _CHECKSUM_BYTES = 16
 
 
 def get_cache_directory(kind: str = "index") -> Path:
-    """Return the directory for one kind of cache file, without creating it.
+    """Return the directory for one kind of cache file, which may not exist yet.
 
     Args:
         kind: The name of the subdirectory.
 
     Returns:
-        A subdirectory of `$PIXEL_QUORUM_CACHE` if that is set, otherwise of the user's cache.
+        A subdirectory of `$PIXEL_QUORUM_CACHE` if that is set, otherwise of the user's cache. If
+        that cache is not writable, a temporary mirror of it is created and used.
     """
     if configured := os.environ.get("PIXEL_QUORUM_CACHE"):
         return Path(configured) / kind
@@ -43,7 +44,7 @@ def strip_checksum(raw: bytes) -> memoryview | None:
         raw: The content of a cache file.
 
     Returns:
-        The original bytes, or None if the file is damaged or incomplete.
+        The original bytes as a view of `raw`, or None if the file is damaged or incomplete.
     """
     content = memoryview(raw)[_CHECKSUM_BYTES:]
     checksum = hashlib.blake2b(content, digest_size=_CHECKSUM_BYTES).digest()

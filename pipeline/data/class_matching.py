@@ -26,7 +26,8 @@ def load_imagenet_spellings() -> ClassSpellings:
 
     Returns:
         For each class: its WordNet synonyms, its full WordNet description, its WordNet ID and
-        torchvision's name. torchvision's name distinguishes classes that share a WordNet name.
+        torchvision's name. torchvision's name distinguishes classes that share a WordNet name. The
+        result is cached, so do not modify it.
     """
     from timm.data import ImageNetInfo
     from torchvision.models import ResNet18_Weights
@@ -102,7 +103,10 @@ def _build_lookups(known: ClassSpellings) -> list[dict[str, list[int]]]:
 
 
 def _match_name(name: str, lookups: Sequence[Mapping[str, list[int]]]) -> tuple[int, ...]:
-    """Return the classes from the first of the four lookups that contains the name."""
+    """Return the classes from the first of the four lookups that contains the name.
+
+    The tuple is empty if no lookup contains the name.
+    """
     numbered = _NUMBERED_NAME.fullmatch(name)
     candidates = [name, *numbered.groups()] if numbered else [name]
     for candidate in candidates:
@@ -123,7 +127,8 @@ def remap_sample_label(sample: Sample, mapping: ClassMapping) -> Sample:
 
     Returns:
         The sample with its new label, which is None if its class has no match. If the label
-        changes, the content hash changes too, so that rows with the old label are not reused.
+        changes, the content hash changes too, so that rows with the old label are not reused. An
+        unlabelled sample, or a sample whose label stays the same, is returned itself.
     """
     if sample.label is None:
         return sample

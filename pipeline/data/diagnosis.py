@@ -53,7 +53,10 @@ def describe_unreadable_file(encoded: bytes) -> str:
     for signature, message in _MESSAGES_BY_SIGNATURE.items():
         if re.match(signature, encoded[:256], re.DOTALL | re.IGNORECASE):
             return message
-    return f"The file is not an image: it starts with {encoded[:16]!r}. Replace or remove it."
+    return (
+        f"The file is not an image: it starts with {encoded[:16]!r}. Replace or remove it. If it "
+        "is an image in an unsupported format, save it as PNG."
+    )
 
 
 def describe_tiff(tags: Any) -> str:

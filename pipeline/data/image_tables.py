@@ -128,7 +128,7 @@ class ImageTables:
         return collect_class_names(rows, _build_value_error)
 
     def _get_declared_class_names(self, file: TableFile) -> list[str]:
-        """Return the class names that the `datasets` library recorded in a file's schema."""
+        """Return the class names that `datasets` recorded in a file's schema, or an empty list."""
         names = _parse_features(file.schema).get(self._label_column or "", {}).get("names")
         return [str(name) for name in names] if isinstance(names, list) else []
 
@@ -139,7 +139,7 @@ class ImageTables:
             return TableFile(self.urls[0])
 
     def _find_image_columns(self, file: TableFile) -> tuple[str, str | None]:
-        """Return the column with the image bytes, and the column with file names if it exists."""
+        """Return the column with the image bytes, and the column with file names or None."""
         candidates = list(filter(_may_hold_images, file.schema))
         if self.image is not None:
             candidates = [field for field in candidates if field.name == self.image]
@@ -147,10 +147,12 @@ class ImageTables:
         declared = [field for field in candidates if field.name in declared_names]
         if not candidates or (self.image is None and len(declared) > 1):
             problem = "several columns with images" if candidates else "no column with images"
+            named = "" if self.image is None else f" named {self.image!r}"
             columns = ", ".join(f"{field.name} ({field.type})" for field in file.schema)[:300]
             raise UsageError(
-                f"dataset.path: {file.url} has {problem}. Choose one with dataset.image=<column>. "
-                f"Its columns are: {columns}."
+                f"dataset.path: {file.url} has {problem}{named}. Choose one with "
+                f"dataset.image=<column>. The column must hold the bytes of image files. Its "
+                f"columns are: {columns}."
             )
         field = declared[0] if declared else min(candidates, key=_rank_image_column)
         if is_binary_type(field.type):

@@ -107,6 +107,8 @@ def decode_image(encoded: bytes, *, exif: bool | None = False) -> Image.Image:
 def decode_opened_image(image: Image.Image, *, exif: bool | None = None) -> Image.Image:
     """Convert a Pillow image to 8-bit RGB as `decode_image` does, but without limiting its size.
 
+    The pixels of `image` are loaded as a side effect.
+
     Args:
         image: An image, preferably straight from `Image.open` and not yet loaded.
         exif: False keeps the stored orientation. True and None turn the image upright.
@@ -219,7 +221,8 @@ def describe_decoding(encoded: bytes, *, exif: bool | None) -> str:
 
     Returns:
         "levels " if the pixel values need a special converter, followed by "turned <orientation>"
-        if `exif` is None and the image is turned. For most images the text is empty.
+        if `exif` is None and the image is turned. For most images the text is empty. It is also
+        empty if the file cannot be opened as an image.
     """
     try:
         image = open_image(encoded)
@@ -243,7 +246,8 @@ def orient_label_map(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
         encoded: The content of the image file, whose EXIF orientation is applied.
 
     Returns:
-        The map for the upright image, with the same data type.
+        The map for the upright image, with the same data type. It is `map_HW` itself if the image
+        needs no turning.
     """
     if _open_non_pillow_array(encoded, channels=3) is not None:
         return map_HW

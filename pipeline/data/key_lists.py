@@ -121,7 +121,7 @@ class KeyList:
         self._keys_by_shard.setdefault(shard, {}).update({key: key, raw_key: key})
 
     def _add_path(self, line: str) -> None:
-        """Register every reading of a line that holds a path."""
+        """Register every sample key that a line with a path may stand for."""
         paths = _list_possible_keys(line)
         for path in paths:
             readings = self._readings_by_file_name.setdefault(path.rpartition("/")[2], [])

@@ -178,7 +178,7 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
 def _build_mixed_labels_error(
     numbers: Collection[str], names: Collection[str], first_lines: Mapping[str, int]
 ) -> AmbiguousLabelError:
-    """Blame the first label whose kind, index or name, differs from the labels above it."""
+    """Build the error for the first class name among class indices, or the reverse."""
     first_number = min(numbers, key=first_lines.__getitem__)
     first_name = min(names, key=first_lines.__getitem__)
     earlier, later = sorted((first_number, first_name), key=first_lines.__getitem__)
@@ -201,7 +201,8 @@ def group_similar_names(names: Sequence[str]) -> list[list[str]]:
         names: All class names of a dataset.
 
     Returns:
-        Groups of two or more names that differ only in case, character width or punctuation.
+        Groups of two or more names that differ only in case, character width or punctuation. The
+        list is empty if there are no such names.
     """
     groups: dict[str, list[str]] = {}
     for name in names:

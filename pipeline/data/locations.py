@@ -67,15 +67,24 @@ def _describe_storage_error(error: Exception, option: str, url: str) -> str:
     if isinstance(error, ImportError):
         protocol = url.split("://")[0].rpartition("::")[2]
         if extra := _EXTRA_BY_PROTOCOL.get(protocol):
-            return f"{url} needs a missing package. Run `pip install 'pixel-quorum[{extra}]'`."
-        return f"{url} needs a missing package ({format_one_line(error)}). Install that package."
+            return (
+                f"{url} needs a missing package, or a package that cannot be imported "
+                f"({format_one_line(error)}). Run `pip install 'pixel-quorum[{extra}]'`."
+            )
+        return (
+            f"{url} needs a missing package, or a package that cannot be imported "
+            f"({format_one_line(error)}). Install or repair that package."
+        )
     if isinstance(error, IsADirectoryError | PermissionError | NotADirectoryError):
         reason = error.strerror or format_one_line(error)
         return f"{url} cannot be read: {reason}. Check the path and its permissions."
     if "Protocol not known" in str(error):
         return f"{url} has an unknown protocol. Use a local path, s3://, gs://, hf:// or https://."
     reason = format_one_line(error).rstrip(".")
-    return f"{url} cannot be read: {reason}. Check the URL, the network and your credentials."
+    return (
+        f"{url} cannot be read: {reason}. Check that the file is intact. If it is remote, also "
+        "check the URL, the network and your credentials."
+    )
 
 
 def _describe_missing_file(error: FileNotFoundError, option: str, url: str) -> str:

@@ -43,7 +43,7 @@ class TableCell(NamedTuple):
 
 
 MemberLocation = tuple[int, int] | WholeFile | TableCell | bytes
-"""Where a member is: (offset, size) in the sample's tar, a file, a table cell, or already here."""
+"""Where a member is: (offset, size) in the sample's tar, a file, a table cell, or its bytes."""
 
 
 def read_sample_members(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes]:

@@ -193,7 +193,10 @@ def _strip_redundant_directories(parents: _Parents) -> _Parents:
 
 
 def _find_class_directory(directories: list[str]) -> str:
-    """Return the class from a `label=<class>` directory, or else the first non-generic name."""
+    """Return the class from a `label=<class>` directory, or else the first directory's name.
+
+    Generic names such as `images` are skipped. The result is empty if no directory remains.
+    """
     for directory in directories:
         if label := parse_label_directory(directory):
             return label

@@ -3,7 +3,7 @@
 import re
 
 PHRASE_SEPARATOR = " \u2026 "
-"""The text that joins separate pieces of a reply which are explained together."""
+"""The text that joins separate phrases of a reply which are explained together."""
 
 
 def find_phrase_span(reply: str, phrase: str) -> tuple[int, int] | None:
@@ -35,16 +35,17 @@ def split_at_phrase(reply: str, phrase: str) -> list[str]:
 
     Args:
         reply: The model's whole reply.
-        phrase: The explained words, or several pieces in order, joined by `PHRASE_SEPARATOR`.
+        phrase: The explained words, or several phrases in order, joined by `PHRASE_SEPARATOR`.
 
     Returns:
-        Segments that together make up the reply. The segments at odd indices are explained.
+        Segments that together make up the reply. The segments at odd indices are explained. A
+        phrase that does not occur gives an empty segment.
     """
-    pieces = [phrase] if find_phrase_span(reply, phrase) else phrase.split(PHRASE_SEPARATOR)
+    phrases = [phrase] if find_phrase_span(reply, phrase) else phrase.split(PHRASE_SEPARATOR)
     segments = []
     rest = reply
-    for piece in pieces:
-        start, end = find_phrase_span(rest, piece) or (0, 0)
+    for next_phrase in phrases:
+        start, end = find_phrase_span(rest, next_phrase) or (0, 0)
         segments += [rest[:start], rest[start:end]]
         rest = rest[end:]
     return [*segments, rest]

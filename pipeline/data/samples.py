@@ -66,6 +66,7 @@ class Sample:
             prediction: The class that the model predicts for this image.
 
         Returns:
-            `prediction` if it is one of `same_name_labels`, otherwise `label`.
+            `prediction` if it is one of `same_name_labels`. Otherwise `label`, which is None for
+            an unlabelled sample.
         """
         return prediction if prediction in self.same_name_labels else self.label

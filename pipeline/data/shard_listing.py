@@ -111,7 +111,10 @@ def list_declared_tars(folder: str, split: str | None) -> list[str] | None:
 
 
 def _read_declared_splits(folder: str) -> dict[str, list[str]] | None:
-    """Return the tar names of each split from `manifest.json` or `_info.json`, if either exists."""
+    """Return the tar names of each split from `manifest.json` or `_info.json`.
+
+    The result is None if neither file exists.
+    """
     shards = _read_json_field(f"{folder}/{MANIFEST_FILE}", "shards")
     if shards is not None:
         tars_by_split: dict[str, list[str]] = {}
@@ -131,15 +134,16 @@ def _read_json_field(url: str, field: str) -> Any:
         return None
     try:
         return json.loads(text)[field]
-    except (ValueError, RecursionError, TypeError, KeyError):
+    except (ValueError, RecursionError, TypeError, KeyError) as error:
         raise UsageError(
-            f"{url} does not list any shards. Pack the dataset again, or set dataset.shards to "
+            f"{url} does not list any shards: it must be a JSON object with the field {field!r} "
+            f"({type(error).__name__}: {error}). Pack the dataset again, or set dataset.shards to "
             "the tars themselves."
         ) from None
 
 
 def _list_numbered_tars(folder: str) -> list[str] | None:
-    """List `0.tar`, `1.tar` and so on from the count in `nshards.txt`, if that file exists."""
+    """List `0.tar`, `1.tar` and so on from the count in `nshards.txt`, or else return None."""
     text = read_optional_text(f"{folder}/nshards.txt")
     if text is None:
         return None

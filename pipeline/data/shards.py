@@ -163,7 +163,8 @@ class Shards:
             names: The names of the shards to index.
 
         Returns:
-            For each shard, a text that changes with its file and with how its samples are read.
+            For each shard, a text that changes with its file and with how its samples are read. The
+            text is empty if the storage cannot show whether the file has changed.
         """
         shards = [shard for shard in self._list_shards() if shard.name in names]
         return {index.shard: self._extend_stamp(index) for index in self._load_indexes(shards)}
@@ -267,7 +268,7 @@ class Shards:
         """Index shards in background threads, and yield the indexes in order.
 
         The look-ahead starts at one shard and doubles up to one shard per thread, so that a
-        consumer who needs only a few shards does not start many.
+        consumer that needs only a few shards does not start many.
         """
         if not shards:
             return
@@ -311,10 +312,14 @@ class Shards:
             yield replace(index, stamp=self._extend_stamp(index)), positions
 
         if self.split is not None and shards and not has_samples:
+            among_keys = "" if self.keys is None else f" among those in dataset.keys={self.keys}"
             raise UsageError(
                 f"dataset.split={self.split}: No manifest, no field split and no file or directory "
-                "name assigns a sample to this split. Choose another split, or set "
-                "dataset.split=null to use all samples."
+                f"name assigns a sample to this split{among_keys}. Set dataset.split to a value of "
+                "the samples' JSON field or column `split`, or to a split in the names of their "
+                "files or directories, such as train, validation or test (the first shard is "
+                f"{shards[0].url}). If the data has no splits, set dataset.split=null to use all "
+                "samples."
             )
         if key_list is not None and (unmatched := list(key_list.iter_unmatched())):
             logger.warning(
@@ -333,7 +338,10 @@ class Shards:
         return KeyList(text, [shard.name for shard in shards], self.keys)
 
     def _warn_about_unused_files(self, index: ShardIndex, logged_topics: set[str]) -> None:
-        """Warn about skipped files and about extra images, but only once each per dataset."""
+        """Warn about skipped files and about extra images, but only once each per dataset.
+
+        The topic of each logged warning is added to `logged_topics`.
+        """
         warnings = {
             "skipped files": index.skipped_files_warning,
             "extra images": "" if self.image else _describe_extra_images(index),
@@ -346,7 +354,7 @@ class Shards:
     def _match_split(
         self, index: ShardIndex, positions: np.ndarray, n_shared_directories: int
     ) -> np.ndarray:
-        """Mark the samples of `split`, judging by their JSON or else by the shard's path."""
+        """Return for each position whether its JSON, or else the shard's path, names `split`."""
         split = str(self.split)
         path = self._get_split_path(index.url)
         path_matches = bool(match_split_in_path(path, split, n_shared_directories))
@@ -382,7 +390,7 @@ class Shards:
             return []
 
     def _read_packed_class_names(self) -> list[str] | None:
-        """Read the class names that packing left in the directory of the tars, if there are any."""
+        """Read the class names that packing left beside the tars, or return None without them."""
         path = self.shards
         if not isinstance(path, str) or expand_braces(path) != [path] or not is_directory(path):
             return None
@@ -414,7 +422,8 @@ class Shards:
             if self.image.lower() not in ref.members:
                 raise ValueError(
                     f"The sample has no member {self.image}. Set dataset.image to an extension "
-                    "that every sample has."
+                    "that every sample has. This sample has: "
+                    f"{_join_first(list(ref.members), _MAX_LISTED_MEMBERS) or 'nothing'}."
                 )
             return self.image.lower()
         for extension in IMAGE_EXTENSIONS:

@@ -105,7 +105,8 @@ def read_cached_group(url: str, group: int, columns: tuple[str, ...]) -> pa.Tabl
         columns: The columns or struct fields to read.
 
     Returns:
-        The table that `TableFile.read_group` returns.
+        The table that `TableFile.read_group` returns. It stays in a cache of the process, which
+        does not notice changes to the file.
 
     Raises:
         StorageUnavailableError: If the storage keeps failing.

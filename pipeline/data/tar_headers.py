@@ -211,7 +211,10 @@ def _skip_damage(
     next_offset = _find_next_header(file, offset)
     is_end = next_offset in (None, file.size)
     if is_end and offset == 0 and block != _ZERO_BLOCK:
-        raise UsageError(f"{url} is not a tar file. Pack the images as a plain tar.")
+        raise UsageError(
+            f"{url} is not a tar file. Pack the images as a plain tar with `pixel-quorum pack`, or "
+            "read unpacked images with dataset=images dataset.path=<path>."
+        )
     if len(block) < TAR_BLOCK_BYTES:
         return _build_cut_off_break(file, "a header"), file.size
     if next_offset is None:

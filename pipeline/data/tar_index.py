@@ -32,7 +32,8 @@ IndexContent = tuple[pa.RecordBatch, dict[str, Any]]
 def load_tar_index(url: str, shard: str) -> ShardIndex:
     """Load the index of a tar, scanning the tar only if no stored index is up to date.
 
-    Every damaged point of the tar is logged as a warning.
+    Every damaged point of the tar is logged as a warning. The index is saved in the cache
+    directory, if the tar has a stamp and that directory is writable.
 
     Args:
         url: The path or URL of the tar.
@@ -82,7 +83,11 @@ def _get_cache_path(url: str, stamp: str) -> Path:
 
 
 def _read_index_beside_tar(url: str, size: int) -> IndexContent | None:
-    """Read the index file from packing, or return None if the tar is newer or has another size."""
+    """Read the index file that packing wrote beside a tar.
+
+    The result is None if that file is missing or damaged, or if the tar is newer or has another
+    size.
+    """
     try:
         fs, path = fsspec.core.url_to_fs(url)
         if fs.modified(path + INDEX_SUFFIX) < fs.modified(path):

@@ -116,7 +116,7 @@ class _TarScanner:
         return 0, 0  # The target may come later in the tar.
 
     def _register_file(self, member: TarMember, key: str, extension: str) -> tuple[int, int] | None:
-        """Record a file's error or label and return its span, or None if it is of no sample."""
+        """Record a file's error or label. Return its offset and size, or None to skip the file."""
         span = (member.offset, member.size)
         if not extension:
             if not key.startswith("__"):

@@ -106,7 +106,7 @@ class Images(Shards):
                 yield self._file_index
 
     def _choose_image_member(self, ref: SampleRef, excluded: Collection[str]) -> str:
-        """Return the first member, because our own indexes always put the image first."""
+        """Return the extension of the image, which is the first member in our own indexes."""
         return next(iter(ref.members))
 
     def _get_split_path(self, url: str) -> str:
@@ -196,6 +196,7 @@ class _UnrestrictedList(CsvFile):
     """A list whose paths may be absolute, may lead out of its directory, or may be URLs."""
 
     anywhere = True
+    _settings_group = "dataset"
 
 
 def _locate_members(item: PlannedSample | Entry) -> dict[str, Any]:

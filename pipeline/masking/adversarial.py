@@ -51,11 +51,14 @@ class Adversarial(PixelMasking):
         return 1 if self.attack == "fgsm" else self.steps
 
     def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithFill:
-        """Use the clean image as a placeholder for the fill, which `prepare` computes."""
+        """Return the image and its regions, with the clean image as the fill until `prepare`."""
         return ImageWithFill(image_CHW, image_CHW, regions_HW.flatten())
 
     def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
-        """Have the engine attack the image, in one batch with other images."""
+        """Return the image, the attacked image as its fill, and its regions, all on the device.
+
+        The generator yields one request, so that the engine attacks several images in one batch.
+        """
         (fill_CHW,) = yield Request(AttackProgram(self), ObjectRows([begun.image_CHW]))
         prepared = yield from super().prepare(model, begun)
         return prepared._replace(fill_CHW=fill_CHW.to(model.dtype))
@@ -72,7 +75,8 @@ class Adversarial(PixelMasking):
             images_BCHW: Normalised images on the model's device.
 
         Returns:
-            The attacked images in float32. Only the forward passes use the model's dtype.
+            New tensors (B, C, H, W) in float32, on the model's device. Only the forward passes use
+            the model's dtype.
 
         Raises:
             UsageError: If the model's output is not a softmax.
@@ -112,11 +116,14 @@ class AttackProgram(PerRowProgram):
     masking: Adversarial
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Return the tokens of a whole image with a backward pass."""
+        """Return the tokens of the batch budget that one image takes, with its backward pass."""
         return count_gradient_tokens(model)
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Run all attack steps and return the attacked images, which stay on the device."""
+        """Return the attacked images (B, C, H, W), in float32 and on the model's device.
+
+        The forward passes of the attack are reported to `spent`.
+        """
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         fills_BCHW = self.masking.attack_images(model, torch.stack(images))
         # One more forward pass makes the prediction for the clean image.

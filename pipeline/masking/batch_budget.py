@@ -43,5 +43,5 @@ class WholeImageProgram(PerRowProgram):
     gradients = False
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Return the tokens of one image, which are the same for every row."""
+        """Return the tokens of the batch budget that each row, a whole image, takes."""
         return count_gradient_tokens(model) if self.gradients else count_image_tokens(model)

@@ -64,7 +64,8 @@ class Corruption(PixelMasking):
             image_CHW: The normalised image, with 1 or 3 channels.
 
         Returns:
-            The normalised result (C, H, W) in float32. For a grey image, it is the first channel.
+            The normalised result (C, H, W) in float32. A grey image keeps its single channel.
+            It is on the device of `image_CHW`.
 
         Raises:
             UsageError: If the image has another number of channels, or if `imagecorruptions`

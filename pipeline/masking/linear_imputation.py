@@ -43,7 +43,10 @@ class LinearImputation(PixelMasking):
         return torch.zeros((1, 1, 1), device=image_CHW.device)
 
     def compose(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Interpolate the hidden pixels of all rows together in float32, and add the noise."""
+        """Return the masked images (B, C, H, W), on the model's device and in its dtype.
+
+        The hidden pixels of all rows are interpolated together in float32, and then get noise.
+        """
         height, width = model.input_hw
         visible_masks = []
         images = []
@@ -63,5 +66,8 @@ class LinearImputation(PixelMasking):
 
 @lru_cache(maxsize=4)
 def _draw_noise(seed: int, shape: torch.Size) -> Tensor:
-    """Return standard normal noise that depends only on the seed and the shape."""
+    """Return standard normal noise that depends only on the seed and the shape.
+
+    The tensor is on the CPU. It is cached, so do not modify it.
+    """
     return torch.randn(shape, generator=torch.Generator().manual_seed(seed))

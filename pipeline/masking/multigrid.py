@@ -50,7 +50,8 @@ def fill_harmonically(x_BCHW: Tensor, hidden_BHW: Tensor, span: float = 1.0) -> 
         span: The range of the pixel values. The error of the result is below 1e-4 of it.
 
     Returns:
-        The filled images. An image without any visible pixel becomes zero.
+        The filled images as a new tensor on the same device. An image without any visible pixel
+        becomes zero.
     """
     all_hidden_B = hidden_BHW.all((1, 2))
     x_BCHW = torch.where(all_hidden_B[:, None, None, None], 0, x_BCHW)
@@ -71,7 +72,8 @@ def fill_harmonically(x_BCHW: Tensor, hidden_BHW: Tensor, span: float = 1.0) -> 
 def _solve(x_BCHW: Array, hidden_B1HW: Array, tolerance: float) -> Array:
     """Fill the hidden pixels by preconditioned conjugate gradients.
 
-    A channel that has converged is frozen, so its result does not depend on the other channels.
+    A channel that has converged is no longer updated, so its result does not depend on the other
+    channels.
     """
     xp = _get_array_module(x_BCHW)
     level = MultigridLevel(hidden_B1HW)
@@ -139,7 +141,10 @@ class MultigridLevel:
             self.coarser = MultigridLevel(coarse_hidden)
 
     def compute_residual(self, padded: Array) -> Array:
-        """Compute -12 A x, which is zero where a pixel equals the mean of its neighbours.
+        """Compute by how much each pixel lies below the weighted mean of its neighbours.
+
+        The difference is scaled by the neighbours' total weight, which is 12 inside the image. In
+        the notation of this module, the result is -12 A x.
 
         Args:
             padded: The padded pixel values x.
@@ -177,7 +182,9 @@ class MultigridLevel:
         return padded
 
     def run_v_cycle(self, residual: Array) -> Array:
-        """Apply a symmetric approximation of the inverse of A.
+        """Estimate the change of the hidden pixels that would remove a residual.
+
+        The estimate is a symmetric approximation of the inverse of the system matrix.
 
         The cycle is a Jacobi sweep, a correction from the coarser levels, and another Jacobi sweep.
 
@@ -210,7 +217,7 @@ class MultigridLevel:
         return correction
 
     def _invert_matrices(self) -> Array:
-        """Return the inverse (B, P, P) of 12 A among the hidden pixels, with zeros elsewhere."""
+        """Return the system matrix's inverse (B, P, P) among the hidden pixels, and 0 elsewhere."""
         height, width = self.shape_hw
         n_pixels = height * width
         identity_PP = _create_zeros(self.hidden, n_pixels, n_pixels)
@@ -300,7 +307,7 @@ def _dot_per_channel(first: Array, second: Array) -> Array:
 def _compute_stencil_sums(height: int, width: int, device: torch.device | None) -> Array:
     """Return the stencil's total weight at each pixel, (1, 1, h, w): 16, but less at the border.
 
-    The result is a NumPy array if `device` is None.
+    The result is a NumPy array if `device` is None. It is cached, so do not modify it.
     """
     shape = (1, 1, height, width)
     ones = torch.ones(shape, device=device) if device else np.ones(shape, np.float32)

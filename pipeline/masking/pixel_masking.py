@@ -44,21 +44,27 @@ class PixelMasking(ABC):
         """
 
     def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithFill:
-        """Compute the fill of the image on the host."""
+        """Return the image, the values for its hidden pixels and its regions, all on the host.
+
+        The image and the regions are not copied.
+        """
         return ImageWithFill(image_CHW, self.fill(model, image_CHW), regions_HW.flatten())
 
     def prepare(self, model: Model, begun: ImageWithFill) -> Generator[Request, Any, ImageWithFill]:
-        """Move the image, the fill and the regions to the device, without any request."""
+        """Return the image, the fill and the regions on the model's device.
+
+        The image and the fill get the model's dtype. The generator yields no request.
+        """
         yield from ()
         image_CHW, fill_CHW, regions_P = (to_device(tensor, model.device) for tensor in begun)
         return ImageWithFill(image_CHW.to(model.dtype), fill_CHW.to(model.dtype), regions_P)
 
     def lengths(self, model: Model, prepared: ImageWithFill, coalitions_CN: Tensor) -> int:
-        """Return the tokens of a whole image, because every masked image has the full size."""
+        """Return the tokens of the batch budget that each coalition takes: a whole image's."""
         return count_image_tokens(model)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Compose the masked images on the device and compute their features."""
+        """Return the features (B, D) of the masked images, on the model's device."""
         return model.encode(self.compose(model, parts))
 
     def compose(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:

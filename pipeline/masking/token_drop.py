@@ -67,7 +67,7 @@ class TokenDrop:
     component_id: ClassVar[str] = "pipeline.masking.token_drop.TokenDrop"
 
     def begin(self, model: Model, image_CHW: Tensor, regions_HW: Tensor) -> ImageWithTokenPlayers:
-        """Assign each patch token to a player.
+        """Return the image together with the player of each patch token, on the host.
 
         Raises:
             UsageError: If the model is not a plain Vision Transformer, or a patch belongs to
@@ -80,7 +80,10 @@ class TokenDrop:
     def prepare(
         self, model: Model, begun: ImageWithTokenPlayers
     ) -> Generator[Request, Any, EmbeddedImage]:
-        """Have the engine embed the image, in one batch with other images."""
+        """Return the tokens of the image, on the model's device, and their players.
+
+        The generator yields one request, so that the engine embeds several images in one batch.
+        """
         (tokens_LD,) = yield Request(EmbedProgram(), ObjectRows([begun.image_CHW]))
         return EmbeddedImage(
             tokens_LD=tokens_LD,
@@ -92,12 +95,18 @@ class TokenDrop:
     def lengths(
         self, model: Model, prepared: EmbeddedImage, coalitions_CN: Tensor
     ) -> int | np.ndarray:
-        """Count the prefix tokens and the visible patch tokens of each coalition."""
+        """Count the prefix tokens and the visible patch tokens of each coalition.
+
+        The result is a single number if the count is the same for all coalitions.
+        """
         n_prefix = _get_transformer(model).n_prefix_tokens
         return count_row_tokens(prepared.token_counts_N, coalitions_CN, n_prefix)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Gather the visible tokens of all rows, which are equally long, and run the blocks."""
+        """Return the features (B, D) that the visible tokens give, on the model's device.
+
+        All coalitions must have the same number of visible tokens.
+        """
         transformer = _get_transformer(model)
         n_prefix = transformer.n_prefix_tokens
         n_visible = int(parts[0].coalitions_CN[0].numpy() @ parts[0].prepared.token_counts_N)
@@ -121,11 +130,14 @@ class EmbedProgram(PerRowProgram):
     """An engine program that turns images (C, H, W) into tokens with position embeddings."""
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Return the tokens of a whole image."""
+        """Return the tokens of the batch budget that each row, a whole image, takes."""
         return count_image_tokens(model)
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Embed the images on the device. No block runs, so no forward pass is counted."""
+        """Return the tokens (B, L, D) of the images, on the model's device.
+
+        No transformer block runs, so no forward pass is counted.
+        """
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         with torch.inference_mode():
             images_BCHW = torch.stack(images).to(model.dtype)
@@ -179,10 +191,13 @@ def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> T
 
 
 def supports_frozen_tokens(model: Model) -> bool:
-    """Check whether a probe can reuse the keys and values of visible tokens under token drop.
+    """Check whether the attention keys and values of visible tokens can be cached and reused.
+
+    With `TokenDrop`, a search can then estimate the effect of adding a player without computing the
+    visible tokens again.
 
     Args:
-        model: The model to probe.
+        model: The model to check.
 
     Returns:
         True if the model consists of timm's plain blocks and its head reads only prefix tokens.

@@ -56,7 +56,7 @@ def rasterise_boxes(
         preprocessing: The model's preprocessing, which resizes and crops the image.
 
     Returns:
-        A boolean mask (H, W) at the model's input size.
+        A boolean mask (H, W) at the model's input size, on the CPU.
 
     Raises:
         ValueError: If a box is invalid, or no box overlaps the model's input.
@@ -71,7 +71,8 @@ def rasterise_boxes(
         if not (left < right and top < bottom and np.isfinite([left, top, right, bottom]).all()):
             raise ValueError(
                 f"{sample.key}: The corners {[left, top, right, bottom]} do not form a box. Check "
-                f"that the boxes have the form {form} and a positive width and height."
+                f"that the boxes have the form {form} and a positive width and height. The setting "
+                "`form` of the metric or answer chooses between xyxy and xywh."
             )
         rows = slice(max(0, round(top)), max(0, round(bottom)))
         columns = slice(max(0, round(left)), max(0, round(right)))

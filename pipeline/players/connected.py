@@ -11,14 +11,17 @@ from .opencv_import import import_opencv
 
 
 def make_regions_connected(regions_HW: Tensor) -> Tensor:
-    """Keep the largest piece of each region, and merge its other pieces into their neighbours.
+    """Make the pixels of every player connected, horizontally and vertically.
+
+    A piece is a connected component of a region. Each region keeps its largest piece, and its other
+    pieces are merged into neighbouring regions.
 
     A piece joins the region with which it shares the longest border. If all of its neighbours are
     unassigned pieces too, it waits until one of them is assigned. Of two equally large pieces, the
     first in row-major order is kept. Of two equally long borders, the lower region index wins.
 
     Args:
-        regions_HW: The player of each pixel.
+        regions_HW: The player of each pixel, on the CPU. It is not modified.
 
     Returns:
         The new player of each pixel. The number of players does not change.
@@ -38,7 +41,7 @@ def make_regions_connected(regions_HW: Tensor) -> Tensor:
 
 
 def _split_into_pieces(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """Return the piece of each pixel, and the region of each piece.
+    """Return the connected component (piece) of each pixel, and the region of each piece.
 
     Pieces are numbered in the row-major order of their first pixels. Only the largest piece of a
     region gets that region; the other pieces get -1.
@@ -58,7 +61,7 @@ def _split_into_pieces(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
 
 
 def _label_components(regions_HW: np.ndarray) -> np.ndarray:
-    """Return a map (H, W) in which every connected piece of every region has a distinct label."""
+    """Return a map (H, W) with a distinct label for each connected component of a region."""
     cv2 = import_opencv()
     labels_HW = np.zeros(regions_HW.shape, dtype=np.int64)
     n_pieces = 0
@@ -72,7 +75,7 @@ def _label_components(regions_HW: np.ndarray) -> np.ndarray:
 
 
 def _measure_borders(piece_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return the lower index, the higher index and the border length of all neighbouring pieces."""
+    """Return both indices, the lower first, and the border length of all adjacent components."""
     left_or_upper = np.concatenate([piece_HW[:, :-1].ravel(), piece_HW[:-1].ravel()])
     right_or_lower = np.concatenate([piece_HW[:, 1:].ravel(), piece_HW[1:].ravel()])
     lower_index = np.minimum(left_or_upper, right_or_lower)

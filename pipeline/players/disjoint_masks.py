@@ -21,7 +21,8 @@ def convert_masks_to_regions(masks_MHW: np.ndarray) -> Tensor:
 
     Returns:
         The player of each pixel, (H, W), numbered in the sequence of the masks. The pixels that no
-        mask covers form the last player.
+        mask covers, if there are any, form the last player. A mask that keeps at most
+        `MIN_MASK_AREA_FRACTION` of the image is dropped, and its pixels count as uncovered.
     """
     n_masks, height, width = masks_MHW.shape
     bits_MP = np.packbits(masks_MHW.reshape(n_masks, height * width), axis=1)

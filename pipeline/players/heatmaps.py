@@ -45,7 +45,7 @@ def upsample_heatmap(heat_hw: Tensor, size: Sequence[int]) -> Tensor:
 
 
 def encode_heatmap(heat_hw: Tensor) -> bytes:
-    """Serialise a downsampled heatmap for a result row.
+    """Serialise a downsampled heatmap, which must be on the CPU, for a result row.
 
     Args:
         heat_hw: The result of `downsample_heatmap`.

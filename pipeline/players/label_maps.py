@@ -73,7 +73,9 @@ class LabelMaps:
         return () if self.member is None else (self.member.lower(),)
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Read the image's label map and turn it into players.
+        """Return the player of each pixel, (H, W), from the image's label map.
+
+        For a blank view, only `folder` is checked, and the result is a placeholder grid.
 
         Raises:
             ValueError: If the map is missing, damaged or of the wrong size.
@@ -85,7 +87,7 @@ class LabelMaps:
         if view.sample is None:
             raise UsageError(
                 "players: Label maps only exist for the samples of a dataset. Use other players, "
-                "such as a grid, for this image."
+                "such as a grid (players=patch14), for this image."
             )
         name, content = self._read_map_file(view.sample)
         labels_HW = _parse_label_map(name, content)

@@ -43,8 +43,8 @@ def compute_assigned_values(
 ) -> np.ndarray:
     """Score each player by how much the search's objective had changed when it was picked.
 
-    The first player gets 1 and the last gets 0. From one player to the next, the score falls in
-    proportion to the absolute change of the objective.
+    The first player gets 1. From one player to the next, the score falls in proportion to the
+    absolute change of the objective, so that it normally reaches 0 at the last player.
 
     Args:
         order: The K players that the search picked, in sequence.
@@ -52,8 +52,8 @@ def compute_assigned_values(
         n_players: The total number of players.
 
     Returns:
-        The scores (N,). All picked players get 1 if the objective never changes. Players that were
-        not picked get -1 / K, which is one average step below 0.
+        The scores (N,). All picked players get 1 if the objective does not change after the first
+        pick. Players that were not picked get -1 / K, which is one average step below 0.
     """
     changes_K = np.abs(np.diff(np.asarray(values_G, dtype=np.float64)))
     change_since_first_K = changes_K.cumsum() - changes_K[:1]

@@ -31,7 +31,7 @@ class PatchGrid:
         check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Cut the image into patches. See `cut`."""
+        """Return the patch of each pixel, (H, W). See `cut`."""
         return self.cut(*view.image_CHW.shape[-2:])
 
     def cut(self, height: int, width: int) -> Tensor:
@@ -51,7 +51,8 @@ class PatchGrid:
             nearest = list_dividing_grids(self.grid, height, width)[:MAX_SUGGESTED_GRIDS]
             raise UsageError(
                 f"players.grid={self.grid} does not divide the model's {height}x{width} input. "
-                f"Use one of {sorted(nearest)}."
+                f"Use one of {sorted(nearest) or [1]}. If a method has its own players, the "
+                "setting is `grid` under methods.<name>.players."
             )
         row_H = torch.arange(height) // (height // self.grid)
         column_W = torch.arange(width) // (width // self.grid)
@@ -67,7 +68,8 @@ def list_dividing_grids(grid: int, height: int, width: int) -> list[int]:
         width: The width of the image in pixels.
 
     Returns:
-        The common divisors of the height and the width, sorted by their distance from `grid`.
+        The common divisors of the height and the width, sorted by their distance from `grid`. The
+        list is empty if they have no common divisor above 1.
     """
     candidates = range(2, min(height, width) + 1)
     divisors = [size for size in candidates if height % size == 0 and width % size == 0]

@@ -1,7 +1,7 @@
 """Group the cells of a grid by the heatmap of another method.
 
 These are the patches with a prior of SMDL-Attribution (ICLR 2024, arXiv:2402.09164). Cells with
-similar heatmap values form one player, which may consist of many separate pieces. The prior only
+similar heatmap values form one player, which may consist of many separate areas. The prior only
 decides which cells belong together. It does not decide which players are important.
 """
 
@@ -48,7 +48,9 @@ class SaliencyGroups:
             )
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Rank the cells by the prior's heatmap, and group consecutive cells of that ranking.
+        """Return the player of each pixel, (H, W), by grouping cells with similar heatmap values.
+
+        `heat_HW` is required. It is the heatmap of the method `prior`.
 
         Raises:
             ValueError: If the heatmap is constant or not finite.

@@ -47,7 +47,7 @@ class Seeds:
         check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Compute the superpixels of the image.
+        """Return the superpixel of each pixel, (H, W), on the CPU.
 
         Raises:
             UsageError: If a superpixel would have fewer than 4 pixels, or OpenCV is missing.
@@ -57,7 +57,8 @@ class Seeds:
         if self.num_superpixels > max_superpixels:
             raise UsageError(
                 f"players.num_superpixels={self.num_superpixels}: These are too many for the "
-                f"model's {height}x{width} input. Use at most {max_superpixels}."
+                f"model's {height}x{width} input. Use at most {max_superpixels}. If a method has "
+                "its own players, the setting is methods.<name>.players.num_superpixels."
             )
         segmenter = import_opencv().ximgproc.createSuperpixelSEEDS(
             width,

@@ -47,7 +47,10 @@ class SegmentAnything:
         return format_with_changed_settings(self, name, omit=("checkpoint", "network"))
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Segment the image. For a blank view, only check the installation.
+        """Return the segment of each pixel, (H, W), on the CPU.
+
+        For a blank view, only the package and the checkpoint's existence are checked, and the
+        result is a placeholder grid.
 
         Raises:
             UsageError: If the package or the checkpoint is missing, or the checkpoint does not fit.
@@ -74,7 +77,10 @@ def _check_checkpoint_exists(players: SegmentAnything) -> None:
 
 @cache
 def _load_generator(players: SegmentAnything) -> Any:
-    """Load the network with its weights and return a mask generator for it."""
+    """Load the network with its weights and return a mask generator for it.
+
+    The generator is on the GPU if there is one. It is cached and shared by all threads.
+    """
     sam = _import_segment_anything()
     _check_checkpoint_exists(players)
     network = sam.sam_model_registry[players.network]()
@@ -83,8 +89,8 @@ def _load_generator(players: SegmentAnything) -> Any:
     except Exception as error:  # The file may be no checkpoint at all, or that of another network.
         raise UsageError(
             f"players.checkpoint={players.checkpoint}: The file holds no weights of "
-            f"{players.network} ({format_one_line(error)}). Set players.network to the network of "
-            "this checkpoint, or give another file."
+            f"{players.network}, or cannot be read ({format_one_line(error)}). Set players.network "
+            "to the network of this checkpoint (vit_h, vit_l or vit_b), or give another file."
         ) from None
     device = "cuda" if torch.cuda.is_available() else "cpu"
     return sam.SamAutomaticMaskGenerator(
@@ -98,7 +104,7 @@ def _import_segment_anything() -> Any:
         import segment_anything  # type: ignore[import-not-found]
     except ImportError as error:
         raise UsageError(
-            f"players: Segment Anything is not installed ({error}). Run "
+            f"players: Segment Anything is not installed or cannot be imported ({error}). Run "
             "`pip install 'pixel-quorum[segment-anything]'`."
         ) from None
     return segment_anything

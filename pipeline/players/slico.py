@@ -21,7 +21,7 @@ class Slico:
     """Players that are the SLICO superpixels of the model's input.
 
     The defaults are those of SMDL-Attribution (ICLR 2024). They give 49 players at 224 x 224, and
-    half of these consist of several pieces.
+    half of these consist of several disconnected areas.
     """
 
     component_id: ClassVar[str] = "pipeline.players.slico.Slico"
@@ -38,7 +38,7 @@ class Slico:
         check_limits(self, "players")
 
     def __call__(self, view: View, heat_HW: Tensor | None = None) -> Tensor:
-        """Compute the superpixels of the image.
+        """Return the superpixel of each pixel, (H, W), on the CPU.
 
         Raises:
             UsageError: If a superpixel would be larger than the image, or OpenCV is missing.
@@ -47,7 +47,8 @@ class Slico:
         if self.region_size > min(height, width):
             raise UsageError(
                 f"players.region_size={self.region_size}: A superpixel would be larger than the "
-                f"model's {height}x{width} input. Use at most {min(height, width)}."
+                f"model's {height}x{width} input. Use at most {min(height, width)}. If a method "
+                "has its own players, the setting is methods.<name>.players.region_size."
             )
         ximgproc = import_opencv().ximgproc
         bgr_HWC = np.ascontiguousarray(view.pixels_HWC[..., ::-1])  # OpenCV's channel order.

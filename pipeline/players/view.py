@@ -35,7 +35,7 @@ class View:
             image_CHW: The normalised image that replaces the current image.
 
         Returns:
-            A view with the same preprocessing and sample.
+            A new `View` that shares the preprocessing and the sample with this one.
         """
         return replace(self, image_CHW=image_CHW)
 
@@ -46,7 +46,7 @@ class View:
         """The image as uint8 RGB, with the normalisation undone.
 
         An image with fewer than three channels is shown in grey. Of an image with more channels,
-        the first three are used.
+        the first three are used. The array is cached, so do not modify it.
         """
         n_channels = 3 if len(self.image_CHW) > 2 else 1
         mean_C = np.asarray(self.preprocessing["mean"][:n_channels], np.float32)

@@ -112,7 +112,7 @@ class CommittedIndex:
             wanted: The distinct (fingerprint, variant) pairs that each sample should have.
             order_fingerprints: The order fingerprint of each wanted row. If they are passed, the
                 index also records stored rows whose order a missing row can reuse.
-            part_names: The parts to read, or None for all parts.
+            part_names: The names of the Parquet files to read, or None for all files.
 
         Returns:
             The index.

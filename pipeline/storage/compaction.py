@@ -65,6 +65,9 @@ class PartSummary:
 def compact_parts(run: RunDir, limit: PartSizeLimit) -> Iterator[int]:
     """Remove duplicate rows, and then merge small parts that have the same provenance.
 
+    A part is one finished Parquet file, and its provenance is the stored record of the settings and
+    versions that produced its rows. The caller must hold the lock of the run directory.
+
     The work is done while the caller iterates. At most one merged part is held in memory.
 
     Args:
@@ -85,13 +88,17 @@ def compact_parts(run: RunDir, limit: PartSizeLimit) -> Iterator[int]:
 
 
 def find_duplicate_rows(run: RunDir) -> dict[str, np.ndarray]:
-    """Find the rows whose identity is also held by a preferred row in the same or another part.
+    """Find the redundant copies of rows, within and across the Parquet files of a run.
+
+    Rows are copies if they have the same shard, key, fingerprint and variant. The first successful
+    copy, or else the first copy, is not marked.
 
     Args:
         run: The run directory.
 
     Returns:
-        For each part that has such rows, by file name, a boolean per row that marks them.
+        For each part that has such rows, by file name, a boolean per row that marks them. The
+        result is empty if there are no duplicates.
     """
     columns = [*run.kind.identity_columns, "status"]
     tables = dict(run.map_part_tables(columns, lambda name, table: (name, _compress(table))))
@@ -115,7 +122,8 @@ def plan_merges(summaries: Sequence[PartSummary], limit: PartSizeLimit) -> list[
         limit: The largest size of a merged part.
 
     Returns:
-        Groups of two or more parts. Each group becomes one part.
+        Groups of two or more parts. Each group becomes one part. The list is empty if nothing can
+        be merged.
     """
     small_by_provenance: dict[bytes, list[PartSummary]] = defaultdict(list)
     for summary in sorted(summaries, key=lambda part: (part.first_sample, part.name)):

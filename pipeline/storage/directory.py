@@ -40,7 +40,7 @@ class RunDir(Storage):
     kind: RowKind
 
     def list_parts(self) -> list[str]:
-        """Return the sorted file names of the finished parts."""
+        """Return the sorted names of the finished Parquet files, which may be an empty list."""
         names = self.list_names(self.kind.folder)
         return [name for name in names if name.endswith(".parquet") and not name.startswith(".")]
 
@@ -64,7 +64,8 @@ class RunDir(Storage):
             **where: Column values that the rows must have, such as `method="gradcam"`.
 
         Returns:
-            One row for each identity. Among duplicates, a successful row is preferred.
+            One row for each shard, key, fingerprint and variant. Among duplicates, a successful row
+            is preferred. The table is empty if no row matches `where`.
 
         Raises:
             UsageError: If there are no parts, or a requested column does not exist.
@@ -81,7 +82,8 @@ class RunDir(Storage):
         if missing := [name for name in columns or () if name not in all_rows.column_names]:
             raise UsageError(
                 f"out={self.out}: No row has the columns {', '.join(missing)}. Check the spelling "
-                "of the column names."
+                "of the column names. The standard columns are: "
+                f"{', '.join(self.kind.schema.names)}."
             )
         rows = parts.drop_duplicate_rows(all_rows, self.kind.identity_columns)
         if n_duplicates := len(all_rows) - len(rows):
@@ -99,7 +101,7 @@ class RunDir(Storage):
         columns: Sequence[str] | None = None,
         where: Mapping[str, Any] = MappingProxyType({}),
     ) -> pa.Table:
-        """Read one part with the columns that it really has.
+        """Read the rows of one Parquet file, without adding the columns that it lacks.
 
         Args:
             path: The path of the part, as `get_part_path` gives it.

@@ -124,7 +124,8 @@ class Storage:
             logger.warning("%s is damaged (%s), so it is ignored.", path, error)
             return empty
         if not isinstance(content, type(empty)):
-            logger.warning("%s is damaged, so it is ignored.", path)
+            expected = type(empty).__name__
+            logger.warning("%s is damaged (it holds no %s), so it is ignored.", path, expected)
             return empty
         return content
 

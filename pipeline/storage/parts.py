@@ -288,14 +288,14 @@ def _translate_schema_conflict(path: str) -> Iterator[None]:
 
 
 def drop_duplicate_rows(table: pa.Table, identity: Sequence[str]) -> pa.Table:
-    """Keep one row for each identity, as `mark_preferred_rows` chooses it.
+    """Of rows with equal identity columns, keep the first successful row, or else the first.
 
     Args:
         table: Rows that have the identity columns and `status`.
         identity: The names of the identity columns.
 
     Returns:
-        The remaining rows in their original order.
+        The remaining rows in their original order. This is `table` itself if it has no duplicates.
     """
     keep = mark_preferred_rows(table, identity)
     return table if keep.all() else table.filter(pa.array(keep))

@@ -29,6 +29,9 @@ REWRITE_PLAN_FILE = "rewrite.json"
 def replace_parts(run: RunDir, old: Sequence[str], rows: pa.Table | None) -> None:
     """Replace some parts by one new part, or remove them.
 
+    A part is one finished Parquet file of rows. The caller must hold the lock of the run directory.
+    If the process dies, `recover_rewrite` finishes or abandons the replacement.
+
     Args:
         run: The run directory.
         old: The file names of the parts to remove.
@@ -64,6 +67,9 @@ def remove_rows_from_part(run: RunDir, name: str, drop_R: np.ndarray) -> None:
 def recover_rewrite(run: RunDir) -> None:
     """Finish a pending rewrite if its new part exists, and otherwise abandon it.
 
+    A rewrite replaces some Parquet files (parts) by a new file. Finishing it deletes the old files.
+    In both cases, the file with the plan of the rewrite is deleted.
+
     Args:
         run: The run directory. Nothing happens if it has no pending rewrite.
 
@@ -86,7 +92,7 @@ def _get_plan_path(run: RunDir) -> str:
 
 
 def _read_plan(run: RunDir) -> tuple[list[str], list[str]] | None:
-    """Return the names of the old and the new parts of the pending rewrite, if there is one."""
+    """Return the names of the old and the new parts of the pending rewrite, or else None."""
     path = _get_plan_path(run)
     try:
         raw: Any = call_with_retries(lambda: run.fs.cat_file(path))

@@ -18,6 +18,8 @@ from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 def discard_rows(run: RunDir, drop: Callable[[pa.Table], np.ndarray]) -> int:
     """Remove the rows that a function selects from all parts.
 
+    The Parquet files are rewritten, so the caller must hold the lock of the run directory.
+
     Args:
         run: The run directory.
         drop: Takes one part's identity columns, `status` and, if the kind has it, `content`, which
@@ -39,6 +41,8 @@ def discard_rows(run: RunDir, drop: Callable[[pa.Table], np.ndarray]) -> int:
 
 def supersede_fingerprints(run: RunDir, successors: Mapping[str, str]) -> int:
     """Remove all rows with outdated fingerprints, and update the provenance of their parts.
+
+    The Parquet files are rewritten, so the caller must hold the lock of the run directory.
 
     Args:
         run: The run directory.

@@ -52,7 +52,7 @@ def get_group_path(run: RunDir, writer: str, number: int) -> str:
 
 
 def get_claim_path(run: RunDir, writer: str, number: int) -> str:
-    """Build the path of a claim.
+    """Build the path of a claim, the file that assigns staged rows to final Parquet files.
 
     Args:
         run: The run directory.
@@ -98,7 +98,7 @@ def read_group(run: RunDir, writer: str, number: int) -> pa.Table:
 
 
 def read_claim(run: RunDir, writer: str, number: int) -> dict[str, Any]:
-    """Read a claim.
+    """Read a claim, the file that assigns staged groups of rows to final Parquet files (parts).
 
     On a disk without hard links, a claim is briefly empty after its creation. The retries wait for
     a living process to fill it.
@@ -130,10 +130,11 @@ def create_claim(
         writer: The name of the writer that staged the groups.
         number: The number of the new claim, which must follow the writer's latest claim.
         groups: The rows of each claimed group, by group number. It may be empty.
-        closed: Whether this is the writer's final claim, which fences the writer off.
+        closed: Whether this is the writer's final claim, after which it can store no more rows.
 
     Returns:
-        The group numbers for each part that is to be written, by the part's file name.
+        The group numbers for each part that is to be written, by the part's file name. The result
+        is empty if `groups` is empty.
 
     Raises:
         FencedError: If another process has created this claim or removed the previous claim.

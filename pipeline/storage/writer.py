@@ -53,7 +53,9 @@ class Writer:
     _unsealed_groups: dict[int, pa.Table] = field(default_factory=dict)
 
     def stage(self, rows: Sequence[dict[str, Any]]) -> None:
-        """Write rows durably as one more group. If the call fails, it can safely be repeated.
+        """Write rows durably to a staging file. Readers see them only after `seal`.
+
+        If the call fails, it can safely be repeated.
 
         Args:
             rows: The rows as dictionaries with the columns of the kind.
@@ -67,7 +69,9 @@ class Writer:
         self._unsealed_groups[number] = table
 
     def seal(self) -> None:
-        """Turn all staged groups into a part, which makes their rows visible to readers.
+        """Merge all staged rows into a final Parquet file, which makes them visible to readers.
+
+        The staging files are then deleted. Nothing happens if no rows are staged.
 
         Raises:
             FencedError: If another process has taken over this writer.
@@ -88,7 +92,7 @@ class Writer:
             self.run.remove(staging.get_claim_path(self.run, self.name, claim - MAX_KEPT_CLAIMS))
 
     def close(self) -> None:
-        """Seal the remaining groups, and remove the writer's staging directory."""
+        """Make the staged rows visible to readers, and remove the writer's staging directory."""
         self.seal()
         remove_writer(self.run, self.name)
 
@@ -108,7 +112,7 @@ def register_writer(run: RunDir) -> str:
 
 
 def take_over_writer(run: RunDir, name: str, since: int = 0) -> set[RowIdentity]:
-    """Seal everything that a writer has staged, and fence the writer off.
+    """Move a writer's staged rows into final Parquet files, and stop it from storing more rows.
 
     The writer may be dead or merely silent. Repeating the call changes nothing.
 
@@ -166,7 +170,8 @@ def remove_writer(run: RunDir, name: str) -> None:
 def recover_staging(run: RunDir) -> int:
     """Finish what earlier runs left behind: a pending rewrite, and all staged rows.
 
-    The earlier runs must have ended. A writer that was already fenced off is removed.
+    Staged rows are moved into final Parquet files. The earlier runs must have ended. The staging
+    directory of a writer that had already been closed or taken over is removed.
 
     Args:
         run: The run directory.
@@ -189,7 +194,7 @@ def recover_staging(run: RunDir) -> int:
 
 
 def iter_staged_paths(run: RunDir) -> Iterator[str]:
-    """List the groups of all writers that are staged but not yet sealed.
+    """List the staging files of all writers, whose rows may not be in a final file yet.
 
     Args:
         run: The run directory.
@@ -209,7 +214,7 @@ def _filter_writer_names(names: Sequence[str]) -> list[str]:
 
 
 def _is_closed(run: RunDir, writer: str) -> bool:
-    """Return whether a writer has no claim left, or its latest claim has fenced it off."""
+    """Return whether a writer has no claim left, or its latest claim forbids further rows."""
     _, claim_numbers = staging.list_staged_files(run, writer)
     if not claim_numbers:
         return True

@@ -47,7 +47,7 @@ def translate_errors(context: str, fix: str = "") -> Iterator[None]:
         fix: A complete sentence that advises the user.
 
     Yields:
-        Nothing.
+        None. The block runs at this point.
 
     Raises:
         UsageError: If the block raises. `UsageError` and `RunError` pass through unchanged.

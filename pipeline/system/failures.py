@@ -33,7 +33,8 @@ def format_failure_reasons(failures: Mapping[str, int]) -> str:
         failures: The number of failed rows for each error message.
 
     Returns:
-        The line. A group of similar messages is represented by its most frequent message.
+        The line, which is empty if there are no failures. A group of similar messages is
+        represented by its most frequent message.
     """
     groups = [counts for _, counts in group_failure_reasons(failures)]
     entries = [_format_group(counts) for counts in groups[:MAX_LISTED_REASONS]]

@@ -98,7 +98,8 @@ def ensure_writable_cache_dirs() -> None:
     """Point `HOME`, `TMPDIR` and the libraries' cache variables at writable directories.
 
     A container may have no home directory or a read-only one, and sudo leaves directories behind
-    that belong to root. Child processes inherit the changed variables.
+    that belong to root. This changes `os.environ`, so child processes inherit the new values. Cache
+    variables that are not set stay unset.
     """
     os.environ["HOME"] = os.path.expanduser("~")
     for variable in CACHE_VARIABLES:
@@ -118,7 +119,8 @@ def get_writable_directory(directory: str) -> str:
 
     Returns:
         `directory` if it and its cache subdirectories are writable, or if no mirror can be made.
-        Otherwise, a temporary directory with symbolic links to the existing content.
+        Otherwise, a temporary directory that this call creates or reuses, with symbolic links to
+        the existing content. The result is cached for the life of the process.
     """
     cache_directories = _list_cache_directories(directory)
     if not directory.startswith("~") and all(map(is_writable, cache_directories)):

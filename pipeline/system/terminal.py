@@ -10,7 +10,7 @@ from .credentials import redact_secrets
 
 
 def guard_output() -> None:
-    """Wrap `sys.stdout` and `sys.stderr` so that they hide credentials and never raise.
+    """Wrap `sys.stdout` and `sys.stderr` so that they hide credentials and survive I/O errors.
 
     A job stores its results in files, so a closed terminal or a full log disk must not end it.
     """
@@ -32,7 +32,7 @@ class GuardedStream:
     _stream: TextIO
 
     def write(self, text: str) -> int:
-        """Write text with its credentials redacted.
+        """Write text with its credentials redacted. After an I/O error, output is discarded.
 
         Args:
             text: The text. Characters that the stream cannot encode are written as escapes.
@@ -52,16 +52,16 @@ class GuardedStream:
         return len(text)
 
     def writelines(self, lines: Iterable[str]) -> None:
-        """Write several pieces of text, as `write` does.
+        """Write several strings, as `write` does.
 
         Args:
-            lines: The pieces. No line breaks are added.
+            lines: The strings. No line breaks are added.
         """
         for line in lines:
             self.write(line)
 
     def flush(self) -> None:
-        """Flush the stream without raising. Python also calls this when the process exits."""
+        """Flush the stream. After an I/O error, all further output is discarded."""
         try:
             self._stream.flush()
         except OSError as error:

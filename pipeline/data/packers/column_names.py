@@ -72,7 +72,10 @@ def collect_class_names(
         if label is None or label < 0 or not raw_name:
             continue
         if label >= MAX_NAMED_CLASSES:
-            expected = f"a class index below {MAX_NAMED_CLASSES:,} (IDs need source.labels=names)"
+            expected = (
+                f"a class index below {MAX_NAMED_CLASSES:,} (IDs need source.labels=names when "
+                "packing, and dataset.labels=names otherwise)"
+            )
             raise build_error(location, str(label), expected)
         name = flatten_whitespace(raw_name)
         first_name = name_by_label.setdefault(label, name)

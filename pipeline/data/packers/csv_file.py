@@ -74,6 +74,8 @@ class CsvFile:
     # The code page of the file, such as cp1252. UTF-8 and UTF-16 are detected automatically.
     encoding: str | None = None
     anywhere: ClassVar[bool] = False
+    _settings_group: ClassVar[str] = "source"
+    """The group under which messages name the settings `labels` and `encoding`."""
 
     def __post_init__(self):
         check_labels_setting("source.labels", self.labels)
@@ -109,7 +111,10 @@ class CsvFile:
             )
 
     def class_names(self) -> list[str]:
-        """Return the labels if they are names, or else the column `class_name`, or else nothing."""
+        """Return the class names by index, from the labels or else the column `class_name`.
+
+        The list is empty if the labels are numbers without names, or if there are no labels.
+        """
         if self._parsed_labels.names is not None:
             return self._parsed_labels.names
         columns = self._table.known_columns
@@ -130,7 +135,7 @@ class CsvFile:
     @cached_property
     def _table(self) -> SourceTable:
         """The list as a table. A column such as `target` stands in for a missing `label`."""
-        text = read_as_csv_text(self._path, self.encoding, "source.encoding")
+        text = read_as_csv_text(self._path, self.encoding, f"{self._settings_group}.encoding")
         table = parse_source_table(self._path, text, _KNOWN_COLUMNS, "path")
         if "label" not in table.known_columns and (name := find_label_column(table.other_columns)):
             other_columns = dict(table.other_columns)
@@ -164,7 +169,8 @@ class CsvFile:
         except AmbiguousLabelError as error:
             cell, expected = error.args
             fix = (
-                "Correct the cell, or set source.labels=names to treat every cell as a class name."
+                f"Correct the cell, or set {self._settings_group}.labels=names to treat every cell "
+                "as a class name."
             )
             raise build_line_error(self._path, first_lines[cell], cell, expected, fix) from None
         self._warn_about_doubtful_labels(labels)
@@ -174,11 +180,12 @@ class CsvFile:
         """Warn about cells that are taken as missing labels, and about nearly equal class names."""
         if labels.unknown:
             logger.warning(
-                "%s: Rows have no label where the column %s holds %s. Set source.labels=names to "
+                "%s: Rows have no label where the column %s holds %s. Set %s.labels=names to "
                 "treat such a value as a class.",
                 self._path,
                 self._label_column_name,
                 ", ".join(map(repr, labels.unknown)),
+                self._settings_group,
             )
         for group in group_similar_names(labels.names or ()):
             logger.warning(

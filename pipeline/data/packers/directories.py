@@ -30,8 +30,8 @@ def require_directory(path: str | Path, option: str = "images") -> Path:
     directory = Path(os.path.expanduser(path))
     if not directory.is_dir():
         raise UsageError(
-            f"{option}: {directory} is not a directory. See docs/datasets.md for the expected "
-            "layout."
+            f"{option}: {directory} is not a directory. Check that the path exists and names a "
+            "directory. See docs/datasets.md for the expected layout."
         )
     return directory
 
@@ -127,7 +127,10 @@ def _walk_directories(root: Path, skipped: list[str]) -> Iterator[tuple[str, lis
 
 
 def _explain_unreadable(path: Path) -> str:
-    """Return why an empty file or a HEIC file cannot be read. Other files are not opened."""
+    """Return why an empty file or a HEIC file cannot be read.
+
+    The result is empty for a readable HEIC file, and for all other files, which are not opened.
+    """
     is_heif = path.suffix[1:].lower() in EXTENSIONS_BY_FORMAT["HEIF"]
     is_empty = not is_heif and path.exists() and path.stat().st_size == 0
     if not is_heif and not is_empty:

@@ -15,7 +15,7 @@ class Entry:
 
     Attributes:
         key: The name of the sample. `derive_key` makes it from a path.
-        image: The path of the image file, or the encoded image itself.
+        image: The path or URL of the image file, or the encoded image itself.
         extension: The image's file extension, in lower case and without the dot.
         label: The class index, or None if the image has no label.
         split: The name of the split, or an empty string if the collection has no splits.

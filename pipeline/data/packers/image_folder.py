@@ -53,7 +53,7 @@ class ImageFolder:
                     yield Entry.of_file(path, key, label=label, split=split)
 
     def class_names(self) -> list[str]:
-        """Return the names of the class directories, unless they are just the class indices."""
+        """Return the class directories' names, or an empty list if they are the class indices."""
         return list_class_names(self._label_by_name)
 
     @cached_property

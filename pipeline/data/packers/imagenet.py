@@ -265,8 +265,8 @@ def _read_meta_mat(path: Path) -> list[str]:
     from scipy.io import loadmat
 
     with translate_errors(
-        f"source.synsets: {path} is not the meta.mat of ILSVRC2012",
-        "Use the file from the development kit.",
+        f"source.synsets: {path} cannot be read as the meta.mat of ILSVRC2012",
+        "Check the path, and use the file from the development kit.",
     ):
         synsets: Any = loadmat(path, squeeze_me=True)["synsets"]
         leaves = {

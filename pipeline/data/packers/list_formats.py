@@ -39,7 +39,9 @@ def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
     """
     suffix = path.suffix.lower()
     if suffix == ".parquet":
-        with translate_errors(f"{path} cannot be read", "Check that it is an intact Parquet file."):
+        with translate_errors(
+            f"{path} cannot be read", "Check that it exists and is an intact Parquet file."
+        ):
             return _format_as_csv(pq.read_table(path).to_pylist())
     if suffix in (".jsonl", ".ndjson"):
         return _format_as_csv(

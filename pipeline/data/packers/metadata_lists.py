@@ -24,7 +24,7 @@ def find_metadata_lists(root: str) -> dict[str, str]:
 
     Returns:
         The file name of the list in each directory, by the directory's path relative to `root`.
-        The path of `root` itself is the empty string.
+        The path of `root` itself is the empty string. The result is empty if there is no list.
     """
     if not root:
         return {}

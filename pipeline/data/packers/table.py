@@ -148,13 +148,16 @@ def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) 
             continue
     if not candidates:
         first_line = next((line for line in io.StringIO(text) if line.strip()), "")
-        fix = "Add a first line with the column names."
+        fix = f"Add a first line with the column names, or rename the right column to {needed}."
         raise build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
     return max(candidates, key=lambda header: len(header.names))
 
 
 def _find_columns(header: list[str], name: str, synonyms: Collection[str]) -> list[int]:
-    """Return the columns with exactly this name, or else another spelling, or else a synonym."""
+    """Return the columns with exactly this name, or else another spelling, or else a synonym.
+
+    The result is a list of column indices, which is empty if no column matches.
+    """
     normalized = [normalize_name(title) for title in header]
     return (
         [column for column, title in enumerate(header) if title == name]

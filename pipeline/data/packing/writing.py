@@ -42,6 +42,8 @@ def pack_shards(
 ) -> dict[str, Any]:
     """Write the tars that are missing or outdated, then the class names and the manifest.
 
+    Temporary files that an interrupted packing left in `out` are removed.
+
     Args:
         plan: The result of `plan_packing`.
         out: The directory for the tars.
