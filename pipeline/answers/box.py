@@ -105,7 +105,11 @@ class Box:
         return BoxQuestion(box_4=box_4, label=label, prompt=self.prompt, columns=columns)
 
     def _select_fixed_box(self, detections: Proposals, source: AnswerInput) -> tuple[Tensor, int]:
-        """Return `at` in pixels, with the target class or that of the most overlapping box."""
+        """Return the box `at` in pixels, and its class.
+
+        The class is the target if that is an index, and otherwise the class of the detection that
+        overlaps the box most. Raises ValueError if no detection overlaps the box.
+        """
         height, width = source.image_CHW.shape[1:]
         scale_4 = torch.tensor([width, height, width, height])
         box_4 = (torch.tensor(self.at or ()) * scale_4).float()
@@ -127,10 +131,11 @@ class Box:
         indices = [index for index, label in enumerate(labels) if target in ("prediction", label)]
         if self.rank >= len(indices):
             class_filter = "" if target == "prediction" else f" of class {target}"
+            rank_advice = f", or set answer.rank to at most {len(indices) - 1}" if indices else ""
             raise ValueError(
                 f"The model finds {len(indices)} boxes{class_filter} with a probability of "
                 f"{self.least:g} or more, so there is none for answer.rank={self.rank}. Lower "
-                "answer.least or answer.rank."
+                f"answer.least to accept less confident boxes{rank_advice}."
             )
         index = indices[self.rank]
         return detections.box_P4[index].float(), labels[index]
@@ -151,9 +156,10 @@ class Box:
                 "each box. Set answer.labels to the field that does."
             )
         if self.rank >= len(boxes):
+            fix = "Lower answer.rank." if len(boxes) else "Label a box, or use target=prediction."
             raise ValueError(
                 f"{sample.key} has {len(boxes)} boxes, so there is none for "
-                f"answer.rank={self.rank}. Lower answer.rank."
+                f"answer.rank={self.rank}. {fix}"
             )
         inside_HW = rasterise_boxes([boxes[self.rank]], self.form, sample, model.preprocessing)
         rows, columns = inside_HW.nonzero().T

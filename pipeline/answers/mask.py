@@ -87,15 +87,19 @@ class Mask:
         """Return the class at `rank` by region size. Raises ValueError if there are too few."""
         classes = _rank_classes_by_size(class_HW, background)
         if self.rank >= len(classes):
+            fix = "Lower answer.rank" if classes else "Leave this image out"
             raise ValueError(
                 f"The image has regions of {len(classes)} classes besides the background, so there "
-                f"is none for answer.rank={self.rank}. Lower answer.rank, or check "
-                "answer.background."
+                f"is none for answer.rank={self.rank}. {fix}, or check that answer.background is "
+                "the index of the background class."
             )
         return classes[self.rank]
 
     def _find_background_class(self, model: Model) -> int | None:
-        """Return the index of the background, or None if no class name denotes a background."""
+        """Return the background's class: the setting, else the class with a background's name.
+
+        The result is 0 if the classes have no names, and None if no name denotes a background.
+        """
         if self.background is not None:
             return self.background
         if not model.class_names:

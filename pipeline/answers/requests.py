@@ -86,7 +86,7 @@ class _BuildQuestionProgram(PerRowProgram):
     question_builder: Answer
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Count each row as one whole image."""
+        """Return the cost of each row in tokens, which is that of one whole image."""
         return count_image_tokens(model)
 
     def launch(
@@ -127,16 +127,17 @@ class _ProgramWithQuestions(ProgramWrapper):
     """Runs another program while the network answers the question of each row."""
 
     def lengths(self, model: Model, rows: _RowsWithQuestion) -> int | np.ndarray:
-        """Return the inner program's lengths."""
+        """Return the cost of the rows in tokens, as the wrapped program counts it."""
         return self.program.lengths(model, rows.rows)
 
     def launch(
         self, model: Model, pieces: list[_RowsWithQuestion], count_forwards: ForwardCounter
     ) -> list[tuple[Any, list]]:
-        """Launch the inner program, and return the result and the inner pieces of each launch.
+        """Run the wrapped program, and return the result and the unwrapped rows of each launch.
 
-        All pieces share one launch if possible. That fails if the program does not pass exactly one
-        image per row to the network, and each piece is then launched separately.
+        Each of `pieces` holds the rows of one request. They all share one launch if possible. That
+        fails if the program does not pass exactly one image per row to the network, and the rows of
+        each request are then launched separately.
         """
         if len(pieces) == 1:
             questions = [pieces[0].question]

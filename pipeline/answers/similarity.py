@@ -102,7 +102,10 @@ class Similarity:
 
 
 def _read_sample_text(source: AnswerInput) -> str:
-    """Return the content of the sample's txt file, which is the reference for `target=label`."""
+    """Return the text in the sample's txt file, which is the reference for `target=label`.
+
+    Raises UsageError without a sample or for another target, and ValueError if there is no text.
+    """
     if source.sample is None or source.target != "label":
         raise UsageError(
             "answer=similarity: There is nothing to compare the image with. Set answer.text "

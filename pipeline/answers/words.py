@@ -83,7 +83,10 @@ class Words:
                 "image. Remove that token from the reply."
             )
         if not reply_text.strip():
-            raise ValueError(f"The reply to {dialogue.prompt!r} is empty. Try another prompt.")
+            raise ValueError(
+                f"The reply to {dialogue.prompt!r} is empty. Try another answer.prompt (prompt= in "
+                "Python), or give the reply with answer.reply."
+            )
 
         offsets = compute_token_offsets(network.inputs, reply_ids)
         chosen = find_phrase_tokens(reply_text, offsets, dialogue.phrase)
@@ -107,7 +110,11 @@ class Words:
     def _keep_image_dependent_tokens(
         self, network: Any, question: WordsQuestion, image_CHW: Tensor
     ) -> WordsQuestion:
-        """Keep the tokens that are more probable, by `gain`, than with a blank image."""
+        """Return the question with only the tokens that the image makes more probable.
+
+        A token's probability must exceed that for a blank image by more than `gain`. Raises
+        ValueError if no token remains.
+        """
         image_and_blank_2CHW = torch.stack([image_CHW, torch.zeros_like(image_CHW)])
         probability_2K, _ = network.compute_token_probabilities(
             image_and_blank_2CHW, [question] * 2
@@ -133,7 +140,7 @@ class Words:
         if source.sample is None:
             raise UsageError(
                 "target: Labelled replies exist only for the samples of a dataset. Use the "
-                "prediction as the target, or give the reply."
+                "prediction as the target, or give the reply with answer.reply."
             )
         fields = json.loads(source.sample.members.get("json") or "{}")
         if not isinstance(fields, dict) or not isinstance(fields.get("answer"), str):
@@ -166,7 +173,7 @@ def find_phrase_tokens(text: str, offsets: Sequence[int], phrase: str | None) ->
     if span is None:
         raise ValueError(
             f"The reply {text.strip()!r} does not contain the phrase {phrase!r}. Choose a phrase "
-            "that is part of the reply."
+            "that is part of the reply, with answer.phrase (phrase= in Python)."
         )
     start, end = span
     first_token = offsets.index(max(offset for offset in offsets if offset <= start))

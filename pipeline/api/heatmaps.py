@@ -39,7 +39,7 @@ def parse_heatmaps(attributions: Any, n_images: int | None) -> list[Tensor]:
         n_images: The number of images, or None if they come from a generator.
 
     Returns:
-        The heatmaps, in their original order.
+        The heatmaps, in their original order. They may share their memory with `attributions`.
 
     Raises:
         UsageError: If the shape is invalid, or the number of heatmaps differs from `n_images`.

@@ -44,7 +44,7 @@ def collect_images(images: Any) -> tuple[Any, int | None]:
     """Check and count the caller's images without decoding them.
 
     Only the headers of files are read. A directory or a glob pattern is expanded to its image
-    files, sorted by name.
+    files, sorted by name. A generator is advanced by one item, so use only the returned object.
 
     Args:
         images: One image or several images, in any form that `explain` accepts.

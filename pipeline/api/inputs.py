@@ -217,7 +217,10 @@ def zip_with_images(
 
 
 def _unwrap_caller_module(wrapped: nn.Module) -> nn.Module:
-    """Remove wrappers such as `DataParallel`, and return a module that supports gradients."""
+    """Return the module inside wrappers such as `DataParallel`.
+
+    The result is a deep copy if the weights were created in inference mode.
+    """
     module = unwrap_module(wrapped)
     if isinstance(module, LogitsOf) and is_transformers_model(module.network):
         module = module.network

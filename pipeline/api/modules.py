@@ -61,8 +61,8 @@ def wrap_non_classifier(module: nn.Module) -> QuestionNetwork | None:
         module: Any module.
 
     Returns:
-        A network that scores one answer, such as a box, for each image. It is None if the module
-        is a classifier or is not recognised.
+        A network that scores one answer, such as a box, for each image. It is `module` itself if
+        that is a `QuestionNetwork`, and None if the module is a classifier or is not recognised.
     """
     if isinstance(module, QuestionNetwork):
         return module
@@ -98,7 +98,9 @@ def find_default_transform(module: nn.Module, has_pil_images: bool) -> Transform
 
     Returns:
         The resizing of a torchvision detector or of a plain function, or the image processor of a
-        transformers module. It is None for all other modules.
+        transformers module. A transformers module without a processor gets a default preprocessing
+        and a warning. The result is None for all other modules. Without PIL images, it is None
+        unless there is a saved image processor.
     """
     if isinstance(module, torchvision_detectors.DETECTOR_CLASSES):
         return ImagePreprocessor(read_detector_preprocessing(module)) if has_pil_images else None

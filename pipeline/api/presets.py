@@ -71,8 +71,9 @@ def resolve_component(group: str, component_or_name: Any) -> Any:
     if component is None:
         from ..config.composition import list_presets
 
+        argument = {"methods": "method", "judge": "metric"}.get(group, group)
         raise UsageError(
-            f"{group}={component_or_name!r}: There is no preset with this name. Use one of "
+            f"{argument}={component_or_name!r}: There is no preset with this name. Use one of "
             f"{', '.join(list_presets(group))}."
         )
     return component

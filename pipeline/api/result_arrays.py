@@ -29,7 +29,8 @@ class ArrayBlocks:
             shared: Whether to reuse the previous array of the current block if it is equal.
 
         Returns:
-            A view into the block with the same values as `array`.
+            A view into the block with the same values as `array`. With `shared`, several calls may
+            return the same memory, so do not write to it.
         """
         layout = (array.shape, array.dtype)
         block, n_used = self._current_blocks.get(layout, (None, 0))

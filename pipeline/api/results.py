@@ -38,7 +38,8 @@ class Explained:
         regions: For each image, the player of each pixel, as an int64 array (H, W).
         attributions: For each image, the complete result of the method by objective.
         curves: For each image, the result of the metric by objective.
-        prediction: The class that the model predicts for each unmasked image.
+        prediction: The class that the model predicts for each unmasked image. It is None if a
+            detector or segmenter finds nothing.
         target: The class that is explained for each image.
         forwards: The total number of forward passes, including those of the metric.
         said: The older name of `answer_details`.
@@ -86,6 +87,7 @@ class Explained:
         """For each image, the importance of each player, as an array of shape (N,).
 
         If the method returns only an order, the player at position k gets the score (N - k) / N.
+        Otherwise the array may share its memory with `attributions`, so copy it before changing it.
         """
         return [self._compute_scores(i) for i in range(len(self.pixels))]
 
@@ -253,7 +255,11 @@ class Explained:
         return f"{n_sufficient} of {self._count_players(i)} patches {verb} enough"
 
     def _count_sufficient_players(self, i: int) -> int | None:
-        """Return how many inserted players make the model predict the target, if that is known."""
+        """Return how many inserted players make the model predict the target.
+
+        The result is None without an insertion curve, if no class is explained, or if the model
+        never predicts the target.
+        """
         curve = self.curves[i].get("insertion")
         if curve is None or not self._explains_classes():
             return None

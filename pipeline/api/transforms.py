@@ -30,7 +30,7 @@ def transform_images(images: Sequence[InputImage], transform: Transform | None) 
         transform: The transform for all other images.
 
     Returns:
-        A float tensor (C, H, W) on the CPU for each image.
+        A float tensor (C, H, W) for each image. The result of a transform is on the CPU.
 
     Raises:
         UsageError: If an image needs a transform but there is none, or if the transform fails.
@@ -55,7 +55,7 @@ def convert_transform_output(output: Any) -> Tensor:
             processor of transformers returns. A batch of one image is also accepted.
 
     Returns:
-        The tensor, without gradients.
+        The tensor, without gradients. It may share its memory with `output`.
 
     Raises:
         UsageError: If the output has any other type or shape.

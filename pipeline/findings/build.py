@@ -44,7 +44,9 @@ class _StepOptions:
 
 
 def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> Work:
-    """Build the work of the evidence, trial, census or cure step.
+    """Build the work of one step of `pixel-quorum findings`: evidence, trials, census or cures.
+
+    The docstring of `pipeline.findings` defines the steps.
 
     Args:
         settings: The settings of an evaluation with exactly one method, plus `_StepOptions`.
@@ -110,5 +112,6 @@ def _read_step_file(run: RunDir, path: str) -> dict[str, Any]:
         return json.loads(run.fs.cat_file(run.path(path)))
     except (FileNotFoundError, ValueError) as error:
         raise UsageError(
-            f"out={run.out}: The file {path} is missing or damaged. Run {EVIDENCE.job} again."
+            f"out={run.out}: The file {path} is missing or damaged. Delete it if it exists, and "
+            f"run {EVIDENCE.job} again."
         ) from error

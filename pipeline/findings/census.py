@@ -30,7 +30,10 @@ class CensusWork(EvidenceWork):
     _detectors: dict[str, CueDetector | None] = field(default_factory=dict)
 
     def _compute_columns(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[Row]:
-        """Return the image's finding, the region of its cue, and the prediction without the cue."""
+        """Return the image's finding, the region of its cue, and the prediction without the cue.
+
+        If the image has the cue of no finding, the only column is `evaluations`.
+        """
         evidence = yield from self._find_evidence(image, order_row)
         evidence_cc = torch.tensor(decode_cells(pool_to_cells(build_player_mask(image, evidence))))
         batch = ImageBatch(image.view.image_CHW[None], evidence_cc[None])

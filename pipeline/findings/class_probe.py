@@ -27,7 +27,7 @@ class ForwardProgram(WholeImageProgram):
     features: bool = False
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Return the logits or the flattened features of each image, in float32 on the host."""
+        """Return the logits or the flattened features of each image, in float32 on the CPU."""
         images_BCHW = torch.stack([image_CHW for piece in pieces for image_CHW in piece])
         forward = model.encode if self.features else model.logits
         with torch.inference_mode():
@@ -105,8 +105,10 @@ class ClassProbe:
             The median distance between the features of an image and of its background alone.
         """
         backgrounds_BCHW = compute_background_colour(pixels_BCHW).expand_as(pixels_BCHW)
-        both = yield from self.run_model(torch.cat([pixels_BCHW, backgrounds_BCHW]), features=True)
-        image_features_BD, background_features_BD = both.chunk(2)
+        features_BD = yield from self.run_model(
+            torch.cat([pixels_BCHW, backgrounds_BCHW]), features=True
+        )
+        image_features_BD, background_features_BD = features_BD.chunk(2)
         return float((image_features_BD - background_features_BD).norm(dim=1).median())
 
     def encode_for_report(self, pixels_BCHW: Tensor) -> list[str]:

@@ -23,7 +23,11 @@ class CureWork(EvidenceWork):
     """The work that searches each image for a small region whose hiding gives the true label."""
 
     def _compute_columns(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[Row]:
-        """Return the column `cure`: the cells to hide, or an empty list if the search fails."""
+        """Return the column `cure`, with the cells to hide so that the model predicts the label.
+
+        It is an empty list if the search fails, or if the label is not a class of the model. The
+        other columns hold the cost.
+        """
         session = yield from self._open_target_session(image, order_row)
         label = order_row["label"]
         _, n_classes = yield from session.evaluate_full_image(self.masking, max(label, 0))

@@ -34,9 +34,10 @@ PROJECTION_SEED = 0
 class EvidenceWork(CurvesWork):
     """The work that reads each image's stored insertion order and describes its evidence.
 
-    A row holds the players of the evidence, and the model's features of the evidence alone and of
-    the whole image. If `judge` is the metric `Boxes`, the row also holds the fraction of the
-    evidence that lies outside the object's boxes.
+    The evidence is the first players of the order that are enough for the model's prediction. A row
+    holds these players, and the model's features of the evidence alone and of the whole image. If
+    `judge` is the metric `Boxes`, the row also holds the fraction of the evidence that lies outside
+    the object's boxes.
 
     The other steps that work image by image are subclasses that override `_compute_columns`.
     """
@@ -53,11 +54,14 @@ class EvidenceWork(CurvesWork):
         """Do nothing, because the run that computed the orders has checked these settings."""
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Count two forward passes per row: the evidence alone, and the whole image."""
+        """Return the expected number of forward passes, which is two for each requested row.
+
+        One pass shows only the players that are enough for the prediction, and one the whole image.
+        """
         return 2 * len(requested)
 
     def build_row(self, shard: str, key: str, method_name: str, facet: Objective) -> Row:
-        """Start a row with those columns of a curve's row that the evidence schema has too."""
+        """Return a new row with the columns that identify the image, the model and the method."""
         row = super().build_row(shard, key, method_name, facet)
         # Trials depend on this row in the way that a curve depends on its order.
         row["order_fingerprint"] = self.fingerprints[method_name]
@@ -110,9 +114,10 @@ class EvidenceWork(CurvesWork):
         }
 
     def _find_evidence(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[list[int]]:
-        """Return the players of the evidence, which are read from the order's insertion curve.
+        """Return the first players of the order that are enough for the prediction, possibly none.
 
-        The curve is computed again if the stored curve comes from another metric or masking.
+        They are read from the order's insertion curve. The curve is computed again if the stored
+        curve comes from another metric or masking.
         """
         if order_row["judge"] == "regions" and order_row["curve_masking"] == order_row["masking"]:
             return select_evidence_players(order_row)
@@ -135,7 +140,10 @@ class EvidenceWork(CurvesWork):
         }
 
     def _measure_outside_boxes(self, image: PreparedImage, region_HW: Tensor) -> float | None:
-        """Return the fraction of a region outside the object's boxes, or None without either."""
+        """Return the fraction of a region that lies outside the object's labelled boxes.
+
+        The result is None if the region is empty, or if no boxes are configured or readable.
+        """
         if not isinstance(self.judge, Boxes) or not region_HW.any():
             return None
         try:
@@ -172,7 +180,7 @@ def select_evidence_players(order_row: Row) -> list[int]:
             applies if the curve has a point for every player of the order.
 
     Returns:
-        The players of the prefix, the most important first.
+        The players of the prefix, the most important first. The list may be empty.
     """
     order = list(order_row["order"])
     log_odds_G = np.asarray(order_row["log_odds"] or [], float)
@@ -199,6 +207,9 @@ def build_player_mask(image: PreparedImage, players: list[int]) -> Tensor:
 
 @lru_cache(maxsize=4)
 def _get_random_projection(n_features: int) -> Tensor:
-    """Return a Gaussian matrix (n_features, PROJECTED_FEATURE_SIZE), the same in every process."""
+    """Return a Gaussian matrix (n_features, PROJECTED_FEATURE_SIZE), the same in every process.
+
+    The matrix is cached, so do not write to it.
+    """
     generator = torch.Generator().manual_seed(PROJECTION_SEED)
     return torch.randn(n_features, PROJECTED_FEATURE_SIZE, generator=generator)

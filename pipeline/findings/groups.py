@@ -1,6 +1,7 @@
 """Cluster the images of each prediction by the features and the position of their evidence.
 
-Each class is clustered separately, and only a random sample of a large class is used, so no step
+The evidence is the region that is enough for the prediction, and a class is a predicted class. Each
+class is clustered separately, and only a random sample of a large class is used, so no step
 compares all images with each other.
 """
 
@@ -27,13 +28,15 @@ the images of a moving mark. If a model relies on a position, its features show 
 
 
 def find_candidate_groups(rows: pa.Table, seed: int = 0) -> Iterator[list[int]]:
-    """Find all sets of images that have the same prediction and similar evidence.
+    """Find sets of images that get the same prediction from similar regions.
 
-    The groups overlap: they range from a whole class down to small clusters within it.
+    Images are compared by their evidence, the region that is enough for the prediction. The groups
+    overlap: they range from all images with one prediction down to small clusters among them. At
+    most `MAX_COMPARED_IMAGES` images of each prediction are used.
 
     Args:
         rows: The rows of the evidence step.
-        seed: The seed with which a large class is sampled.
+        seed: The seed with which the images of a frequent prediction are sampled.
 
     Yields:
         The row indices of each group, in ascending order.

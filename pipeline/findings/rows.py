@@ -106,7 +106,7 @@ class ImageRecord(NamedTuple):
         key: The key of the image within its shard.
         content: The hash of the image's bytes. A changed image thus changes a trial's fingerprint.
         prediction: The class that the model predicts for the image.
-        cells: The region of its evidence, from `encode_cells`.
+        cells: The region that is enough for that prediction, from `encode_cells`.
     """
 
     shard: str

@@ -41,7 +41,7 @@ def build_section(
         run: The run directory.
         verdict: The text to show if there are no findings.
         findings: The findings to show, the most severe first.
-        outside_table: The table of the evidence outside the objects' boxes, if there are boxes.
+        outside_table: The table of the decisive pixels outside the objects' boxes, or None.
         image_reader: The reader of the run's images. It may be None only without findings.
         gallery_size: The setting `gallery`. If it is 0, the section contains no images.
         linked_images: Unused, because this section has no gallery of its own.
@@ -86,7 +86,7 @@ def build_section(
 
 
 def list_linked_images(finding: Finding) -> list[tuple[str, str, str]]:
-    """List the images that a finding's sheet links to, which the report's gallery must contain.
+    """List the images that the report links to for a finding, which its gallery must contain.
 
     Args:
         finding: A finding with its images.
@@ -126,7 +126,7 @@ def build_tracker_samples(
 
 
 def _build_sheet_images(finding: Finding, image_reader: RunImageReader) -> dict[str, Any]:
-    """Return the encoded images of a finding's sheet, under the names that the template uses."""
+    """Return the encoded images that the report shows for a finding, by their template names."""
     trial = finding.row
     classes_before = [
         _quote_class_name(image_reader.format_class(prediction))
@@ -147,7 +147,7 @@ def _select_cue_images(finding: Finding) -> list[_RowWithRegion]:
 
 
 def _select_cured_images(finding: Finding) -> list[_RowWithRegion]:
-    """Return the misclassified images that were cured, each with the region that stays visible."""
+    """Return the misclassified images that hiding a region corrects, with the visible region."""
     return [(row, 1 - np.float32(row["cure"])) for row in finding.cures if row["cure"]]
 
 

@@ -155,7 +155,7 @@ def _list_removed_images(run: RunDir, evaluation: Mapping[str, Any]) -> list[str
 
 
 def _build_image_records(evidence: pa.Table) -> list[ImageRecord]:
-    """Return one record for each row of the evidence step."""
+    """Return each image's identity, prediction and decisive region from the evidence rows."""
     columns = [evidence[name].to_pylist() for name in ("shard", "key", "content", "prediction")]
     cells = map(encode_cells, evidence["cells"].to_numpy())
     return [ImageRecord(*values) for values in zip(*columns, cells, strict=True)]
@@ -179,9 +179,10 @@ def _build_groups(
     test_pool: Sequence[ImageRecord],
     images_per_group: int,
 ) -> list[Group]:
-    """Cluster the evidence, and return the groups that have enough test images, the largest first.
+    """Group the images that get the same prediction from similar regions, the largest group first.
 
-    Every group gets a different first image, because its trial rows are stored under that image.
+    A group is left out if too few test images have another prediction. Every group gets a different
+    first image, because its trial rows are stored under that image.
     """
     prediction_n = np.asarray(evidence["prediction"])
     images_by_class = Counter(prediction_n)

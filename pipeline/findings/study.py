@@ -47,7 +47,7 @@ class StoredFindings(NamedTuple):
     Attributes:
         verdict: A summary for the user, or the reason why nothing could be tested.
         findings: The findings with their images, the most severe first.
-        evidence: The rows of the evidence step.
+        evidence: The rows of the evidence step, with the regions that suffice for each prediction.
         outside_fractions: The result of `summarise_evidence_outside_boxes`.
         image_reader: The reader of the run's images and class names. It is None if there are
             neither findings nor outside fractions.
@@ -68,7 +68,8 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
         options: The options of the aggregation. Only `confidence` and `plugins` are used.
 
     Returns:
-        The findings, and the data that is needed to show or export them.
+        The findings, and the data that is needed to show or export them. If the trials are missing
+        or outdated, there are no findings, and `verdict` gives the reason.
     """
     manifest = run.read_optional_json(MANIFEST_PATH, dict)
     verdict, findings = _decide_findings(run, manifest, options.confidence)
@@ -140,7 +141,7 @@ def is_larger_better(
 def _decide_findings(
     run: RunDir, manifest: Mapping[str, Any], confidence: float
 ) -> tuple[str, list[Finding]]:
-    """Return the verdict for the user, and the findings with their images."""
+    """Return a summary for the user, and the findings (possibly none) with their images."""
     # An interrupted command leaves no manifest, and therefore no version.
     if manifest.get("version", 0) < MIN_TRUSTED_VERSION:
         return f"The trials are missing or outdated. Run {EVIDENCE.job} again.", []
@@ -177,7 +178,7 @@ def _decide_findings(
 
 
 def _format_finding(record: Mapping[str, Any]) -> list[str]:
-    """Return the cells of one finding, in the order of `FINDINGS_HEADINGS`."""
+    """Return the texts of one finding's table row, in the order of `FINDINGS_HEADINGS`."""
     rates = [
         "-" if record[column] is None else f"{record[column]:.2f}"
         for column in ("put_control", "moved", "covered")
@@ -195,7 +196,11 @@ def _format_finding(record: Mapping[str, Any]) -> list[str]:
 def _build_outside_table(
     outside_fractions: Sequence[dict[str, Any]], format_class: Callable[[int], str]
 ) -> Table:
-    """Return the table of the evidence that lies outside the objects' boxes, by class."""
+    """Tabulate the fraction of the decisive pixels that lies outside the objects' labelled boxes.
+
+    The decisive pixels (the evidence) of an image are those that are enough for the model's
+    prediction. The table has one row for each predicted class, with the mean and its interval.
+    """
     records = [{"class": format_class(row["predicted"])} | row for row in outside_fractions]
     cells = [
         [record["class"], str(record["images"]), format_interval(record, "outside", ".2f")]

@@ -143,8 +143,13 @@ class TrialImageLoader:
         for shard, key, _, prediction, cells in records:
             try:
                 _, image_CHW = self.work.load_image(self.refs[shard, key])
-            except (KeyError, ValueError):
-                logger.warning("%s/%s can no longer be read, so the trials skip it.", shard, key)
+            except (KeyError, ValueError) as error:
+                logger.warning(
+                    "%s/%s can no longer be read, so the trials skip it. The cause is %r.",
+                    shard,
+                    key,
+                    error,
+                )
                 continue
             images.append(image_CHW)
             evidence.append(torch.tensor(decode_cells(cells)))

@@ -70,15 +70,21 @@ class TrialWork(Work):
         """Do nothing, because the evidence step has already run the model on these images."""
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Count the screening only, because its result decides whether a trial continues."""
+        """Return the number of forward passes that screen the cues on a few test images.
+
+        Later passes are not counted, because the screening decides whether a trial continues.
+        """
         return N_SCREENING_IMAGES * (2 + len(requested))
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """Report the whole test pool as one request, since each active group holds it in memory."""
+        """Return the number of test images and the tokens per image.
+
+        The whole test pool counts as one request, because each active group holds it in memory.
+        """
         return len(self.image_loader.test_pool), count_image_tokens(self.model)
 
     def build_row(self, shard: str, key: str, method_name: str, facet: str) -> Row:
-        """Start the row of one group. The facet is the kind of cue."""
+        """Return a new row with the columns that identify a group and a kind of cue (`facet`)."""
         group = self.groups[shard, key]
         return {
             "dataset": self.data.name,

@@ -149,7 +149,7 @@ def select_significant_cues(
 
     Returns:
         At most `MAX_FINDINGS` findings, the most severe first, without `images` and `cures`. Of
-        groups that share images, only the most severe finding is kept.
+        groups that share images, only the most severe finding is kept. The list may be empty.
     """
     groups_by_name = {group["name"]: group for group in groups}
     rows = trials.to_pylist()
@@ -220,16 +220,18 @@ def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table
 
 
 def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[dict[str, Any]]:
-    """Average, for each predicted class, the fraction of the evidence outside the object's boxes.
+    """Average, by predicted class, the fraction of the decisive pixels outside the object's boxes.
+
+    The decisive pixels (the evidence) of an image are those that are enough for its prediction.
 
     Args:
         rows: The rows of the evidence step.
         confidence: The confidence level of the intervals.
 
     Returns:
-        One record per class, the largest fraction first, with the keys `predicted`, `images`,
-        `outside`, `outside_low` and `outside_high`. A class with fewer than `MIN_GROUP_SIZE` images
-        that have boxes is left out.
+        One record per predicted class, the largest fraction first, with the keys `predicted`,
+        `images`, `outside`, `outside_low` and `outside_high`. A class with fewer than
+        `MIN_GROUP_SIZE` images that have boxes is left out, so the list is empty without boxes.
     """
     rows = rows.filter(pc.is_valid(rows["outside"])).select(["prediction", "outside"])
     records: list[dict[str, Any]] = []

@@ -1,4 +1,4 @@
-"""Load networks and wrap them in a `Model`: a frozen classifier with its preprocessing.
+"""Load networks and wrap them in a `Model`: a classifier in eval mode with its preprocessing.
 
 Loaders, which the setting `model` chooses from:
     timm, torchvision, transformers, clip, dual_encoder, own_network, functions.

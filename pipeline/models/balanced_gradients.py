@@ -80,10 +80,10 @@ def scale_gradient(x: Tensor, fraction: float) -> Tensor:
 
 
 def detach_gate(activation: TensorFunction) -> TensorFunction:
-    """Override an activation f with x * gate, where gate = f(x) / x has no gradient.
+    """Return a version of an activation whose gate, activation(x) / x, has no gradient.
 
     Args:
-        activation: An element-wise function with f(0) = 0, such as GELU.
+        activation: An element-wise function that maps 0 to 0, such as GELU.
 
     Returns:
         A function with the same values.
@@ -102,7 +102,7 @@ def detach_gate(activation: TensorFunction) -> TensorFunction:
 
 
 def detach_factor(func: TensorFunction) -> TensorFunction:
-    """Override a function that computes weights for tokens or channels, so that it has no gradient.
+    """Return a version of a function that weights tokens or channels, without its gradient.
 
     An input with at most two axes keeps its gradient. A matrix (B, K) is the model's output, and
     not a factor inside the model.
@@ -152,7 +152,8 @@ def _reject_unfused_attention(softmax: TensorFunction) -> TensorFunction:
         if x.ndim > 2:
             raise UsageError(
                 "attnlrp: This network computes attention step by step, so its attention products "
-                "cannot be distinguished from other products. Use libragrad instead."
+                "cannot be distinguished from other products. Use libragrad instead, with "
+                "methods=[libragrad] (method='libragrad' in Python)."
             )
         return softmax(x, *args, **kwargs)
 

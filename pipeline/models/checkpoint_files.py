@@ -52,7 +52,8 @@ def load_checkpoint_file(path: str) -> Any:
     except UnpicklingError:
         raise UsageError(
             f"{prefix} is not a readable checkpoint that holds only tensors, without objects or "
-            "code. Save the model's state_dict() and use that file."
+            "code. Save the model's state_dict() and use that file. If the file already is a state "
+            "dict, it may be damaged, so copy or download it again."
         ) from None
     except Exception as error:
         raise UsageError(

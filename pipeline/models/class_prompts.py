@@ -5,6 +5,7 @@ from typing import Any
 
 from ..data.class_names import read_class_names
 from ..errors import UsageError
+from ..system.error_messages import format_one_line
 
 OPEN_CLIP_TEMPLATE_SETS = {
     "openai": "OPENAI_IMAGENET_TEMPLATES",
@@ -102,9 +103,9 @@ def _get_open_clip_list(attribute: str, prefix: str, alternative: str) -> Any:
     """Return a constant of open_clip, or raise UsageError that suggests `alternative`."""
     try:
         import open_clip  # type: ignore[reportMissingImports]
-    except ImportError:
+    except ImportError as error:
         raise UsageError(
-            f"{prefix} is a list from open_clip, which is not installed. Run "
-            f"`pip install open_clip_torch`, or give {alternative}."
+            f"{prefix} is a list from open_clip, which cannot be imported "
+            f"({format_one_line(error)}). Run `pip install open_clip_torch`, or give {alternative}."
         ) from None
     return getattr(open_clip, attribute)

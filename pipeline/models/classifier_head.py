@@ -65,9 +65,10 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
         min_classes: The smallest acceptable number of logits per image.
 
     Returns:
-        The body and the head. If the network does not end in a single linear layer, they are the
-        network itself and an identity. This is the case with two heads (distilled DeiT), with a
-        convolutional head, and with any computation after the head.
+        The body and the head, which share their weights with `module`. If the network does not end
+        in a single linear layer, they are the network itself and an identity. This is the case with
+        two heads (distilled DeiT), with a convolutional head, and with any computation after the
+        head.
 
     Raises:
         UsageError: If the network does not return logits.

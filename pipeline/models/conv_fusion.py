@@ -227,9 +227,10 @@ def _is_supported_conv(conv: nn.Conv2d) -> bool:
 def _find_next_activation(
     parent: nn.Module, children: list[tuple[str, nn.Module]]
 ) -> tuple[nn.Module, str, nn.Module] | None:
-    """Return the parent, name and module of the first layer in `children` if it can be fused.
+    """Return the parent, name and module of the first layer in `children`, if it is an activation.
 
-    Identities and empty `Sequential`s are skipped, and a non-empty `Sequential` is entered.
+    Identities and empty `Sequential`s are skipped, and a non-empty `Sequential` is entered. The
+    result is None if there is no layer, or if that layer cannot be fused.
     """
     for name, child in children:
         if type(child) in ONEDNN_ACTIVATION_NAMES:

@@ -149,7 +149,10 @@ class TransformersDetector(Detector):
         return network.config.num_labels
 
     def detect(self, x_BCHW: Tensor, min_probability: float, prompt: str = "") -> list[Proposals]:
-        """Propose each query's best class if classes are exclusive, and else all its classes."""
+        """Return each image's detections with at least `min_probability`, the most confident first.
+
+        A query's box is proposed for its best class if classes are exclusive, and else for all.
+        """
         box_BQ4, probability_BQK, classes_are_exclusive = self._predict(x_BCHW, prompt)
         detections = []
         for box_Q4, probability_QK in zip(box_BQ4, probability_BQK, strict=True):
@@ -167,7 +170,10 @@ class TransformersDetector(Detector):
         return detections
 
     def compute_values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
-        """Score all queries. Raises QuestionCountError if the questions have different prompts."""
+        """Return each image's highest IoU x class probability for the box in its question, (B,).
+
+        Raises QuestionCountError if the questions have different prompts.
+        """
         if len({question.prompt for question in questions}) > 1:
             raise QuestionCountError(
                 "The questions of one batch have several prompts. Run each prompt in its own batch."
@@ -267,7 +273,7 @@ def _tokenize_prompt(network: Any, prompt: str, device: torch.device) -> Tokeniz
     phrases = split_prompt(prompt)
     fix = "Save the tokenizer next to the model with save_pretrained."
     with (
-        translate_errors(f"answer.prompt: {location!r} has no tokenizer", fix),
+        translate_errors(f"answer.prompt: {location!r} has no tokenizer that loads", fix),
         silence_hub_requests(),
     ):
         tokenizer: Any = transformers.AutoTokenizer.from_pretrained(

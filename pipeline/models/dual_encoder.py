@@ -195,6 +195,7 @@ def check_prototype_head(model: Model, name: str) -> Model:
     if not model.has_features:
         raise UsageError(
             f"model.name={name!r}: This network computes further after its classifier head, so "
-            "prototypes cannot be attached there. Choose another encoder."
+            "prototypes cannot be attached there. Choose another encoder with model.name, such as "
+            "a plain Vision Transformer or a ResNet."
         )
     return model

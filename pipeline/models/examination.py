@@ -48,7 +48,7 @@ class UnreadableInputError(UsageError):
 
 
 @torch.inference_mode(False)
-@torch.enable_grad()  # Reveals networks that disable gradients inside. The weights stay frozen.
+@torch.enable_grad()  # Reveals networks that disable gradients inside. The weights get none.
 def examine_network(
     network: nn.Module, image_CHW: Tensor, output: OutputKind | None = None
 ) -> tuple[nn.Module, OutputKind]:

@@ -86,8 +86,9 @@ def _search_layers(module: nn.Module, size: Sequence[int], like: Tensor) -> Feat
     if not any(weight.ndim > 1 for weight in module.parameters()):
         raise UsageError(
             "CAM methods read the feature maps of a layer, but a function has no layers, and a "
-            "quantised or frozen network does not expose them. Pass the original PyTorch module, "
-            "or use a method that needs only the model's output, such as rise."
+            "network that was quantised or passed through torch.jit.freeze does not expose them. "
+            "Pass the original PyTorch module, or use a method that needs only the model's output, "
+            "such as rise."
         )
     outputs = record_layer_outputs(module, make_example_image(size).to(like), with_gradients=False)
     if isinstance(module, QuestionNetwork):
@@ -119,7 +120,7 @@ def _build_channels_first_map(output: LayerOutput) -> FeatureMap:
 def _find_backbone_map(
     module: nn.Module, size: Sequence[int], outputs: Sequence[LayerOutput]
 ) -> FeatureMap | None:
-    """Return the last convolutional map in the backbone of a detector or segmenter, if any.
+    """Return the last convolutional map in the backbone of a detector or segmenter, or None.
 
     Maps after the backbone have many sizes or mix positions. If the backbone is a feature pyramid,
     the map comes from its `body`, from which the pyramid is computed.
@@ -201,7 +202,8 @@ def _measure_chosen_layer(
     if layout is None:
         raise UsageError(
             f"model.cam_layer={layer!r}: The output of this layer of {network_name} "
-            f"({changes.description}) is not a spatial map of the image. Choose another layer."
+            f"({changes.description}) is not a spatial map of the image. Choose another layer, or "
+            "set model.cam_layer=null to have one chosen automatically."
         )
     if layout.axes == "BDhw":
         return FeatureMap(layer, layout)

@@ -88,7 +88,7 @@ class Score(QuestionNetwork):
         return value_B
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """Return the function's results, which do not depend on a question."""
+        """Return the wrapped function's result for each image (B,), which needs no question."""
         return self.compute_values(x_BCHW, ())
 
 

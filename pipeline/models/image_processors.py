@@ -198,6 +198,9 @@ def _measure_pixel_error(
 
 @cache
 def _make_test_images(sizes: ImageSizes) -> list[Image.Image]:
-    """Return smooth colourful images. Smoothness hides crops that are rounded one pixel apart."""
+    """Return a smooth colourful image of each size. The images are cached, so do not change them.
+
+    Smoothness hides crops that are rounded one pixel apart.
+    """
     colours = np.random.default_rng(0).integers(0, 256, (4, 4, 3), np.uint8)
     return [Image.fromarray(colours).resize(size, Image.Resampling.BICUBIC) for size in sizes]

@@ -144,7 +144,8 @@ class LanguageModel(QuestionNetwork):
             x_BCHW: Images of the size in question. Only their shape matters.
 
         Returns:
-            The prompt in the model's chat template.
+            The prompt in the model's chat template. Its tensors are on the CPU and are cached, so
+            do not write to them.
         """
         return self.inputs.prompt(text, *x_BCHW.shape[-2:])
 
@@ -157,7 +158,7 @@ class LanguageModel(QuestionNetwork):
             max_tokens: The largest number of tokens to generate.
 
         Returns:
-            The token IDs of the reply, without end-of-sequence tokens at its end.
+            The token IDs of the reply, without end-of-sequence tokens at its end. It may be empty.
         """
         from transformers import GenerationConfig
 

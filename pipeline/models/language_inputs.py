@@ -90,7 +90,8 @@ class LanguageInputs:
             x_BCHW: Normalised images.
 
         Returns:
-            The same pixels in the layout that the model's processor produces.
+            The same pixels in the layout that the model's processor produces. This may be `x_BCHW`
+            itself.
 
         Raises:
             UsageError: If the processor's layout is not supported.
@@ -256,7 +257,7 @@ def _build_user_message(text: str) -> dict[str, Any]:
 
 @cache
 def _make_test_image(height: int, width: int) -> Image.Image:
-    """Return an image of noise, in which any rearrangement of the pixels is visible."""
+    """Return a cached, shared image of noise, in which any rearrangement of pixels is visible."""
     return Image.fromarray(np.random.default_rng(0).integers(0, 256, (height, width, 3), np.uint8))
 
 

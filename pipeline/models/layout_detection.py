@@ -212,5 +212,5 @@ def _remove_row_and_column_means(x_KP: Tensor) -> Tensor:
 
 
 def _correlate(a: Tensor, b: Tensor) -> float:
-    """Return the Pearson correlation of two tensors that are already centred."""
+    """Return the Pearson correlation of two centred tensors, or 0 if either is all zeros."""
     return float((a * b).sum() / (a.norm() * b.norm()).clamp_min(1e-9))

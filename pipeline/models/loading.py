@@ -45,7 +45,9 @@ def prepare_model(
     class_names: Sequence[str] = (),
     is_trusted: bool = False,
 ) -> Model:
-    """Freeze, examine and optimise a network, and move it to its device.
+    """Examine and optimise a network, and move it to its device.
+
+    The network is switched to eval mode, and its weights no longer require gradients.
 
     Args:
         module: The network with its weights, on the CPU. It may be changed in place.
@@ -234,7 +236,10 @@ def _is_plain_classifier(module: nn.Module, x_1CHW: Tensor) -> bool:
 def _optimise_for_device(
     module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor, device: Device, dtype: torch.dtype
 ) -> nn.Module:
-    """Fold and fuse layers, then move the network to its device, dtype and best memory format."""
+    """Return the network with fused layers, on its device, in its dtype and best memory format.
+
+    `module` may be changed in place, so use only the result afterwards.
+    """
     optimised = fold_batch_norms(module, x_BCHW, logits_BK)
     if torch.device(device).type == "cpu":
         optimised = fuse_activations(optimised, x_BCHW, logits_BK)

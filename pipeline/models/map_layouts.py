@@ -39,7 +39,7 @@ class MapLayout(NamedTuple):
             output: A tensor with this layout.
 
         Returns:
-            The feature maps (B, D, h, w).
+            The feature maps (B, D, h, w). They are a view of `output`, not a copy.
         """
         if self.axes == "BDhw":
             return output

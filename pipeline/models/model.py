@@ -22,7 +22,7 @@ from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 @dataclass(frozen=True, kw_only=True)
 class Model:
-    """A classifier in eval mode, with frozen weights, on one device.
+    """A classifier in eval mode on one device, whose weights need no gradients.
 
     Attributes:
         module: The network. It maps normalised images (B, C, H, W) to logits (B, K).
@@ -97,7 +97,8 @@ class Model:
         if self.output == "scalar":
             raise UsageError(
                 "model.output=scalar: The model's output is a number, not a probability. Read the "
-                "logit or the log-odds instead; both hold that number."
+                "logit instead, with methods.<name>.read=logit if the method has that setting, or "
+                "choose a method that needs no probabilities, such as moxi_fast."
             )
         return logits_BK.softmax(1) if self.output == "softmax" else logits_BK.sigmoid()
 

@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from torch.func import functional_call
 
 from ..errors import UsageError
-from ..system.error_messages import translate_errors
+from ..system.error_messages import format_one_line, translate_errors
 from .downloads import hold_process_lock
 from .layers import replace_submodule
 from .loading import hash_weights
@@ -39,13 +39,14 @@ def import_open_clip(name: str) -> Any:
         The `open_clip` module.
 
     Raises:
-        UsageError: If open_clip is not installed.
+        UsageError: If open_clip is not installed, or if its import fails.
     """
     try:
         import open_clip  # type: ignore[reportMissingImports]
-    except ImportError:
+    except ImportError as error:
         raise UsageError(
-            f"model.name={name!r} needs the package open_clip. Run `pip install open_clip_torch`."
+            f"model.name={name!r} needs the package open_clip, which cannot be imported "
+            f"({format_one_line(error)}). Run `pip install open_clip_torch`."
         ) from None
     return open_clip
 
@@ -104,7 +105,10 @@ def create_clip_model(
         torch.manual_seed(0)
         clip: Any = open_clip.create_model(model_name, tag, **default_kwargs | dict(kwargs))
     if not hasattr(clip, "visual"):
-        raise UsageError(f"model.name={name!r}: This model has no image encoder. Choose another.")
+        raise UsageError(
+            f"model.name={name!r}: This model has no image encoder. Choose another model, such as "
+            f"model.name={NAME_PREFIX}ViT-B-32."
+        )
     if not is_repository and not tag and weights != "random":
         load_matching_weights(clip, read_weights(weights, plugins), match=match, source=weights)
     if tag and _uses_quickgelu(clip.visual) and not _is_quickgelu_name(open_clip, model_name):

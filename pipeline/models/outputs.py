@@ -84,7 +84,8 @@ def find_steps_to_logits(
     if output is None and is_feature_output(first_output, network):
         raise UsageError(
             f"model: The network's {n_outputs} outputs look like features, not class logits. Add a "
-            "classifier head, or set output='softmax' if they are classes."
+            "classifier head, or set output='softmax' if they are classes (model.output=softmax in "
+            "a command)."
         )
     rounding = 4 * torch.finfo(first_output.dtype).eps if first_output.is_floating_point() else 0
     operation_names = {operation.name for operation in iter_last_operations(first_output)}
@@ -222,7 +223,7 @@ def _choose_conversion_steps(
         raise UsageError(
             "model: The network has one output, not the logits of two classes. Set "
             "output='sigmoid' if it is the logit of yes (class 1) against no (class 0), or "
-            "output='scalar' if it is a plain number."
+            "output='scalar' if it is a plain number. In a command, the setting is model.output."
         )
     steps: list[OutputStep] = []
     scale = _find_probability_scale(outputs_IK, operation_names, rounding, run_image)

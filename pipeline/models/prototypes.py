@@ -1,4 +1,4 @@
-"""The prototype head of a dual encoder: logits = scale * f / |f| @ prototypes.T.
+"""The prototype head of a dual encoder: logits = scale * unit image embedding @ prototypes.T.
 
 A prototype is an embedding that represents a class. This module reads prototypes from a file, such
 as one computed from labelled images. `pipeline.models.text_prototypes` computes them from names.
@@ -58,7 +58,7 @@ def read_prototypes(path: str) -> Tensor:
         path: A .npy, .npz, .safetensors, .pt or .pth file that holds exactly one float matrix.
 
     Returns:
-        The prototypes (K, D) in float32.
+        The prototypes (K, D) in float32, on the CPU.
 
     Raises:
         UsageError: If the file is missing or holds anything else, if it has fewer than two classes,

@@ -63,7 +63,7 @@ class QuestionNetwork(nn.Module, ABC):
 
     @abstractmethod
     def compute_values(self, x_BCHW: Tensor, questions: Sequence[Any]) -> Tensor:
-        """Compute how far the answer in each question holds for its image.
+        """Score how well each image still gives the answer (box, region, words) in its question.
 
         Args:
             x_BCHW: Normalised images.

@@ -93,7 +93,8 @@ def build_text_embedder(encoder: TextEncoder, device: Device) -> TextEmbedder:
         device: The device on which it runs.
 
     Returns:
-        A function from a text to its unit-length embedding (D,) on the CPU.
+        A function from a text to its unit-length embedding (D,) on the CPU. It moves the encoder to
+        `device`. Its results are cached, so do not write to them.
     """
     return cache(lambda text: encoder.embed_classes(encoder.tokenize([text]), device)[0])
 

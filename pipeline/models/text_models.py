@@ -76,7 +76,8 @@ def _wrap_transformers_model(network: Any, processor: Any) -> Model | None:
                 f"unknown. {PROCESSOR_ADVICE}"
             )
         if not processor:
-            with translate_errors(f"model: {location!r} holds no processor", PROCESSOR_ADVICE):
+            context = f"model: {location!r} holds no processor that loads"
+            with translate_errors(context, PROCESSOR_ADVICE):
                 processor_class = getattr(transformers, task.processor_class)
                 processor = processor_class.from_pretrained(location, trust_remote_code=False)
         preprocessing = task.read_preprocessing(processor)

@@ -105,11 +105,12 @@ def _write_cache_file(path: Path, prototypes: TextPrototypes) -> None:
     content = json.dumps(header).encode() + b"\n" + prototypes.rows_KD.numpy().tobytes()
     try:
         write_atomically(str(path), prepend_checksum(content))
-    except OSError:
+    except OSError as error:
         logger.warning(
-            "%s cannot be written, so every process encodes the class prompts again. Set "
-            "PIXEL_QUORUM_CACHE to a writable directory.",
+            "%s cannot be written, so every process encodes the class prompts again (%s). Set "
+            "PIXEL_QUORUM_CACHE to a writable directory with free space.",
             path.parent,
+            error,
         )
 
 

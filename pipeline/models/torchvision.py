@@ -202,7 +202,10 @@ class TorchvisionModel:
         return f"{name}@{weights_hash[:8]}"
 
     def _read_class_names(self, module: nn.Module, release: WeightsEnum) -> Sequence[str]:
-        """Return the release's class names, for a detector or segmenter with that many classes."""
+        """Return the class names of a detector's or segmenter's release.
+
+        The result is empty for a classifier, and if `kwargs` sets another number of classes.
+        """
         names = release.meta["categories"] if isinstance(module, QuestionNetwork) else ()
         return names if self.kwargs.get("num_classes") in (None, len(names)) else ()
 

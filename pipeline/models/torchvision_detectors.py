@@ -67,7 +67,10 @@ class TorchvisionDetector(Detector):
         return self
 
     def detect(self, x_BCHW: Tensor, min_probability: float, prompt: str = "") -> list[Proposals]:
-        """Return the network's own detections, lowering its score threshold if necessary."""
+        """Return each image's detections with at least `min_probability`, the most confident first.
+
+        The network's own score threshold is lowered during the call if necessary.
+        """
         postprocessor = _get_postprocessor(self.network)
         threshold = min(postprocessor.score_thresh, min_probability)
         with override_attribute([postprocessor], "score_thresh", threshold):
@@ -80,7 +83,10 @@ class TorchvisionDetector(Detector):
         ]
 
     def compute_values(self, x_BCHW: Tensor, questions: Sequence[BoxQuestion]) -> Tensor:
-        """Detect only each question's class, with a low threshold, and score the detections."""
+        """Return each image's highest IoU x class probability for the box in its question, (B,).
+
+        Only the question's class is detected, with a low threshold. No detection gives the value 0.
+        """
         postprocessor = _get_postprocessor(self.network)
         label_B = torch.tensor([question.label for question in questions], device=x_BCHW.device)
         threshold = min(postprocessor.score_thresh, QUESTION_SCORE_THRESHOLD)
@@ -102,7 +108,7 @@ class TorchvisionDetector(Detector):
         return torch.stack(values)
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """Summarise the outputs of all layers with weights, before any boxes are selected.
+        """Return values (B,) from 0 to 1 that summarise the outputs before any box is selected.
 
         The selection can jump when scores differ only by rounding, and a trial must be able to
         distinguish rounding from real errors.

@@ -1,7 +1,8 @@
 """Trace which operations compute a network's output from its input image.
 
 Operations are observed where PyTorch dispatches them to the device. Tracing therefore also works
-for networks without gradients, and for compiled, exported, frozen and quantised networks.
+for networks without gradients, for compiled, exported and quantised networks, and for the results
+of `torch.jit.freeze`.
 """
 
 import re

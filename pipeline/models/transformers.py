@@ -213,15 +213,15 @@ class TransformersModel:
             if task.reads_text:
                 raise UsageError(
                     f"model.name={self.name!r}: The model has no processor to turn prompts into "
-                    f"tokens ({format_one_line(error)}). Save the processor next to the model with "
-                    "processor.save_pretrained."
+                    f"tokens, or it fails to load ({format_one_line(error)}). If it is missing, "
+                    "save the processor next to the model with processor.save_pretrained."
                 ) from None
             if self.weights == "random" or {"mean", "std"} <= set(self.preprocessing):
                 return None, build_default_preprocessing(config)
             raise UsageError(
-                f"model.name={self.name!r}: The model has no image processor, so its normalisation "
-                f"is unknown ({format_one_line(error)}). Save the processor next to the model, or "
-                "set model.preprocessing.mean and model.preprocessing.std."
+                f"model.name={self.name!r}: The model has no image processor that loads, so its "
+                f"normalisation is unknown ({format_one_line(error)}). Save the processor next to "
+                "the model, or set model.preprocessing.mean and model.preprocessing.std."
             ) from None
         return processor, {} if is_fully_specified else task.read_preprocessing(processor)
 

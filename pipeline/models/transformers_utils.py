@@ -12,6 +12,7 @@ from torch import nn
 
 from ..components import compute_fingerprint
 from ..errors import UsageError
+from ..system.error_messages import format_one_line
 from .downloads import silence_hub_requests
 from .preprocessing import build_resize_config
 from .settings import OutputKind
@@ -37,6 +38,9 @@ IRRELEVANT_CONFIG_KEYS = (
 def use_transformers(name: str) -> Iterator[Any]:
     """Import transformers, and switch off its log messages and progress bars inside the block.
 
+    The environment variable DISABLE_SAFETENSORS_CONVERSION is set to 1 if it is unset, and stays so
+    after the block.
+
     Args:
         name: The value of `model.name`, for the error message.
 
@@ -44,15 +48,15 @@ def use_transformers(name: str) -> Iterator[Any]:
         The `transformers` module.
 
     Raises:
-        UsageError: If transformers is not installed.
+        UsageError: If transformers is not installed, or if its import fails.
     """
     try:
         import transformers
         from transformers.utils import logging
-    except ImportError:
+    except ImportError as error:
         raise UsageError(
-            f"model.name={name!r} needs the package transformers. Run "
-            "`pip install 'pixel-quorum[transformers]'`."
+            f"model.name={name!r} needs the package transformers, which cannot be imported "
+            f"({format_one_line(error)}). Run `pip install 'pixel-quorum[transformers]'`."
         ) from None
     # Otherwise the library asks a bot on the hub to add safetensors to repositories without them.
     os.environ.setdefault("DISABLE_SAFETENSORS_CONVERSION", "1")

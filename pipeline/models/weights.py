@@ -11,6 +11,7 @@ from typing import Any
 from torch import Tensor
 
 from ..errors import UsageError
+from ..system.error_messages import format_one_line
 from .checkpoint_files import load_checkpoint_file
 from .settings import Plugins
 
@@ -51,7 +52,7 @@ def read_weights(source: str, plugins: Plugins = ()) -> dict[str, Tensor]:
         The tensors by name, on the CPU.
 
     Raises:
-        UsageError: If the package is not allowed or not installed, or if no state dict is found.
+        UsageError: If the package is not allowed or fails to import, or if no state dict is found.
     """
     if source.startswith("package:"):
         source = _find_package_file(source.removeprefix("package:"), plugins)
@@ -105,9 +106,10 @@ def _find_package_file(package: str, plugins: Plugins) -> str:
         )
     try:
         module = importlib.import_module(package)
-    except ImportError:
+    except ImportError as error:
         raise UsageError(
-            f"{prefix}: The package is not installed. Run `pip install {package}`."
+            f"{prefix}: The package cannot be imported ({format_one_line(error)}). If it is not "
+            f"installed, run `pip install {package}`."
         ) from None
     for _, member in inspect.getmembers(module, inspect.isclass):
         if hasattr(member, "get_model_file_path"):

@@ -22,7 +22,7 @@ MAX_EVIDENCE_EXPONENT = 10.0
 
 @dataclass(frozen=True)
 class EvidentialHead:
-    """A linear layer on an encoder's raw features, whose outputs are read as evidence.
+    """A linear layer on an encoder's raw features that predicts a Dirichlet distribution.
 
     Attributes:
         weight_KD: The weights of the layer.
@@ -71,19 +71,19 @@ def compute_dirichlet_alpha(logits_BK: Tensor, scale: float) -> Tensor:
         scale: The factor a by which the logits are multiplied.
 
     Returns:
-        The evidence for each class plus 1, (B, K).
+        The parameters alpha = exp(clamp(scale * logits, -10, 10)) + 1, (B, K).
     """
     return (scale * logits_BK).clamp(-MAX_EVIDENCE_EXPONENT, MAX_EVIDENCE_EXPONENT).exp() + 1
 
 
 def compute_uncertainty(alpha_BK: Tensor) -> Tensor:
-    """Compute the uncertainty u = K / S of each Dirichlet distribution.
+    """Compute each Dirichlet distribution's uncertainty: the number of classes over sum(alpha).
 
     Args:
         alpha_BK: The parameters of the distributions.
 
     Returns:
-        Values (B,) between 0 (much evidence) and 1 (no evidence).
+        Values (B,) between 0 (certain) and 1 (no support for any class).
     """
     return alpha_BK.shape[1] / alpha_BK.sum(1)
 
@@ -96,7 +96,8 @@ def compute_squared_error(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
         target_BK: The one-hot labels y.
 
     Returns:
-        The sum over the classes of (y - p)^2 + p (1 - p) / (S + 1), with p = alpha / S, (B,).
+        The sum over the classes of (y - p)^2 + p (1 - p) / (S + 1), (B,). S is the sum of alpha
+        over the classes, and p = alpha / S.
     """
     strength_B1 = alpha_BK.sum(1, keepdim=True)
     probability_BK = alpha_BK / strength_B1
@@ -106,7 +107,7 @@ def compute_squared_error(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
 
 
 def compute_kl_divergence(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
-    """Compute the penalty on evidence for the wrong classes.
+    """Compute the loss term that penalises an alpha above 1 for the wrong classes.
 
     Args:
         alpha_BK: The parameters of the distributions.

@@ -1,4 +1,4 @@
-"""Compute the features of a labelled dataset with a frozen encoder, once for each image."""
+"""Compute the features of a labelled dataset with a fixed encoder, once for each image."""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

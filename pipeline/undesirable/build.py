@@ -56,7 +56,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         if not hasattr(variant, "shared_settings"):
             raise UsageError(
                 f"methods: The method {name} optimises no mask. Use undesirable_base, f_tc or "
-                "f_ntc."
+                "f_ntc, as in methods=[f_tc]."
             )
     return MasksWork(
         data=data,

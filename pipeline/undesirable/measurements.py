@@ -29,6 +29,8 @@ def compute_residual(logits_K: Tensor, target: int) -> float:
 def compute_phi(before: float, after: float) -> float:
     """Compute the percentage of the residual that a mask removes (eq. 8 of the paper).
 
+    The residual is 1 minus the probability of the target class.
+
     Args:
         before: The residual without the mask.
         after: The residual with the mask.
@@ -90,6 +92,7 @@ def has_converged(losses_T: Tensor) -> bool:
 
     Returns:
         Whether the mean loss of the last tenth of the steps is within 0.01 of the tenth before.
+        False if there are fewer than two steps.
     """
     tenth = max(1, len(losses_T) // 10)
     previous_T = losses_T[-2 * tenth : -tenth]

@@ -52,7 +52,7 @@ class MaskedLogits(WholeImageProgram):
     variant: Undesirable
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Apply each mask to its image and return the logits (B, K) on the host."""
+        """Apply each mask to its image and return the logits (B, K) on the CPU."""
         rows: list[MaskedImage] = [row for piece in pieces for row in piece]
         images_BCHW = _stack_on_device(model, [row.image_CHW for row in rows])
         masks_Bcc = to_device(torch.stack([row.mask_cc for row in rows]), model.device)
@@ -78,7 +78,7 @@ class MeanSaliency(WholeImageProgram):
     gradients = True
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Return the weighted mean saliency of each cell's pixels, (B, c, c), on the host."""
+        """Return the weighted mean saliency of each cell's pixels, (B, c, c), on the CPU."""
         rows: list[tuple[Tensor, int]] = [row for piece in pieces for row in piece]
         images_BCHW = _stack_on_device(model, [image for image, _ in rows]).requires_grad_(True)
         target_B1 = to_device(torch.tensor([[target] for _, target in rows]), model.device)

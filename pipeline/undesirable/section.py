@@ -109,7 +109,7 @@ def build_summary_table(aggregate: MaskAggregate) -> Table:
 
 
 def _format_summary_row(summary: Summary) -> list[str]:
-    """Return the cells of one method in the summary table."""
+    """Return the texts of one method's row in the summary table, with dashes if all rows failed."""
     image_count = format_image_count(summary, "rows ")
     if not summary["n"]:
         return [summary["title"], "-", "-", "-", image_count]

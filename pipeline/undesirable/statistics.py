@@ -283,6 +283,8 @@ class _MethodStatistics:
 def compute_phi_per_image(before_n: np.ndarray, after_n: np.ndarray) -> np.ndarray:
     """Compute the percentage of each image's residual that a mask removes.
 
+    The residual is 1 minus the probability of the target class.
+
     Args:
         before_n: The residuals without the masks.
         after_n: The residuals with the masks.

@@ -45,7 +45,7 @@ TYPICAL_MASK_AREA = 0.02
 """The mean blur of a typical mask. It is only used to estimate the cost of the greedy control."""
 _NON_FINITE_LOSS = (
     "The loss is not finite for this image. Check that the model's output and gradient are finite, "
-    "or lower the method's noise or rate."
+    "or lower methods.<name>.noise or methods.<name>.rate."
 )
 
 
@@ -98,8 +98,8 @@ class MasksWork(Work):
                 PatchGrid(grid=self.greedy_grid).cut(*self.model.input_hw)
             except UsageError as error:
                 raise UsageError(str(error).replace("players.grid", "greedy_grid")) from None
-        for variant in self.variants.values():
-            self._check_variant(variant)
+        for name, variant in self.variants.items():
+            self._check_variant(name, variant)
         if isinstance(self.target, int) and self.target >= self.model.n_classes:
             raise UsageError(
                 f"target={self.target}: The model has no such class. Use a class from 0 to "
@@ -108,7 +108,10 @@ class MasksWork(Work):
         self._check_one_step_runs()
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Count the prediction, the optimisations and the controls, for masks of a typical area."""
+        """Return the expected number of forward passes for the requested rows of one image.
+
+        It covers the prediction, the optimisations and the controls, for masks of a typical area.
+        """
         n_patches = self.greedy_grid**2
         greedy = build_greedy_control(budget=round(TYPICAL_MASK_AREA * n_patches))
         greedy_forwards = greedy.most_forwards(n_patches) if "greedy" in self.controls else 0
@@ -117,11 +120,11 @@ class MasksWork(Work):
         return 1 + optimisation_forwards + masks_per_row * len(requested) + greedy_forwards
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """Report all masks of an image, because they are requested together."""
+        """Return the number of an image's masks, which form one request, and the tokens of each."""
         return len(self.expected_rows), count_gradient_tokens(self.model)
 
     def build_row(self, shard: str, key: str, method_name: str, facet: int) -> Row:
-        """Start the row of one variant. The facet is the index of the trial."""
+        """Return a new row whose columns identify an image, a method and a trial (`facet`)."""
         return {
             "dataset": self.data.name,
             "shard": shard,
@@ -172,21 +175,21 @@ class MasksWork(Work):
         names = [name for name in CELL_MASK_CONTROLS if name in self.controls]
         return [name for name in names for _ in range(DRAWS_PER_CONTROL.get(name, 1))]
 
-    def _check_variant(self, variant: Undesirable) -> None:
+    def _check_variant(self, name: str, variant: Undesirable) -> None:
         """Raise UsageError if a variant does not fit the number of trials or the input size."""
         is_random = variant.noise > 0 or variant.start != "ones"
         if self.trials > 1 and not is_random:
             raise UsageError(
                 f"trials={self.trials}: All trials would give the same mask, because the method "
-                "is not random. Set methods.<name>.noise above 0, or methods.<name>.start=uniform."
+                f"is not random. Set methods.{name}.noise above 0, or methods.{name}.start=uniform."
             )
         if variant.cells < 2:
-            raise UsageError(f"cells={variant.cells}: The value must be at least 2.")
+            raise UsageError(f"methods.{name}.cells={variant.cells}: The value must be at least 2.")
         shorter_side = min(self.model.input_hw)
         if variant.kernel // 2 >= shorter_side:
             raise UsageError(
-                f"kernel={variant.kernel}: The blur kernel is too large for an input of "
-                f"{shorter_side} pixels. Use at most {2 * shorter_side - 1}."
+                f"methods.{name}.kernel={variant.kernel}: The blur kernel is too large for an "
+                f"input of {shorter_side} pixels. Use at most {2 * shorter_side - 1}."
             )
 
     def _check_one_step_runs(self) -> None:

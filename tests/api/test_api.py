@@ -191,7 +191,7 @@ def test_a_module_without_a_word_on_its_images_needs_a_transform(pictures):
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        ({"method": "moxi"}, "methods='moxi'.*moxi_insertion"),
+        ({"method": "moxi"}, "method='moxi'.*moxi_insertion"),
         ({"masking": "grey"}, "masking='grey'.*blur"),
         ({"grid": 7}, "grid=7 does not divide"),
         ({"target": [1, 2, 3]}, "3 classes for 1 images"),

@@ -85,7 +85,7 @@ class Cue(ABC):
             images: Images that have the cue.
 
         Returns:
-            Boolean masks, (B, H, W).
+            Boolean masks, (B, H, W). They may be views of a single mask, so do not write to them.
         """
 
     def render_alone(self, group: ImageBatch) -> Tensor:
@@ -95,7 +95,8 @@ class Cue(ABC):
             group: The images that the cue was fitted to.
 
         Returns:
-            One normalised image, (1, C, H, W). By default it is the median image of the group.
+            One normalised image, (1, C, H, W). By default it is the median image of the group. It
+            may be a view of the cue's own tensors, so do not write to it.
         """
         return group.pixels_BCHW.median(0, keepdim=True).values
 
@@ -118,7 +119,7 @@ class Cue(ABC):
         """Move the cue to another part of the image, to test whether its position matters.
 
         Returns:
-            The moved cue, or None if this kind of cue cannot be moved.
+            A moved copy of the cue, or None if this kind of cue cannot be moved.
         """
         return None
 

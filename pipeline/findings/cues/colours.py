@@ -29,7 +29,10 @@ class ColourCast(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Average the tones of both sets of images, and fit Fisher's discriminant to the levels."""
+        """Return the tint that distinguishes the group from the other images.
+
+        It holds the mean tones of both sets, and Fisher's discriminant of their channel levels.
+        """
         group_2C = group.tones_B2C.mean(0)
         usual_2C = others.tones_B2C.mean(0)
         # The covariance matters, because images vary much more in brightness than in hue.
@@ -55,7 +58,7 @@ class ColourCast(Cue):
         return inverse.add_to(images)
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Project each image's channel levels onto the discriminant."""
+        """Return how far each image's channel levels lie in the direction of the group's tint."""
         return images.tones_B2C[:, 0] @ self.direction_C
 
     def locate(self, images: ImageBatch) -> Tensor:
@@ -80,7 +83,7 @@ class ObjectColour(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Take the median object colour of both sets of images."""
+        """Return the cue with the median object colours of the group and of the other images."""
         return cls(
             group.object_colour_BC.median(0).values, others.object_colour_BC.median(0).values
         )
@@ -99,9 +102,9 @@ class ObjectColour(Cue):
         return -(images.object_colour_BC - self.group_colour_C).norm(dim=1)
 
     def locate(self, images: ImageBatch) -> Tensor:
-        """Return the clear foreground of each image."""
+        """Return masks of the object pixels that differ clearly from the background colour."""
         return images.foreground_B1HW[:, 0] > 0.5
 
     def render_alone(self, group: ImageBatch) -> Tensor:
-        """Fill an image with the group's colour."""
+        """Return an image of the group's colour, as a view that must not be written to."""
         return self.group_colour_C[:, None, None].expand_as(group.pixels_BCHW[:1])

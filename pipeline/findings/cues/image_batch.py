@@ -32,7 +32,7 @@ _INHERITED_PROPERTIES = (
 
 @dataclass(frozen=True)
 class ImageBatch:
-    """Images together with the location of their evidence.
+    """Images together with their evidence: the regions that are enough for their predictions.
 
     Attributes:
         pixels_BCHW: The normalised images.
@@ -62,9 +62,10 @@ class ImageBatch:
 
     @cached_property
     def near_evidence_B1HW(self) -> Tensor:
-        """A weight that is 1 in the evidence and fades around it, because players cut objects.
+        """A weight that is 1 in the region that is enough for the prediction, and fades around it.
 
-        It is 1 everywhere if the evidence is empty, that is, if a blank image gives the prediction.
+        It fades because players cut through objects. It is 1 everywhere if that region (the
+        evidence) is empty, that is, if a blank image gives the prediction.
         """
         has_no_evidence_B11 = self.evidence_Bcc.sum((1, 2), keepdim=True) == 0
         cells_B1cc = (self.evidence_Bcc + has_no_evidence_B11)[:, None]
@@ -75,8 +76,8 @@ class ImageBatch:
     def saliency_B1HW(self) -> Tensor:
         """The local edge energy above the image's median, from 0 to 1.
 
-        Edges near the evidence count twice. Edges elsewhere still count, because the evidence is
-        only a part of the object.
+        Edges count twice near the region that is enough for the prediction. Edges elsewhere still
+        count, because that region is only a part of the object.
         """
         edges_BCHW = compute_edges(box_blur(self.pixels_BCHW, GRAIN_RADIUS_FRACTION))
         energy_B1HW = box_blur(edges_BCHW.square().mean(1, keepdim=True), radius_fraction=0.06)

@@ -29,7 +29,7 @@ MIN_FRACTION_WITH_MARK = 0.7
 MIN_OUTLINE_CONTRAST = 0.3
 """Neighbouring pixels that differ by less than this have no outline between them."""
 MAX_OPEN_OUTLINE_FRACTION = 0.15
-"""The fraction of its outline along which a piece of a mark may blend into its surroundings."""
+"""The fraction of its outline along which a part of a mark may blend into its surroundings."""
 MIN_NEIGHBOURHOOD_DENSITY = 0.3
 """A pixel is isolated unless more than this fraction of its 3 x 3 square belongs to the mark."""
 N_ALIGNMENT_CANDIDATES = 4
@@ -55,7 +55,10 @@ class FixedMark(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
-        """Find the pixels that are equal in most of the group and different in other images."""
+        """Return the mark of the pixels that most of the group shares and other images lack.
+
+        The result is None if there are no such pixels.
+        """
         return cls._fit_aligned(torch.zeros(len(group), 2, dtype=torch.long), group, others)
 
     @classmethod
@@ -81,7 +84,7 @@ class FixedMark(Cue):
         mask_HW = foreground_HW & select_pixels_unlike(others.pixels_BCHW[:, :, candidate_HW])
         if not mask_HW.any():
             return None
-        mask_HW = _keep_outlined_pieces(mask_HW, foreground_HW & ~mask_HW, median_CHW)
+        mask_HW = _keep_outlined_components(mask_HW, foreground_HW & ~mask_HW, median_CHW)
         mask_HW = _drop_isolated_pixels(mask_HW)
         return cls(median_CHW, mask_HW, shifts_I2) if mask_HW.any() else None
 
@@ -109,12 +112,12 @@ class FixedMark(Cue):
         return shift_images((self.pixels_CHW * self.mask_HW)[None], self.shifts_I2[:1])
 
     def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> Cue:
-        """Keep the mark's shape and position, but take pixels from elsewhere in the group."""
+        """Return a mark of the same shape and position, with pixels from elsewhere in the group."""
         aligned_ICHW = shift_images(self.remove_from(group), -self.shifts_I2)
         return replace(self, pixels_CHW=shift_by_half(aligned_ICHW.median(0).values))
 
     def build_displaced_cue(self) -> Cue:
-        """Shift the mark by half the image."""
+        """Return a copy of the mark that is shifted by half the image."""
         return replace(
             self, pixels_CHW=shift_by_half(self.pixels_CHW), mask_HW=shift_by_half(self.mask_HW)
         )
@@ -133,14 +136,14 @@ class FixedMark(Cue):
 
 
 class MovingMark(FixedMark):
-    """The same pixels at a different position in each image, near that image's evidence."""
+    """The same pixels at a different position in each image, near the image's decisive region."""
 
     description = "a mark in any place"
     ranking_weight = 0.95
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
-        """Align the images by their edges and fit a mark. Return None if the mark does not move."""
+        """Align the images by their edges and fit a mark. Return None if no moving mark exists."""
         shifts_I2 = _align_by_edges(group)
         _, counts = shifts_I2.unique(dim=0, return_counts=True)
         if counts.max() >= MIN_FRACTION_WITH_MARK * len(group):
@@ -156,7 +159,10 @@ class MovingMark(FixedMark):
 
 
 def _align_by_edges(group: ImageBatch) -> Tensor:
-    """Return the offsets (I, 2) at which the edges near the images' evidence agree best."""
+    """Return the offset (I, 2) of each image at which the edges of the group's images agree best.
+
+    Only the edges near the region that is enough for an image's prediction count.
+    """
     edges_ICHW = compute_edges(group.pixels_BCHW) * group.near_evidence_B1HW
     edges_ICHW = normalize(edges_ICHW.flatten(1)).view_as(edges_ICHW)
     correlations = (
@@ -177,28 +183,29 @@ def _compute_distance_quantile(images: Tensor, reference: Tensor, quantile: floa
     return distances.kthvalue(max(1, round(quantile * len(images))), 0).values
 
 
-def _keep_outlined_pieces(mask_HW: Tensor, shared_HW: Tensor, pixels_CHW: Tensor) -> Tensor:
-    """Drop the pieces of a mask that blend into foreground that other images have as well.
+def _keep_outlined_components(mask_HW: Tensor, shared_HW: Tensor, pixels_CHW: Tensor) -> Tensor:
+    """Return a mask without the connected components that blend into ordinary foreground.
 
-    Such a piece is part of an object. For example, if the group shows squares and the other images
-    show discs, then the corners of the square are not a mark.
+    Foreground is ordinary if the other images have it as well. A component that blends into it
+    is part of an object. For example, if the group shows squares and the other images show discs,
+    then the corners of the square are not a mark.
 
     Args:
         mask_HW: The pixels that may be a mark.
         shared_HW: The foreground pixels that the group shares with the other images.
         pixels_CHW: The median image of the group.
     """
-    piece_HW = torch.as_tensor(label(mask_HW.numpy(), connectivity=2))
-    adjacent_piece_HW = max_pool2d(piece_HW[None].float(), 3, 1, 1)[0].long() * ~mask_HW
+    component_HW = torch.as_tensor(label(mask_HW.numpy(), connectivity=2))
+    adjacent_component_HW = max_pool2d(component_HW[None].float(), 3, 1, 1)[0].long() * ~mask_HW
     density_1HW = _average_3x3(mask_HW[None].float()).clamp(min=1e-9)
     adjacent_colour_CHW = _average_3x3(pixels_CHW * mask_HW) / density_1HW
     contrast_HW = (pixels_CHW - adjacent_colour_CHW).abs().mean(0)
     blends_in_HW = shared_HW & (contrast_HW < MIN_OUTLINE_CONTRAST)
-    n_labels = int(piece_HW.max()) + 1
-    outline_length_P = torch.bincount(adjacent_piece_HW.flatten(), minlength=n_labels)
-    open_length_P = torch.bincount(adjacent_piece_HW[blends_in_HW], minlength=n_labels)
+    n_labels = int(component_HW.max()) + 1
+    outline_length_P = torch.bincount(adjacent_component_HW.flatten(), minlength=n_labels)
+    open_length_P = torch.bincount(adjacent_component_HW[blends_in_HW], minlength=n_labels)
     is_outlined_P = open_length_P <= MAX_OPEN_OUTLINE_FRACTION * outline_length_P
-    return mask_HW & is_outlined_P[piece_HW]
+    return mask_HW & is_outlined_P[component_HW]
 
 
 def _drop_isolated_pixels(mask_HW: Tensor) -> Tensor:

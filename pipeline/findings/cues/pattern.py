@@ -49,7 +49,7 @@ class OverlaidPattern(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Compare the mean and the standard deviation of each pixel in both sets of images."""
+        """Return the overlay that gives the other images the group's mean and std in each pixel."""
         usual_mean_CHW = others.pixels_BCHW.mean(0)
         return cls(
             usual_mean_CHW=usual_mean_CHW,
@@ -64,7 +64,7 @@ class OverlaidPattern(Cue):
         return torch.lerp(self.offset_CHW + faded_BCHW, images.pixels_BCHW, images.object_B1HW)
 
     def remove_from(self, images: ImageBatch) -> Tensor:
-        """Subtract the pattern's offset."""
+        """Return the images minus the pattern's offset. Their contrast is not restored."""
         return images.pixels_BCHW - self.offset_CHW
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
@@ -77,14 +77,14 @@ class OverlaidPattern(Cue):
         return (edges_BP @ group_edges_IP.T).median(1).values
 
     def locate(self, images: ImageBatch) -> Tensor:
-        """Return the area in which the images of the group share their edges."""
+        """Return the area in which the group's images share their edges, as views of one mask."""
         energy_1HW = self.edges_ICHW.float().mean(0).square().mean(0, keepdim=True)
         energy_1HW = box_blur(energy_1HW, radius_fraction=0.03)
         lowest, highest = energy_1HW.aminmax()
         return (energy_1HW >= lowest + (highest - lowest) / 4).expand(len(images), -1, -1)
 
     def build_displaced_cue(self) -> Cue:
-        """Shift the pattern by half the image."""
+        """Return a copy of the pattern that is shifted by half the image."""
         return replace(
             self,
             offset_CHW=shift_by_half(self.offset_CHW),
@@ -92,7 +92,7 @@ class OverlaidPattern(Cue):
         )
 
     def erase_with_margin(self, images: ImageBatch) -> Tensor | None:
-        """Paint over the pattern and a margin around it, if it is small enough to be an object."""
+        """Paint over the pattern and a margin, or return None if it is too large for an object."""
         region_BHW = add_margin(self.locate(images))
         if region_BHW.float().mean() > MAX_OBJECT_AREA_FRACTION:
             return None

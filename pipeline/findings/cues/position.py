@@ -29,7 +29,7 @@ class ObjectPosition(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Average the saliency maps of both sets of images."""
+        """Return the cue with the mean saliency maps of the group and of the other images."""
         return cls(group.saliency_B1HW.mean(0), others.saliency_B1HW.mean(0))
 
     def add_to(self, images: ImageBatch) -> Tensor:
@@ -43,17 +43,17 @@ class ObjectPosition(Cue):
         return inverse.add_to(images)
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Project each image's saliency map onto the difference of the two mean maps."""
+        """Return how much more each image's saliency map resembles the group's than the usual."""
         difference_1HW = self.group_saliency_1HW - self.usual_saliency_1HW
         return normalize(images.saliency_B1HW.flatten(1)) @ difference_1HW.flatten()
 
     def locate(self, images: ImageBatch) -> Tensor:
-        """Return the area in which the group is much more salient than the other images."""
+        """Return the area where the group is much more salient than usual, as views of one mask."""
         # A natural image is salient everywhere, so only the difference is informative.
         difference_1HW = self.group_saliency_1HW - self.usual_saliency_1HW
         excess_1HW = difference_1HW - difference_1HW.median()
         return (excess_1HW >= excess_1HW.max() / 2).expand(len(images), -1, -1)
 
     def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> Cue:
-        """Shift equally far in the opposite direction, which tears the image just as much."""
+        """Return a cue that shifts equally far the opposite way, and so tears images as much."""
         return replace(self, shift_sign=1)

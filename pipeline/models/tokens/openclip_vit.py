@@ -33,21 +33,21 @@ class OpenClipVit(TokenNetwork):
         )
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
-        """Call the network's own embedding step."""
+        """Return the tokens (B, L, D) that the first block reads: the class token, then patches."""
         return self.module._embeds(x_BCHW)
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
-        """Run the network's own forward on a copy whose embedding step returns the tokens."""
+        """Return the network's output for these tokens. The network itself is not changed."""
         vit: Any = copy.copy(self.module)
         vit._embeds = lambda _: x_BLD
         return vit(x_BLD)
 
     def record_attention(self, callback: AttentionCallback) -> AbstractContextManager[None]:
-        """Switch to unfused attention, and report its weights."""
+        """Return a context in which `callback` receives each block's attention weights."""
         return record_unfused_attention(self._attention_layers, "use_sdpa", callback)
 
     def record_heads(self, callback: HeadsCallback) -> AbstractContextManager[None]:
-        """Switch to fused attention, and report its calls."""
+        """Return a context in which `callback` receives each block's `AttentionHeads`."""
         return record_fused_heads(self._attention_layers, "use_sdpa", callback)
 
 

@@ -42,21 +42,21 @@ class TimmNetwork(TokenNetwork):
         )
 
     def record_attention(self, callback: AttentionCallback) -> AbstractContextManager[None]:
-        """Switch to unfused attention, and report its weights."""
+        """Return a context in which `callback` receives each block's attention weights."""
         return record_block_attention(self.module, callback)
 
     def record_heads(self, callback: HeadsCallback) -> AbstractContextManager[None]:
-        """Switch to fused attention, and report its calls."""
+        """Return a context in which `callback` receives each block's `AttentionHeads`."""
         return record_fused_heads([block.attn for block in self.blocks], "fused_attn", callback)
 
     def record_pool_attention(self, callback: AttentionCallback) -> AbstractContextManager[Any]:
-        """Recompute the pool's weights from its input, and report them."""
+        """Pass the attention pool's weights (B, L) to `callback`, until the context exits."""
         return self.module.attn_pool.register_forward_pre_hook(
             lambda pool, inputs: callback(compute_pool_attention(pool, inputs[0]))
         )
 
     def compute_grid_size(self, height: int, width: int) -> tuple[int, int]:
-        """Ask the patch embedding, which may pad the image."""
+        """Return the number of rows and columns of patches, including any padding of the image."""
         return tuple(self.module.patch_embed.dynamic_feat_size((height, width)))
 
 
@@ -80,12 +80,14 @@ class TimmVit(TimmNetwork):
             self.head_token_slices = [slice(first_pooled, None)]
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
-        """Apply the patch embedding, the position embedding and the norm before the blocks."""
+        """Return the tokens (B, L, D) that the first block reads, with their positions added."""
         vit = self.module
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW)))
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
-        """Run the blocks and the head. The last block skips the tokens that the head ignores.
+        """Return the network's output for these tokens.
+
+        To save time, the last block skips the tokens that the head ignores.
 
         Raises:
             ValueError: If there are no patches, and the network has a pool that needs some.
@@ -127,12 +129,12 @@ class TimmEva(TimmNetwork):
         self.has_rotary_positions = self._rotary_table is not None
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
-        """Apply the patch embedding, any absolute positions and the norm before the blocks."""
+        """Return the tokens (B, L, D) that the first block reads, with any absolute positions."""
         vit = self.module
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW))[0])
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
-        """Run the blocks with the rotations of the remaining patches, and then the head."""
+        """Return the network's output for these tokens, whose grid indices are `patch_BL`."""
         vit = self.module
         rotations_by_block = self._select_rotations(x_BLD, patch_BL)
         if x_BLD.shape[1]:

@@ -31,18 +31,18 @@ class TorchvisionVit(TokenNetwork):
         self.blocks = vit.encoder.layers
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
-        """Prepend the class token to the patches, and add the position embeddings."""
+        """Return the class token and the patch tokens (B, L, D), with their positions added."""
         vit = self.module
         class_B1D = vit.class_token.expand(len(x_BCHW), -1, -1)
         return vit.encoder.pos_embedding + torch.cat([class_B1D, vit._process_input(x_BCHW)], 1)
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
-        """Run the encoder, and pass the class token to the network's heads."""
+        """Return the network's output for these tokens, which it reads from the class token."""
         encoder = self.module.encoder
         return self.module.heads(encoder.ln(encoder.layers(x_BLD))[:, 0])
 
     def record_attention(self, callback: AttentionCallback) -> AbstractContextManager[None]:
-        """Recompute each block's attention step by step, and report the weights."""
+        """Return a context in which `callback` receives each block's attention weights."""
 
         def attend(q_BhLd: Tensor, k_BhLd: Tensor, v_BhLd: Tensor) -> Tensor:
             """Compute attention with an explicit weight matrix."""
@@ -53,7 +53,7 @@ class TorchvisionVit(TokenNetwork):
         return self._replace_attention(attend)
 
     def record_heads(self, callback: HeadsCallback) -> AbstractContextManager[None]:
-        """Recompute each block's attention, and report its inputs and its output."""
+        """Return a context in which `callback` receives each block's `AttentionHeads`."""
 
         def attend(q_BhLd: Tensor, k_BhLd: Tensor, v_BhLd: Tensor) -> Tensor:
             """Compute fused attention."""

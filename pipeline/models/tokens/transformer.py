@@ -161,7 +161,10 @@ class PlainTransformer:
         return float(change_L.sum()) - first_patch_change > NEGLIGIBLE_FRACTION * first_patch_change
 
     def _measure_head_token_slices(self) -> Sequence[slice]:
-        """Find the runs of tokens with an equal, non-zero gradient. Averaged tokens form a run."""
+        """Return the slices of tokens that the head averages, found by their equal gradients.
+
+        The list is empty if the head does not treat all patch tokens equally.
+        """
         gradient_LD = self._compute_token_gradient()
         n_tokens = len(gradient_LD)
         tolerance = NEGLIGIBLE_FRACTION * float(gradient_LD.abs().max())
@@ -223,7 +226,7 @@ def find_plain_transformer(
         like: A tensor with the network's device and dtype.
 
     Returns:
-        The transformer, or None if the network contains no supported one.
+        The transformer, or None if the network contains no supported one or if its adapter fails.
     """
     x_1CHW = make_example_image(size).to(like)
 
@@ -283,7 +286,7 @@ def _capture_network_input(body: nn.Module, path: str, x_BCHW: Tensor) -> Tensor
         return reached.args[0]
     raise ValueError(
         f"The network never calls its Vision Transformer {path}, so its tokens cannot be used. "
-        "Choose a masking and a method that work on pixels."
+        "Choose a masking and a method that work on pixels, such as masking=zero and moxi_fast."
     )
 
 

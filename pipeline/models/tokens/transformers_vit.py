@@ -68,11 +68,11 @@ class HuggingFaceVit(TokenNetwork):
         return self._find_recordable_layers("hidden_states")
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
-        """Call the network's embeddings."""
+        """Return the tokens (B, L, D) that the first block reads: prefix tokens, then patches."""
         return self.module.embeddings(x_BCHW)
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
-        """Run the network's own forward on a copy whose embeddings return the tokens."""
+        """Return the network's output for these tokens. The network itself is not changed."""
         has_patches = x_BLD.shape[1] != self.n_prefix_tokens
         if not x_BLD.shape[1]:
             # Attention cannot run on zero tokens. The output of this filler is discarded.
@@ -88,7 +88,10 @@ class HuggingFaceVit(TokenNetwork):
 
     @contextmanager
     def record_attention(self, callback: AttentionCallback) -> Iterator[None]:
-        """Switch to the eager implementation, which alone returns the weights, and report them."""
+        """Pass each block's attention weights to `callback` inside a `with` block.
+
+        The network meanwhile uses the eager implementation, which alone returns the weights.
+        """
         layers = self._find_recordable_layers("attentions")
         hooks = (
             layer.register_forward_hook(lambda _, __, output: callback(output[1]))
@@ -99,12 +102,12 @@ class HuggingFaceVit(TokenNetwork):
             yield
 
     def record_heads(self, callback: HeadsCallback) -> AbstractContextManager[None]:
-        """Switch to PyTorch's fused attention, and report its calls."""
+        """Return a context in which `callback` receives each block's `AttentionHeads`."""
         configs = [layer.config for layer in self._find_recordable_layers("attentions")]
         return record_fused_heads(configs, IMPLEMENTATION_ATTRIBUTE, callback, "sdpa")
 
     def record_pool_attention(self, callback: AttentionCallback) -> AbstractContextManager[Any]:
-        """Report the weights that the attention in SigLIP's pooling head returns."""
+        """Pass the weights (B, L) of SigLIP's pooling head to `callback` until the context ends."""
         attention: Any = self.module.head.attention
         return attention.register_forward_hook(
             lambda _, __, output: callback(output[1][:, 0].float())
