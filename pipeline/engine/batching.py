@@ -46,7 +46,7 @@ class _PendingRequest:
         request: The request.
         n_missing_rows: The number of rows that have no answer yet.
         has_failed: Whether the task was sent an exception. Later answers are then ignored.
-        answers: The answers to the pieces that have finished.
+        answers: The answer from each finished batch that held rows of the request.
         answered_indices: For each answer, the indices of its rows in the request.
         seconds: The request's share of the device time so far.
         tokens: The request's tokens so far.
@@ -94,6 +94,8 @@ class Engine:
     """Runs tasks against one model on one device. Only one thread may use an engine.
 
     If a batch runs out of memory, the budget of its program is halved and its rows are run again.
+
+    On a CPU, creating an engine calls `keep_freed_memory`, which affects the whole process.
 
     Args:
         model: The model, already on its device.
@@ -145,6 +147,9 @@ class Engine:
     def run(self, tasks: Iterable[Task], *, in_flight: int) -> Iterator[Any]:
         """Run tasks to completion.
 
+        If a request fails, the exception is raised inside its task. An exception that a task does
+        not catch ends the run and reaches the caller.
+
         Args:
             tasks: The tasks. They are taken from the iterable only when there is room for them.
             in_flight: The largest number of tasks that run at the same time.
@@ -172,7 +177,8 @@ class Engine:
 
         Args:
             task: A coroutine that has not been started.
-            on_done: Called with the task's result when it finishes.
+            on_done: Called with the task's result when it finishes. If the task makes no request,
+                this happens before `add` returns.
         """
         self.in_flight += 1
         self._resume_task(task, on_done, None)
@@ -251,7 +257,10 @@ class Engine:
         return length * sum(len(entry.indices) for entry in self._pools[key])
 
     def _take_batch_rows(self, key: PoolKey) -> tuple[list[QueuedRows], list[BatchRows]]:
-        """Remove a pool's oldest rows, up to the budget. Return their entries and their pieces."""
+        """Remove a pool's oldest rows, up to the token budget, to form a batch.
+
+        Both results have one item per request: the queue entry, and the rows themselves.
+        """
         program, length = key
         pool = self._pools[key]
         free_rows = max(1, self._budgets[program].tokens // length)
@@ -291,7 +300,7 @@ class Engine:
         self.counters.forwards += forwards
 
     def _finish_batch(self, batch: _Batch) -> None:
-        """Wait for a batch, divide its answers and cost, and resume fully answered tasks."""
+        """Wait for a batch, split its answers and cost by request, and resume answered tasks."""
         seconds = measure_elapsed_seconds(batch.start, batch.end)
         sizes = [len(entry.indices) for entry in batch.entries]
         n_rows = sum(sizes)

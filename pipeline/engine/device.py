@@ -32,6 +32,7 @@ def to_host(tensor: Tensor) -> Tensor:
 
     Returns:
         A CPU tensor. Its values are valid only once the device has finished the work queued so far.
+        If `tensor` is already on the CPU, this is `tensor` itself.
     """
     if tensor.device.type == "cpu":
         return tensor

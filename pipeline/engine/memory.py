@@ -46,7 +46,7 @@ class PeakMemory:
 
 
 def _read_peak_resident_bytes() -> int:
-    """Return the high-water mark of this process's resident memory."""
+    """Return the high-water mark of this process's resident memory, in bytes."""
     with suppress(OSError):
         for line in Path("/proc/self/status").read_text("utf-8", "replace").splitlines():
             if line.startswith("VmHWM:"):
@@ -59,6 +59,8 @@ def keep_freed_memory() -> None:
 
     Returning the activations after every layer causes page faults that halve a CNN's speed on a
     CPU. With another C library this does nothing.
+
+    The change applies to the whole process and is never undone.
     """
     with suppress(OSError, AttributeError):
         libc = ctypes.CDLL("libc.so.6")

@@ -59,7 +59,7 @@ class Program(Protocol):
 
         Args:
             model: The model to run.
-            pieces: The rows of the batch, one piece per request.
+            pieces: The rows of the batch, grouped by the request that they belong to.
             count_forwards: To be called with the number of forward passes that were run.
 
         Returns:
@@ -69,14 +69,15 @@ class Program(Protocol):
         ...
 
     def answer(self, outputs: Any, pieces: list[Any], /) -> list[Any]:
-        """Split the outputs of a finished batch into one answer per piece, on the host.
+        """Split the outputs of a finished batch into one answer per request, on the host.
 
         Args:
             outputs: The result of `launch`.
-            pieces: The pieces that were passed to `launch`.
+            pieces: The rows of the batch, grouped by request, as they were passed to `launch`.
 
         Returns:
-            One answer per piece. An exception in place of an answer fails only that request.
+            One answer per item of `pieces`. An exception in place of an answer fails only that
+            request.
         """
         ...
 
@@ -84,7 +85,7 @@ class Program(Protocol):
         """Merge the answers to a request that was split over several batches.
 
         Args:
-            answers: The answer to each piece, in the order in which the batches finished.
+            answers: The partial answer from each batch, in the order in which the batches finished.
             order: The indices that sort the concatenated rows back into the request's order.
 
         Returns:
@@ -106,7 +107,7 @@ class ProgramWrapper:
     program: Program
 
     def lengths(self, model: Model, rows: Any, /) -> int | np.ndarray:
-        """Return the row sizes of the wrapped program."""
+        """Return the size of each row in tokens, as the wrapped program counts it."""
         return self.program.lengths(model, rows)
 
     def answer(self, outputs: Any, pieces: list[Any], /) -> list[Any]:
@@ -134,7 +135,7 @@ class PerRowProgram:
     """
 
     def answer(self, outputs: Sequence[Any], pieces: list[ObjectRows], /) -> list[list[Any]]:
-        """Split the items of a batch into one list per piece."""
+        """Split the items of a batch into one list per request."""
         items = iter(outputs)
         return [[next(items) for _ in piece] for piece in pieces]
 

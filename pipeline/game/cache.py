@@ -79,7 +79,7 @@ class _CoalitionCache:
         self._first_row_numbers = [0]
 
     def store(self, keys: list[bytes], outputs: Outputs) -> None:
-        """Store an answer that has one row for each cache key."""
+        """Store an answer that has one row for each cache key. Only its features are copied."""
         if outputs.features_CD is not None:
             # A view would keep the features of the whole device batch in memory.
             outputs = replace(outputs, features_CD=outputs.features_CD.clone())

@@ -90,6 +90,7 @@ def build_end_coalitions(n_players: int) -> Tensor:
         n_players: The number of players, N.
 
     Returns:
-        A boolean tensor of shape (2, N): the empty coalition, then the full coalition.
+        A boolean tensor of shape (2, N): the empty coalition, then the full coalition. It is an
+        expanded view in which all columns share memory, so clone it before writing to it.
     """
     return torch.tensor([[False], [True]]).expand(2, n_players)

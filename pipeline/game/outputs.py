@@ -21,6 +21,9 @@ class Outputs:
     Use the properties to read the values. Index the object with a slice or an index array to select
     coalitions, and use `len` to count them.
 
+    Slices and most properties are views that share memory with this object. Clone them before
+    writing to them.
+
     Attributes:
         classes: The T classes whose outputs were read. The target class comes first.
         read_CR: One row of R = 2T + 2 values for each coalition: T logits, T log-odds, the
@@ -88,12 +91,16 @@ class Outputs:
 
     @property
     def logits_CT(self) -> Tensor:
-        """The logit of each class in `classes`."""
+        """The logit of each class in `classes`, as a view that must not be written to."""
         return torch.from_numpy(self.read_CR[:, : len(self.classes)])
 
     @property
     def log_odds_CT(self) -> Tensor:
-        """For each class in `classes`, its logit minus the logsumexp of all other logits."""
+        """The log-odds of each class in `classes`, as a view that must not be written to.
+
+        Under a softmax, this is the class's logit minus the logsumexp of all other logits. For a
+        sigmoid or scalar output, it is the logit itself.
+        """
         return torch.from_numpy(self.read_CR[:, len(self.classes) : -2])
 
     @property
@@ -103,12 +110,19 @@ class Outputs:
 
     @property
     def entropy_C(self) -> Tensor | None:
-        """The entropy over all classes in nats, or None if it was not requested."""
+        """The entropy over all classes in nats, or None if it was not requested.
+
+        It is NaN unless the model's output is a softmax. The tensor is a view that must not be
+        written to.
+        """
         return torch.from_numpy(self.read_CR[:, -1]) if self.has_entropy else None
 
     @property
     def value_C(self) -> Tensor:
-        """The value v of each coalition: the target's log-odds, or the model's scalar output."""
+        """The value of each coalition: the target's log-odds, or the model's scalar output.
+
+        The tensor is a view that must not be written to.
+        """
         return torch.from_numpy(self.read_CR[:, len(self.classes)])
 
     @property
@@ -125,8 +139,9 @@ class Outputs:
         """
         if self.is_scalar:
             raise UsageError(
-                "model.output=scalar: The model's output is not a probability. Choose a method and "
-                "a metric that read log-odds, which hold the scalar output."
+                "model.output=scalar: The model's output is not a probability. Choose a method "
+                "and a metric that read log-odds, which hold the scalar output, such as "
+                "methods=[moxi_insertion] and judge=regions."
             )
         return self.value_C.double().sigmoid()
 
@@ -142,7 +157,7 @@ class Outputs:
             read: The kind of value to return.
 
         Returns:
-            A float64 tensor of shape (C,).
+            A float64 tensor of shape (C,). It may share memory with this object.
 
         Raises:
             UsageError: If the probability of a scalar output is requested.

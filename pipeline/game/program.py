@@ -81,7 +81,7 @@ class CoalitionProgram:
     masking: Masking
 
     def lengths(self, model: Model, rows: CoalitionRows) -> int | np.ndarray:
-        """Return the number of tokens of each row, which depends on the masking."""
+        """Return the number of tokens of each row, or a single number if it holds for all rows."""
         return self.masking.lengths(model, rows.prepared, rows.coalitions_CN)
 
     def launch(
@@ -108,7 +108,10 @@ class CoalitionProgram:
     def answer(
         self, batch: BatchReadout, pieces: list[CoalitionRows]
     ) -> list[Outputs | UsageError]:
-        """Split the batch into the `Outputs` of each piece. A piece with a NaN gets an error."""
+        """Split the batch into the `Outputs` of each request, which may be views of the batch.
+
+        A request whose outputs hold a NaN gets a UsageError as its answer. The error is not raised.
+        """
         read_BR = batch.read_BR.numpy()
         n_batch_classes = (read_BR.shape[1] - 2) // 2
         batch_has_nan = np.isnan(read_BR[:, :-2]).any()

@@ -67,8 +67,8 @@ def get_reduced_precision_model(model: Model) -> Model:
         model: The model in full precision.
 
     Returns:
-        A copy that lives as long as the model's module. It needs half as much memory as the model
-        on a GPU, and the same amount on a CPU.
+        A copy that all callers share and that lives as long as the model's module. It needs half as
+        much memory as the model on a GPU, and the same amount on a CPU.
     """
     if model.module not in _REDUCED_PRECISION_MODELS:
         module = copy.deepcopy(model.module)

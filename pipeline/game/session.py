@@ -237,7 +237,7 @@ class ImageSession:
             The engine requests that prepare the image.
 
         Returns:
-            The number of tokens of the longest row.
+            The largest number of tokens that one of the coalitions needs.
         """
         yield from self.prepare(masking)
         lengths = masking.lengths(self.model, self._prepared[masking], coalitions_CN)

@@ -40,7 +40,7 @@ class AttentionRelevance(HeatMap):
         require_plain_vit(model, "chefer")
         layers_BhLL: list[Tensor] = []
         with torch.enable_grad():
-            # The weights are frozen, so the graph has to start at the input.
+            # The weights require no gradients, so the graph has to start at the input.
             x_BCHW = images_BCHW.detach().requires_grad_(True)
             collect = build_attention_collector(layers_BhLL)
             logits_BK, pool_BL = run_with_attention(model, x_BCHW, collect)

@@ -30,8 +30,8 @@ class Attribution:
         scores_N: The importance of each player, if the method computes scores.
         path: The model's outputs after each player of `order`, under the game's masking. Only a
             search that evaluated these coalitions provides them.
-        singles_N: The game's value v when a single player is visible (insertion) or when a single
-            player is hidden (deletion).
+        singles_N: The target's log-odds when a single player is visible (insertion) or when a
+            single player is hidden (deletion).
         pairs: The interaction of each pair of players i < j, in row-major order.
         heat_hw: The downsampled heatmap of a method that scores pixels. See
             `pipeline.players.downsample_heatmap`.
@@ -120,7 +120,7 @@ class ScoringMethod(Component):
     objectives = OBJECTIVES
 
     def most_forwards(self, n_players: int) -> int:
-        """Return `forwards`, which does not depend on the number of players."""
+        """Return the largest number of forward passes: `forwards`, for any number of players."""
         return self.forwards
 
 
@@ -146,7 +146,7 @@ def use_for_all_objectives(
         objectives: The objectives that the method serves.
 
     Returns:
-        A dictionary that maps each objective to the same attribution.
+        A dictionary that maps each objective to the same attribution object, which is not copied.
     """
     return dict.fromkeys(objectives, attribution)
 

@@ -25,7 +25,7 @@ class ClassTargeted(Component):
       the players that support c0 and hurt t (d_c0 > 0 and d_t < 0). If no player meets both
       conditions, it chooses among all players.
     - Phase B runs while t is the prediction. It hides the player that lowers the target's log-odds
-      most. The players of phase B are the evidence for t.
+      most. The players of phase B are the players that support t.
 
     The order lists the players of phase A and then the players of phase B. If the target is already
     the prediction, phase A is empty, and the method is greedy deletion until the prediction flips.
@@ -44,11 +44,17 @@ class ClassTargeted(Component):
     objectives: ClassVar[tuple[Objective, ...]] = ("deletion",)
 
     def most_forwards(self, n_players: int) -> int:
-        """Return n(n+1)/2, because each step evaluates all players that are still visible."""
+        """Return the largest number of forward passes: n(n+1)/2 for n players.
+
+        Each step evaluates all players that are still visible.
+        """
         return n_players * (n_players + 1) // 2
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Hide one player per step until phase B ends or no player is left."""
+        """Return a deletion order that ends when the target stops being the prediction.
+
+        The order holds all players if that never happens. There is no insertion order.
+        """
         hidden_N = np.zeros(game.n_players, dtype=bool)
         current = game.ends[1:]
         order: list[int] = []

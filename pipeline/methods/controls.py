@@ -37,7 +37,7 @@ class CenterGaussian(HeatMap, place="center_gaussian"):
     forwards = 0
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Return the Gaussian without running the model."""
+        """Return a Gaussian heatmap (H, W) around the image's centre, without running the model."""
         yield from ()
         profiles = []
         for side in image_CHW.shape[1:]:

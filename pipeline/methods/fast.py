@@ -105,7 +105,7 @@ def _classify_masking(game: Game) -> MaskingKind:
 
 
 def _classify_size(n_players: int) -> GameSize:
-    """Return which of the two tuned game sizes suits this number of players."""
+    """Return `many` if the searches tuned for 196 players fit best, and `some` for 49 players."""
     return "many" if n_players >= MIN_PLAYERS_FOR_LARGE_GAME else "some"
 
 
@@ -244,7 +244,7 @@ class Fast(Component):
         }
 
     def most_forwards(self, n_players: int) -> int:
-        """Return the upper bound for both orders together, under any masking."""
+        """Return the largest number of forward passes for both orders, under any masking."""
         return sum(
             count_max_forwards(n_players, objective, self.quality) for objective in self.objectives
         )
@@ -276,7 +276,7 @@ class Fast(Component):
         return Subset(score=SCORES[objective], search=select_search(game, objective, self.quality))
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Run a separate search for each objective."""
+        """Return an insertion order and a deletion order, each from its own search."""
         explanation: Explanation = {}
         for objective in self.objectives:
             explanation |= yield from self.build_method(objective, game).explain(game)
@@ -320,7 +320,7 @@ class FastSubmodular(Component):
         }
 
     def most_forwards(self, n_players: int) -> int:
-        """Return the upper bound of the search that is used for this number of players."""
+        """Return the largest number of forward passes of the search for this number of players."""
         return self.build_method(n_players).most_forwards(n_players)
 
     def build_method(self, n_players: int) -> Subset:
@@ -336,5 +336,5 @@ class FastSubmodular(Component):
         return Subset(score=self.score, search=search)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Run one search for all objectives of the score."""
+        """Run one search, and return its order for all objectives of the score."""
         return (yield from self.build_method(game.n_players).explain(game))

@@ -45,7 +45,7 @@ class GradCam(HeatMap):
     of_model = describe_feature_layer
 
     def most_forwards(self, n_players: int) -> int:
-        """Return 1, or the number of augmented inputs if `aug_smooth` is set."""
+        """Return the number of forward passes: 6 with `aug_smooth`, and otherwise 1."""
         return 2 * len(AUGMENTATION_FACTORS) if self.aug_smooth else 1
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:

@@ -50,7 +50,7 @@ class MultiPointGradientMethod(HeatMap):
         raise NotImplementedError
 
     def summed(self, model: Model, rows: ImageCopies, gradients_BCHW: Tensor) -> Tensor:
-        """Sum the contributions of several points of one image.
+        """Sum the contributions of the gradients at several modified copies (points) of one image.
 
         Args:
             model: The model to explain.
@@ -66,7 +66,7 @@ class MultiPointGradientMethod(HeatMap):
         raise NotImplementedError
 
     def mean(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Average the contributions of all points of one image.
+        """Average the contributions of the gradients at all modified copies (points) of one image.
 
         Args:
             image_CHW: The normalised image.
@@ -99,7 +99,10 @@ class GradientSumProgram(SummingProgram):
     def launch(
         self, model: Model, pieces: list[ImageCopies], count_forwards: ForwardCounter
     ) -> list[Tensor]:
-        """Run one forward and one backward pass per point, and return one sum per piece."""
+        """Return, on the host, each request's sum over the gradients at its copies of the image.
+
+        Each copy costs one forward and one backward pass.
+        """
         points_BCHW = torch.cat([self.method.points(model, piece) for piece in pieces])
         targets = [piece.target for piece in pieces for _ in range(len(piece))]
         gradients_BCHW = compute_input_gradients(model, points_BCHW, targets, self.method.read)
@@ -123,7 +126,7 @@ def compute_input_gradients(
         read: Whether the target's logit or its probability is differentiated.
 
     Returns:
-        The gradients (B, C, H, W) in fp32.
+        The gradients (B, C, H, W) in fp32, on the model's device.
 
     Raises:
         UsageError: If the model is not differentiable.
@@ -132,8 +135,8 @@ def compute_input_gradients(
         x_BCHW = x_BCHW.detach().to(model.dtype).requires_grad_(True)
         logits_BK = require_gradient(model.module(x_BCHW))
         outputs_B = select_target_outputs(model, logits_BK, targets, read)
-        # `autograd.grad` does not work with the engine's FLOP counter. The weights are frozen, so
-        # `backward` computes only the gradient of the input.
+        # `autograd.grad` does not work with the engine's FLOP counter. The weights require no
+        # gradients, so `backward` computes only the gradient of the input.
         outputs_B.sum().backward()
     assert x_BCHW.grad is not None
     return x_BCHW.grad.float()

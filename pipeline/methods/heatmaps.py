@@ -104,7 +104,11 @@ class HeatmapProgram(WholeImageProgram):
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> Tensor:
-        """Stack the images of all pieces and compute their heatmaps in one batch."""
+        """Compute the heatmaps (B, H, W) of all requested images, and start their copy to the CPU.
+
+        On a GPU, the returned CPU tensor is valid only once the device has finished the batch. The
+        forward passes are reported to `count_forwards`.
+        """
         rows = [row for piece in pieces for row in piece]
         images = [to_device(row.image_CHW, model.device) for row in rows]
         images_BCHW = torch.stack(images).to(model.dtype)
@@ -130,7 +134,8 @@ def rank_players_by_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: in
     if not heat_HW.isfinite().all():
         raise ValueError(
             "The heatmap holds NaN or infinite values. Check the model's weights, and use "
-            "engine.precision=fp32."
+            "engine.precision=fp32 if the run uses a lower precision. If neither helps, use "
+            "another method."
         )
     maximum = float(heat_HW.max())
     if maximum == float(heat_HW.min()):

@@ -72,8 +72,9 @@ def compute_hsic(x_CN: Tensor, y_C: Tensor) -> Tensor:
     width = median if median > 0 else distance_CC.mean()
     if not width:
         raise ValueError(
-            "HSIC cannot rank the players, because the output is the same for all coalitions. "
-            "Try read=log_odds or another masking."
+            "HSIC cannot rank the players, because the output is the same for all coalitions. If "
+            "the probability is saturated, give the method the setting read=log_odds. Otherwise "
+            "try another masking, such as masking=black."
         )
     kernel_CC = (-(distance_CC**2) / (2 * width**2)).exp()
     centred_CC = kernel_CC - kernel_CC.mean(0) - kernel_CC.mean(1, keepdim=True) + kernel_CC.mean()

@@ -75,14 +75,15 @@ def split_into_requests(image_CHW: Tensor, target: int, n_copies: int) -> Iterat
 
 
 def move_image_to_device(model: Model, rows: ImageCopies) -> Tensor:
-    """Copy the unmodified image of a request to the model's device.
+    """Return the unmodified image of a request on the model's device.
 
     Args:
         model: The model whose device is used.
         rows: The rows of the request.
 
     Returns:
-        The image (C, H, W) in fp32.
+        The image (C, H, W) in fp32. On a CPU it may be `rows.image_CHW` itself, so do not write to
+        it.
     """
     return to_device(rows.image_CHW, model.device).float()
 
@@ -113,7 +114,7 @@ def select_target_outputs(
         read: Whether to return logits or probabilities.
 
     Returns:
-        One fp32 value for each row (B,).
+        One fp32 value for each row (B,), on the device of the logits.
     """
     outputs_BK = logits_BK.float()
     if read != "logit":
@@ -146,11 +147,11 @@ class TargetOutputProgram(ABC):
         """
 
     def lengths(self, model: Model, rows: Any) -> int:
-        """Return the tokens of a whole image, which is the cost of every row."""
+        """Return the number of tokens of a whole image, which is the size of every row."""
         return count_image_tokens(model)
 
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Tensor:
-        """Run one forward pass per row, and return the target's output for each row (B,)."""
+        """Run one forward pass per row, and return the target's outputs (B,) on the host."""
         targets = [piece.target for piece in pieces for _ in range(len(piece))]
         with torch.inference_mode():
             images_BCHW = torch.cat([self.build_images(model, piece) for piece in pieces])
@@ -160,7 +161,7 @@ class TargetOutputProgram(ABC):
         return outputs_B
 
     def answer(self, outputs: Tensor, pieces: list[Any]) -> list[Tensor]:
-        """Split the outputs of a batch into one tensor per piece."""
+        """Split the outputs of a batch into one view per request."""
         return list(outputs.split([len(piece) for piece in pieces]))
 
     def join(self, answers: list[Tensor], order: np.ndarray) -> Tensor:
@@ -172,7 +173,7 @@ class SummingProgram(WholeImageProgram):
     """The base class of engine programs that answer a request with one sum over all its rows."""
 
     def answer(self, outputs: list[Tensor], pieces: list[ImageCopies]) -> list[Tensor]:
-        """Return the result of `launch`, which already holds one sum per piece."""
+        """Return the result of `launch`, which already holds one sum per request."""
         return outputs
 
     def join(self, answers: list[Tensor], order: np.ndarray) -> Tensor:

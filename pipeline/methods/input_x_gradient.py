@@ -27,6 +27,6 @@ class InputXGradient(HeatMap, place="input_x_gradient"):
     read: TargetOutput = "logit"  # The differentiated output: logit | probability
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Multiply the images by their gradients and sum over the channels."""
+        """Return signed heatmaps (B, H, W): the image times its gradient, summed over channels."""
         gradients_BCHW = compute_input_gradients(model, images_BCHW, targets, self.read)
         return (images_BCHW * gradients_BCHW).sum(1)

@@ -48,18 +48,18 @@ class IntegratedGradients(MultiPointGradientMethod, place="integrated_gradients"
             )
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Average the contributions of all steps."""
+        """Return the signed heatmap (H, W), averaged over all steps from the baseline."""
         return (yield from self.mean(image_CHW, target))
 
     def points(self, model: Model, rows: ImageCopies) -> Tensor:
-        """Return the images at the midpoints of the requested steps."""
+        """Return the requested images between the baseline and the image, on the model's device."""
         alpha_B = (torch.from_numpy(rows.indices).float() + 0.5) / self.forwards
         difference_CHW = self._subtract_baseline(model, rows)
         alpha_B111 = to_device(alpha_B, model.device).view(-1, 1, 1, 1)
         return move_image_to_device(model, rows) - (1 - alpha_B111) * difference_CHW
 
     def summed(self, model: Model, rows: ImageCopies, gradients_BCHW: Tensor) -> Tensor:
-        """Return (x - x0) times the gradients, summed over the steps and the channels (H, W)."""
+        """Return (image - baseline) times the gradients, summed over steps and channels (H, W)."""
         return (self._subtract_baseline(model, rows) * gradients_BCHW.sum(0)).sum(0)
 
     def _subtract_baseline(self, model: Model, rows: ImageCopies) -> Tensor:

@@ -11,7 +11,8 @@ def compute_interactions(
 ) -> Tensor:
     """Compute how much more each player adds together with the earlier players than alone.
 
-    S is the set of the earlier players of the order, and b is the next player.
+    S is the set of the earlier players of the order, and b is the next player. N is the set of all
+    n players, and v is the target's log-odds.
 
     - Insertion uses the self-context: I0(S, b) = v(S+b) - v(S) - v(b) + v(empty).
     - Deletion uses the full context: I_d(S, b) = [v(N) - v(N-S) - v(N-b) + v(N-S-b)] / (n - |S|).
@@ -19,8 +20,9 @@ def compute_interactions(
     Args:
         order: The players in the order in which they are inserted or deleted.
         objective: Whether the players are inserted or deleted.
-        path_values: The value v after each player of the order.
-        singles_N: The value v with a single player visible (insertion) or hidden (deletion).
+        path_values: The target's log-odds after each player of the order.
+        singles_N: The target's log-odds with a single player visible (insertion) or hidden
+            (deletion).
         ends: The outputs of the empty and the full coalition.
 
     Returns:

@@ -43,11 +43,11 @@ class KernelShap(ScoringMethod, place="kernel_shap"):
     seed: int = 0
 
     def most_forwards(self, n_players: int) -> int:
-        """Return `forwards`, or the number of all coalitions if that number is smaller."""
+        """Return the largest number of forward passes: `forwards`, but at most 2^n_players - 2."""
         return min(self.forwards, 2**n_players - 2)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Evaluate the sampled coalitions and fit the regression."""
+        """Rank the players by Shapley values that a regression estimates from coalitions."""
         empty, full = game.ends.reading(self.read).tolist()
         if game.n_players == 1:
             return build_explanation(torch.tensor([full - empty], dtype=torch.float64), 0)

@@ -32,7 +32,7 @@ class LibraGrad(HeatMap, place="libragrad"):
     version: ClassVar[int] = 2
 
     def most_forwards(self, n_players: int) -> int:
-        """Return the cost of the wrapped method."""
+        """Return the largest number of forward passes, which is that of the wrapped method."""
         return self.method.most_forwards(n_players)
 
     def of_model(self, model: Model) -> Any:
@@ -48,7 +48,7 @@ class LibraGrad(HeatMap, place="libragrad"):
         return {} if describe is None else describe(model)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Run the wrapped method, with balanced gradients in each of its requests."""
+        """Return the wrapped method's heatmap (H, W), computed with the backward pass of `rule`."""
         coroutine = self.method.heat(image_CHW, target)
         return (yield from map_requests(coroutine, self._balance_request))
 

@@ -38,7 +38,7 @@ class Lime(ScoringMethod, place="lime"):
     seed: int = 0
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Fit the regression to random coalitions and the full coalition, which costs nothing."""
+        """Rank the players by their coefficients in a regression on random coalitions."""
         rng = game.rng(self.seed)
         sampled_CN = torch.from_numpy(rng.random((self.forwards, game.n_players)) < 0.5)
         coalitions_CN = torch.cat([torch.ones(1, game.n_players, dtype=torch.bool), sampled_CN])

@@ -76,14 +76,14 @@ class Mda(ScoringMethod, place="mda"):
     searches = False  # The method evaluates its curves under its own maskings, not the run's.
 
     def most_forwards(self, n_players: int) -> int:
-        """Add up the prior, one window per step, and both curves with their empty images."""
+        """Return the largest number of forward passes: the prior, all steps and both curves."""
         prior = n_players if self.prior is None else self.prior.most_forwards(n_players)
         window = self._get_window_size(n_players)
         steps = sum(min(window, n_remaining) for n_remaining in range(1, n_players + 1))
         return prior + steps + 2 * n_players
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Run the three stages. All objectives share the order, and the scores fall along it."""
+        """Return one order for all objectives, with scores that do not rise along the order."""
         n_players = game.n_players
         prior_order, prior_forwards = yield from self._compute_prior_order(game)
         head, head_forwards = yield _build_counting_query(
@@ -117,7 +117,7 @@ class Mda(ScoringMethod, place="mda"):
     def _pick_sufficient_players(
         self, game: Game, prior_order: list[int]
     ) -> Generator[Query, Any, list[int]]:
-        """Return the players that reach the threshold together, the best player first."""
+        """Return the players that reach `threshold` together, or else all players, best first."""
         empty, full = game.ends.probability_C.numpy()
         goal = empty + self.threshold * abs(full - empty)
         return (yield from self._insert_players(game.n_players, prior_order, sign=1, goal=goal))
@@ -215,7 +215,8 @@ def compute_response_curve(
     if empty == full:
         raise ValueError(
             "MDA cannot rescale its curves, because the target has the same probability for the "
-            "whole image and for the fully hidden image. Use other maskings or another method."
+            "whole image and for the fully hidden image. Change the method's settings "
+            "`insertion_masking` and `deletion_masking`, or use another method."
         )
     prefixes_CN = build_prefix_coalitions(order, game.n_players)[:-1]
     is_insertion = objective == "insertion"

@@ -20,17 +20,18 @@ class MoxiMinus(ScoringMethod):
     """Ranks the players once, by the effect of each player alone (MoXI, CVPR 2024).
 
     The insertion score is the self-context v({i}) - v(empty). The deletion score is the
-    leave-one-out effect v(N) - v(N - i). The method has no settings.
+    leave-one-out effect v(N) - v(N - i). Here v is the target's log-odds and N is the set of all
+    players. The method has no settings.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.moxi_minus.MoxiMinus"
 
     def most_forwards(self, n_players: int) -> int:
-        """Return one forward pass per player and objective."""
+        """Return the number of forward passes: one per player and objective."""
         return 2 * n_players
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Show each player alone for insertion, and hide each player alone for deletion."""
+        """Rank the players by the effect of showing (insertion) or hiding (deletion) each alone."""
         explanation: Explanation = {}
         empty, full = game.ends.value_C
         for objective in self.objectives:

@@ -58,7 +58,8 @@ class Occlusion(HeatMap, place="occlusion"):
         if self.stride > self.patch:
             raise UsageError(
                 f"occlusion.stride={self.stride}: The windows would skip pixels. The stride must "
-                f"be at most occlusion.patch={self.patch}."
+                f"be at most the method's setting `patch`, which is {self.patch}. Lower `stride` "
+                "or raise `patch`."
             )
         if not isinstance(self.fill, PixelMasking):
             raise UsageError(
@@ -67,7 +68,10 @@ class Occlusion(HeatMap, place="occlusion"):
             )
 
     def most_forwards(self, n_players: int) -> int:
-        """Return the limit `forwards`, because the real cost depends on the image's size."""
+        """Return the largest number of forward passes, which is the limit `forwards`.
+
+        The real number depends on the image's size.
+        """
         return self.forwards
 
     def explain(self, game: Game) -> MethodCoroutine:
@@ -80,7 +84,7 @@ class Occlusion(HeatMap, place="occlusion"):
         return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Evaluate all windows, and average the drops of the windows that cover each pixel.
+        """Return a heatmap (H, W) of the target's mean drop when a window hides the pixel.
 
         Raises:
             UsageError: If the image needs more forward passes than `forwards` allows.
@@ -89,8 +93,10 @@ class Occlusion(HeatMap, place="occlusion"):
         n_forwards = self._count_forwards(image_CHW)
         if n_forwards > self.forwards:
             raise UsageError(
-                f"occlusion.forwards={self.forwards}: An image of {height}x{width} pixels needs "
-                f"{n_forwards} forward passes. Raise this limit, or use a larger occlusion.stride."
+                f"methods.occlusion.forwards={self.forwards}: An image of {height}x{width} pixels "
+                f"needs {n_forwards} forward passes. Raise this limit to {n_forwards}, or raise "
+                f"the method's setting `stride`, which is {self.stride} and may be at most `patch` "
+                f"({self.patch})."
             )
         rows_SH = self.build_window_masks(height).double()
         columns_TW = self.build_window_masks(width).double()
@@ -145,7 +151,10 @@ class OcclusionProgram(TargetOutputProgram):
         return self.method.read
 
     def build_images(self, model: Model, piece: ImageCopies) -> Tensor:
-        """Replace the window of each copy with the fill."""
+        """Return copies (B, C, H, W) of the image with one window hidden, on the model's device.
+
+        Copy 0 hides nothing.
+        """
         _, height, width = piece.image_CHW.shape
         rows_SH = self.method.build_window_masks(height)
         columns_TW = self.method.build_window_masks(width)

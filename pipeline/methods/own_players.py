@@ -59,7 +59,11 @@ class OwnPlayers(Component):
         return self.method.objectives
 
     def most_forwards(self, n_players: int) -> int:
-        """Return the cost of the method on its own players, plus the cost of the players' prior."""
+        """Return the largest number of forward passes of the method and of its players' prior.
+
+        `n_players` is ignored. The method's own players are counted on a blank image of 224 x 224
+        pixels, so a real image may have more or fewer players.
+        """
         height, width = NOMINAL_PREPROCESSING["input_size"][1:]
         heat_HW = torch.arange(float(height * width)).view(height, width) if self._prior else None
         regions_HW = self.players(build_blank_view(NOMINAL_PREPROCESSING), heat_HW)

@@ -23,7 +23,8 @@ PAIRS_PER_QUERY = 4096
 class Pairwise(ScoringMethod):
     """Evaluates all pairs of players, and ranks the players by a second-order model of the game.
 
-    The interactions follow MoXI (CVPR 2024, Sec. 3):
+    The interactions follow MoXI (CVPR 2024, Sec. 3), where v is the target's log-odds and N is the
+    set of all n players:
 
     - Insertion uses the self-context: I0(i, j) = v(ij) - v(i) - v(j) + v(empty).
     - Deletion uses the full context: I_d(i, j) = [v(N) - v(N-i) - v(N-j) + v(N-ij)] / (n - 1).
@@ -36,11 +37,11 @@ class Pairwise(ScoringMethod):
     component_id: ClassVar[str] = "pipeline.methods.pairwise.Pairwise"
 
     def most_forwards(self, n_players: int) -> int:
-        """Count n single players and n(n-1)/2 pairs for each objective."""
+        """Return the number of forward passes: every player and every pair, for each objective."""
         return 2 * (n_players + n_players * (n_players - 1) // 2)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Evaluate the single players and the pairs separately for each objective."""
+        """Return the order, the scores and the interactions of all pairs for each objective."""
         explanation: Explanation = {}
         for objective in self.objectives:
             explanation[objective] = yield from _explain_objective(game, objective)
@@ -78,6 +79,6 @@ def _explain_objective(game: Game, objective: Objective) -> Generator[Query, Any
 
 
 def _evaluate_sets(sets_CN: Tensor, objective: Objective) -> Generator[Query, Any, Tensor]:
-    """Return the float64 value v when only each set is visible (insertion) or hidden (deletion)."""
+    """Return the float64 log-odds with only each set visible (insertion) or hidden (deletion)."""
     outputs = yield Coalitions(sets_CN if objective == "insertion" else ~sets_CN)
     return outputs.value_C.double()

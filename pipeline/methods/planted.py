@@ -1,7 +1,7 @@
-"""Check whether a method's heatmaps locate the evidence that the model uses.
+"""Check whether a method's heatmaps locate the pixels that the model uses.
 
-The check plants a downscaled image in one quarter of a grey canvas. Only that quarter can hold
-evidence for a class. If two images are planted, only one of them holds evidence for its class.
+The check plants a downscaled image in one quarter of a grey canvas. Only that quarter can show an
+object. If two images are planted, only one of them shows the class that is explained.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -59,6 +59,8 @@ def plant_images(x_BCHW: Tensor, distractors_BCHW: Tensor | None = None) -> Plan
 
 def _paste_into_quarters(canvas_BCHW: Tensor, images_BCHW: Tensor, *, opposite: bool) -> Tensor:
     """Paste downscaled image i into quarter i % 4 of canvas i, or into the opposite quarter.
+
+    The canvases are changed in place.
 
     Returns:
         A boolean mask (B, H, W) of the pasted pixels.

@@ -41,7 +41,7 @@ class Rise(HeatMap, place="rise"):
     seed: int = 0
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Average all masks, each weighted by the target's probability under the mask."""
+        """Return the heatmap (H, W): the mean mask, weighted by the target's probability."""
         heat_HW = torch.zeros(image_CHW.shape[1:])
         for copies in split_into_requests(image_CHW, target, self.forwards):
             partial_sum_HW = yield Request(RiseProgram(self), copies)
@@ -62,7 +62,7 @@ class RiseProgram(SummingProgram):
     def launch(
         self, model: Model, pieces: list[ImageCopies], count_forwards: ForwardCounter
     ) -> list[Tensor]:
-        """Run one forward pass per mask, and return one weighted sum of masks per piece."""
+        """Run one forward pass per mask, and return each request's weighted sum on the host."""
         masks = [self._build_masks(model, piece.indices) for piece in pieces]
         with torch.inference_mode():
             masked_BCHW = torch.cat(
@@ -100,7 +100,10 @@ class RiseProgram(SummingProgram):
 
 @lru_cache(maxsize=2)
 def _sample_grids_and_shifts(rise: Rise) -> tuple[Tensor, np.ndarray]:
-    """Draw each mask's binary grid, and its vertical and horizontal shift in units of a cell."""
+    """Draw each mask's binary grid, and its vertical and horizontal shift in units of a cell.
+
+    The results are cached and shared, so do not write to them.
+    """
     rng = np.random.default_rng(rise.seed)
     grids = rng.random((rise.forwards, rise.grid, rise.grid)) < rise.keep
     shifts = rng.random((rise.forwards, 2))

@@ -32,7 +32,7 @@ class RisePlayers(ScoringMethod, place="rise_players"):
     seed: int = 0
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Evaluate random coalitions and average their outputs for each player."""
+        """Rank the players by the mean output of the random coalitions that contain them."""
         rng = game.rng(self.seed)
         sampled_CN = torch.from_numpy(rng.random((self.forwards, game.n_players)) < self.keep)
         # The full coalition costs nothing, and it makes every player visible at least once.

@@ -24,5 +24,5 @@ class Saliency(HeatMap, place="saliency"):
     read: TargetOutput = "logit"  # The differentiated output: logit | probability
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Return the maximum of |d y_t / d x| over the colour channels."""
+        """Return heatmaps (B, H, W) of each pixel's largest absolute gradient over the channels."""
         return compute_input_gradients(model, images_BCHW, targets, self.read).abs().amax(1)

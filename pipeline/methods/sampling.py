@@ -98,7 +98,7 @@ def build_explanation(scores_N: Tensor, evaluations: int) -> Explanation:
     if not scores_N.isfinite().all():
         raise ValueError(
             "The scores hold NaN or infinite values. Check that the model's output is finite for "
-            "masked images, or use another masking."
+            "masked images, or use another masking, such as masking=blur or masking=mean."
         )
     order = rank_players(scores_N)
     attribution = Attribution(order=order, scores_N=scores_N, evaluations=evaluations)

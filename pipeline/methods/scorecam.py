@@ -51,7 +51,7 @@ class ScoreCam(HeatMap, place="scorecam"):
     of_model = describe_feature_layer
 
     def most_forwards(self, n_players: int) -> int:
-        """Count one forward pass per channel and one for the feature map."""
+        """Return the largest number of forward passes: one per channel, plus the feature map."""
         return self.forwards + 1
 
     def explain(self, game: Game) -> MethodCoroutine:
@@ -62,7 +62,7 @@ class ScoreCam(HeatMap, place="scorecam"):
         return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Compute the feature map, and then evaluate one masked image per channel."""
+        """Return the heatmap (H, W), or raise ValueError if every feature channel is constant."""
         heat_HW, _ = yield from self._compute_heatmap(image_CHW, target)
         return heat_HW
 
@@ -127,7 +127,7 @@ class ChannelMaskProgram(TargetOutputProgram):
     read: TargetOutput
 
     def build_images(self, model: Model, piece: ChannelMasks) -> Tensor:
-        """Multiply the image by each upsampled mask."""
+        """Return the image times each upsampled mask (B, C, H, W), on the model's device."""
         masks_BHW = upsample_maps(model, to_device(piece.maps_Khw, model.device))
         image_CHW = to_device(piece.image_CHW, model.device)
         return image_CHW.to(model.dtype) * masks_BHW[:, None].to(model.dtype)
@@ -140,7 +140,7 @@ class FeatureMapProgram(WholeImageProgram):
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> Tensor:
-        """Stack the images of all pieces and compute their feature maps in one batch."""
+        """Compute the feature maps (B, D, h, w) of all requested images, returned on the host."""
         images = [to_device(image_CHW, model.device) for piece in pieces for image_CHW in piece]
         maps_BDhw = compute_feature_maps(model, torch.stack(images).to(model.dtype))
         count_forwards(len(images))

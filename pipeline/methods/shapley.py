@@ -6,7 +6,8 @@ The Shapley value (Shapley 1953) has three equivalent forms, and each class uses
           = mean over s = 0..n-1 of the mean over |S| = s of [v(S + i) - v(S)]    ShapleyMoxi
           = mean over orders of [v(players up to i) - v(players before i)]        ShapleyPermutation
 
-The game already holds v(empty) and v(N), so these two values cost no forward pass.
+Here v is the target's log-odds and N is the set of all n players. The game already holds v(empty)
+and v(N), so these two values cost no forward pass.
 """
 
 from dataclasses import dataclass
@@ -36,8 +37,8 @@ class ShapleyMoxi(ScoringMethod):
 
     Each round draws one number r ~ U(0, 1). For each player i, it then draws a separate, uniform
     coalition m of floor((n - 1) r) other players. The estimate is the mean of v(m + i) - v(m) over
-    the rounds. The estimator is biased, because the size n - 1 never occurs. It converges to
-    (n phi_i - [v(N) - v(N - i)]) / (n - 1) instead of phi_i.
+    the rounds, where v is the target's log-odds. The estimator is biased, because the size n - 1
+    never occurs. It converges to (n phi_i - [v(N) - v(N - i)]) / (n - 1) instead of phi_i.
 
     Attributes:
         rounds: The number of rounds. Each round costs 2n forward passes.
@@ -50,11 +51,11 @@ class ShapleyMoxi(ScoringMethod):
     seed: int = 0
 
     def most_forwards(self, n_players: int) -> int:
-        """Count each player's coalition with and without the player, in every round."""
+        """Return the number of forward passes: two per player and round."""
         return 2 * n_players * self.rounds
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Evaluate one round per query, and average the marginal contributions."""
+        """Rank the players by their mean marginal contribution to random coalitions."""
         n_players = game.n_players
         rng = game.rng(self.seed)
         total_N = torch.zeros(n_players, dtype=torch.float64)
@@ -72,9 +73,10 @@ class ShapleyMoxi(ScoringMethod):
 class ShapleyPermutation(ScoringMethod):
     """Estimates Shapley values from the contributions along random orders (Castro et al. 2009).
 
-    The estimator is unbiased, and the values sum to v(N) - v(empty). Pairing each order with its
-    reverse follows Mitchell et al. (JMLR 2022). One such pair gives the exact values of a game that
-    has no interactions of three or more players.
+    The estimator is unbiased, and the values sum to the difference in log-odds between the whole
+    image and the fully hidden image. Pairing each order with its reverse follows Mitchell et al.
+    (JMLR 2022). One such pair gives the exact values of a game that has no interactions of three or
+    more players.
 
     Attributes:
         forwards: The budget of forward passes. An order costs n - 1 of them. At least one order, or
@@ -104,7 +106,7 @@ class ShapleyPermutation(ScoringMethod):
             )
 
     def most_forwards(self, n_players: int) -> int:
-        """Count n - 1 forward passes for each order."""
+        """Return the number of forward passes: `n_players - 1` for each sampled order."""
         return (n_players - 1) * self.count_orders(n_players)
 
     def count_orders(self, n_players: int) -> int:
@@ -124,7 +126,7 @@ class ShapleyPermutation(ScoringMethod):
         return orders_per_draw * max(1, self.forwards // forwards_per_draw)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Evaluate one order, or one pair of orders, per query, and average the contributions."""
+        """Rank the players by their mean marginal contribution along random orders."""
         n_players = game.n_players
         rng = game.rng(self.seed)
         empty, full = game.ends.value_C.double().split(1)
@@ -154,7 +156,7 @@ class ShapleyExact(ScoringMethod):
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyExact"
 
     def most_forwards(self, n_players: int) -> int:
-        """Count all coalitions except the empty and the full coalition.
+        """Return the number of forward passes: all coalitions except the empty and the full one.
 
         Raises:
             UsageError: If there are more than 16 players. UsageError is a ValueError.
@@ -162,12 +164,13 @@ class ShapleyExact(ScoringMethod):
         if n_players > MAX_EXACT_PLAYERS:
             raise UsageError(
                 f"Exact Shapley values of n={n_players} players need 2^{n_players} forward passes. "
-                f"Use shapley_permutation, or use at most {MAX_EXACT_PLAYERS} players."
+                f"Use shapley_permutation, or use at most {MAX_EXACT_PLAYERS} players, such as a "
+                "patch grid with players.grid=4."
             )
         return 2**n_players - 2
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Evaluate all coalitions in chunks, and apply the definition of the Shapley value.
+        """Rank the players by their exact Shapley values, computed from all coalitions.
 
         Raises:
             UsageError: If there are more than 16 players.

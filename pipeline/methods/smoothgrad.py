@@ -56,7 +56,7 @@ class SmoothGrad(MultiPointGradientMethod, place="smoothgrad"):
             )
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Compute the statistic from the moments of the gradient, and take the largest channel."""
+        """Return the heatmap (H, W): the gradients' statistic `reduce`, in the largest channel."""
         moments = yield from self.mean(image_CHW, target)
         if self.reduce == "mean":
             statistic_CHW = moments[0].abs()
@@ -67,7 +67,7 @@ class SmoothGrad(MultiPointGradientMethod, place="smoothgrad"):
         return statistic_CHW.amax(0)
 
     def points(self, model: Model, rows: ImageCopies) -> Tensor:
-        """Return the requested noisy copies of the image."""
+        """Return the requested noisy copies (B, C, H, W) of the image, on the model's device."""
         image_CHW = rows.image_CHW.float()
         std = self.noise * (image_CHW.max() - image_CHW.min())
         noise_BCHW = std * torch.stack([self._sample_noise(rows, index) for index in rows.indices])

@@ -72,12 +72,15 @@ class Subset(Component):
         return len(self.objectives) > 1
 
     def most_forwards(self, n_players: int) -> int:
-        """Add the score's set-up cost to the upper bound of the search."""
+        """Return the largest number of forward passes: the score's set-up plus the search."""
         setup_forwards, forwards_per_set = self.score.forwards(n_players)
         return setup_forwards + self.search.forwards(n_players, forwards_per_set, self._stop)
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Run the search, and reuse the outputs along its order as the curves."""
+        """Return the search's order, with the model's outputs along it, for each objective.
+
+        The order is incomplete, and may be empty, if a stopping condition ends the search.
+        """
         # A one-sided search evaluates its last step although the game already holds that output.
         # Greedy search then costs n(n+1)/2 forward passes, which is how the papers count.
         known_ends = game.ends if len(self.objectives) > 1 else None
@@ -133,7 +136,10 @@ def _compute_sigmoid(log_odds: np.ndarray) -> np.ndarray:
 
 
 def _get_outputs(set_values: SetValues | None, objective: Objective) -> Outputs | None:
-    """Return the model's outputs with the sets visible (insertion) or hidden (deletion)."""
+    """Return the outputs with the sets visible (insertion) or hidden (deletion), or None.
+
+    The result is None if these outputs were not evaluated.
+    """
     if set_values is None:
         return None
     return set_values.shown if objective == "insertion" else set_values.left

@@ -105,7 +105,7 @@ class Undesirable(HeatMap):
         super().__post_init__()
 
     def most_forwards(self, n_players: int) -> int:
-        """Count one forward pass per step, one for the original image and one for the last mask."""
+        """Return the number of forward passes: one per step, the original and the final image."""
         return self.steps + 2
 
     @property
@@ -114,7 +114,10 @@ class Undesirable(HeatMap):
         return replace(self, anchor="none", gamma=0.0, tv_weight=0.0, l1_weight=0.0)
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
-        """Return the upsampled masks M', so the most undesirable pixels are the least important."""
+        """Return the optimised masks (B, H, W), where 1 keeps a pixel and 0 blurs it.
+
+        The most undesirable pixels are therefore the least important.
+        """
         seeds = [self.seed] * len(targets)
         result = optimise_masks(model, images_BCHW, targets, [self] * len(targets), seeds)
         return self.upsample_mask(result.mask_Bcc, model.input_hw)
@@ -326,7 +329,7 @@ def _initialise_masks(variant: Undesirable, generators: list[torch.Generator]) -
 
 
 def _add_noise(images_BCHW: Tensor, std: float, generators: list[torch.Generator]) -> Tensor:
-    """Add Gaussian noise to the images, with one random generator for each row."""
+    """Return the images with Gaussian noise from each row's generator, or as is if `std` is 0."""
     if not std:
         return images_BCHW
     shape = images_BCHW.shape[1:]

@@ -89,9 +89,11 @@ def build_attention_collector(layers_BhLL: list[Tensor]) -> Callable[[Tensor], N
         """Store one layer's attention, so that its gradient can be read after the backward pass."""
         if not attention_BhLL.requires_grad:
             raise UsageError(
-                "This method reads the gradients of the attention, but libragrad treats the "
-                "attention as a constant. Use the method without libragrad, or combine libragrad "
-                "with a method that reads the gradients of the image."
+                "This method reads the gradients of the attention, but the attention is not "
+                "differentiable. Either libragrad treats the attention as a constant, or the "
+                "model turns gradients off. Use the method without libragrad, or combine "
+                "libragrad with a method that reads the gradients of the image. For a model "
+                "without gradients, use methods=[rollout]."
             )
         attention_BhLL.retain_grad()
         layers_BhLL.append(attention_BhLL)
@@ -106,7 +108,7 @@ def restart_graph(x_BLD: Tensor) -> Tensor:
         x_BLD: The input tokens of a block.
 
     Returns:
-        A leaf tensor with the same values, which requires a gradient.
+        A leaf tensor that shares memory with `x_BLD` and requires a gradient.
     """
     return x_BLD.detach().requires_grad_(True)
 

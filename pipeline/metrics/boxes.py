@@ -47,11 +47,14 @@ class Boxes(Component, place="judge"):
         return ("json",)
 
     def forwards(self, n_players: int) -> int:
-        """Return 0, because this metric does not run the model."""
+        """Return 0 forward passes, because this metric does not run the model."""
         return 0
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Return 0 or 1 for pointing, or a fraction for energy. A sample without boxes fails."""
+        """Return a `value` of 0 or 1 (pointing), or the heatmap's fraction in the boxes (energy).
+
+        A sample without boxes raises an error. The blank image of a dry run gets the value 0.
+        """
         yield from ()
         view = game.view
         assert view is not None

@@ -39,7 +39,7 @@ class Complexity(Component, place="judge"):
     more_is_better: ClassVar[Mapping[str, bool]] = {"sparseness": True, "entropy": False}
 
     def forwards(self, n_players: int) -> int:
-        """Return 0, because this metric does not run the model."""
+        """Return 0 forward passes, because this metric does not run the model."""
         return 0
 
     def fits(self, methods: Mapping[str, Method], n_players: int) -> None:
@@ -60,7 +60,10 @@ class Complexity(Component, place="judge"):
             )
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Compute the measure from the absolute scores. The objective has no effect."""
+        """Return the sparseness or entropy of the absolute scores as `value`, for any objective.
+
+        An order without scores raises UsageError, and scores that are all 0 raise ValueError.
+        """
         yield from ()
         if attribution.scores_N is None:
             raise UsageError(

@@ -100,8 +100,9 @@ def build_curve_columns(
             inserted, and True when nothing is deleted.
 
     Returns:
-        The points, the AUCs and the flip. For a model with a scalar output, `log_odds` holds that
-        output and `CLASS_COLUMNS` are None.
+        The points, the AUCs and the result of `find_flip`. For a model with a scalar output,
+        `log_odds` holds that output and `CLASS_COLUMNS` are None. Some arrays share memory with
+        `outputs`.
     """
     if outputs.is_scalar:
         points = {"fraction": fraction_G, "log_odds": outputs.value_C.numpy()}

@@ -96,6 +96,7 @@ def collect_builtin_directions() -> dict[str, dict[str, bool]]:
 
     Returns:
         For each measure that is not an AUC, the whole declaration of the metric that computes it.
+        The result is cached and shared, so do not change it.
     """
     by_measure = {}
     for metric_class in _iter_builtin_metric_classes():

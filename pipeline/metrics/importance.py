@@ -17,7 +17,8 @@ def compute_player_importance(attribution: Attribution, n_players: int) -> Tenso
 
     Returns:
         A float64 tensor of shape (N,). Without scores, the player at position k of the order gets
-        N - k, counting from k = 0.
+        N - k, counting from k = 0. The result may be `attribution.scores_N` itself, so do not write
+        to it.
     """
     if attribution.scores_N is not None:
         return attribution.scores_N.double()

@@ -35,7 +35,7 @@ class Mas(Component):
     component_id: ClassVar[str] = "pipeline.judges.mas.Mas"
 
     def forwards(self, n_players: int) -> int:
-        """Return the number of points between the two ends of the curve."""
+        """Return the largest number of forward passes: one per inner point of the curve."""
         return n_players - 1
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:

@@ -37,7 +37,7 @@ class Monotonicity(Component):
     }
 
     def forwards(self, n_players: int) -> int:
-        """Return the number of points between the two ends of the curve."""
+        """Return the largest number of forward passes: one per inner point of the curve."""
         return n_players - 1
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:

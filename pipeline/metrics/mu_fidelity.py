@@ -42,11 +42,15 @@ class MuFidelity(Component, place="judge"):
     more_is_better: ClassVar[Mapping[str, bool]] = {"mu_fidelity": True}
 
     def forwards(self, n_players: int) -> int:
-        """Return the number of random sets, each of which takes one forward pass."""
+        """Return the number of forward passes: one for each random set."""
         return self.samples
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Compute the correlation on the grid cells or the players. The objective has no effect."""
+        """Return as `value` the correlation between importance and the effect of hiding cells.
+
+        The objective has no effect. ValueError is raised if either quantity is the same for all
+        sets.
+        """
         if self.grid is None:
             importance_N = compute_player_importance(attribution, game.n_players)
             return (yield from self._correlate(importance_N, game))
@@ -68,7 +72,9 @@ class MuFidelity(Component, place="judge"):
         if np.ptp(drop_C) == 0 or np.ptp(importance_C) == 0:
             raise ValueError(
                 "mu-Fidelity is undefined, because every set has the same importance or the same "
-                "effect on the output. Increase judge.samples or judge.subset."
+                f"effect on the output. Increase judge.samples (now {self.samples}) or "
+                f"judge.subset (now {self.subset}). If the importance or the output is constant "
+                "for this image, use another metric."
             )
         correlate = spearmanr if self.correlation == "spearman" else pearsonr
         result: Any = correlate(importance_C, drop_C)

@@ -62,10 +62,18 @@ class PixelSteps(Component):
                 "both numbers of steps, or only the pixels per step."
             )
         if any(value is not None and value < 1 for value in (*steps, self.pixels)):
-            raise UsageError("judge: The numbers of steps and pixels must be at least 1.")
+            raise UsageError(
+                "judge: The numbers of steps and pixels must be at least 1, but the settings are "
+                f"judge.insertion_steps={steps[0]}, judge.deletion_steps={steps[1]} and "
+                f"judge.pixels={self.pixels}."
+            )
 
     def forwards(self, n_players: int) -> int:
-        """Return the number of points between the ends, assuming 224 x 224 pixels for `pixels`."""
+        """Return the number of forward passes for one curve: one per point between its ends.
+
+        With numbers of steps, the longer curve counts. With `pixels`, the result is an estimate for
+        an image of 224 x 224 pixels.
+        """
         if self.pixels is not None:
             return math.ceil(TYPICAL_IMAGE_PIXELS / self.pixels) - 1
         return max(self.insertion_steps or 0, self.deletion_steps or 0) - 1

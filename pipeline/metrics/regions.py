@@ -51,7 +51,7 @@ class Regions(Component, place="judge"):
         return f"{prefix}_{self.read}{suffix}"
 
     def forwards(self, n_players: int) -> int:
-        """Return the number of points between the two ends of the curve."""
+        """Return the number of forward passes for one curve: one per point between its ends."""
         return n_players - 1
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:

@@ -47,11 +47,18 @@ class Sanity(Component):
     explains_again: ClassVar[bool] = True
 
     def forwards(self, n_players: int) -> int:
-        """Return the two end points of the second game. The method's own cost is not included."""
+        """Return 2 forward passes, for the shuffled model's whole and fully hidden image.
+
+        The cost of running the method again is not included.
+        """
         return 2
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Compute Spearman's correlation of the two explanations, or 0 if either is constant."""
+        """Return as `value` the rank correlation with the explanation of the shuffled model.
+
+        The value is 0 if either explanation is constant, or if the method raises ValueError on the
+        shuffled model.
+        """
         if attribution.method is None or game.view is None:
             raise UsageError(
                 "judge: The sanity metric explains the image again, so it needs the method and the "

@@ -34,7 +34,7 @@ class Srg(Component):
     more_is_better: ClassVar[Mapping[str, bool]] = {"srg": True}
 
     def forwards(self, n_players: int) -> int:
-        """Return the number of points between the ends of both curves."""
+        """Return the largest number of forward passes: one per inner point of both curves."""
         return 2 * (n_players - 1)
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:

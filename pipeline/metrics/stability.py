@@ -66,7 +66,10 @@ class Stability(Component, place="judge"):
         return self.samples
 
     def forwards(self, n_players: int) -> int:
-        """Return the end points of all perturbed games. The method's own cost is not included."""
+        """Return the number of forward passes: each perturbed image, whole and fully hidden.
+
+        The cost of running the method again is not included.
+        """
         return 2 * self.samples
 
     def fits(self, methods: Mapping[str, Method], n_players: int) -> None:
@@ -146,7 +149,7 @@ class Stability(Component, place="judge"):
 
 
 def add_noise(noise_CHW: Tensor, view: View) -> Tensor:
-    """Add noise to a normalised image.
+    """Return a noisy copy of a normalised image.
 
     Args:
         noise_CHW: The noise in pixel units, where 1 is the distance from black to white.

@@ -41,7 +41,10 @@ class CheckBatch:
 
     @cached_property
     def questions(self) -> Sequence[Question | ValueError | None]:
-        """For each image, its question, the error that prevents one, or None for a classifier."""
+        """For each image, its question, the error that prevents one, or None for a classifier.
+
+        A question selects the part of the model's output that is explained, such as one box.
+        """
         return self._build_questions(self.x_BCHW)
 
     @property

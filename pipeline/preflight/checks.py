@@ -48,7 +48,10 @@ def check_model_and_data(
     target: str = "prediction",
     quick: bool = False,
 ) -> CheckReport:
-    """Run all checks on the first readable images of a dataset.
+    """Run the checks on the first readable images of a dataset.
+
+    The checks of the softmax, the maskings, the preprocessing and the heatmaps are skipped unless
+    the model's output is a softmax.
 
     Args:
         model: The model to check.
@@ -124,8 +127,9 @@ def _read_first_images(
             break
     if not samples:
         raise UsageError(
-            "dataset.shards: None of the images can be read. Check that the shards hold valid "
-            "image files."
+            "dataset.shards: None of the images can be read. Check that the dataset is not empty, "
+            "that the shards hold valid image files, and that the samples have the label files "
+            "that `answer` needs with target=label."
         )
     return samples, torch.stack(tensors)
 
@@ -145,7 +149,7 @@ def _describe_model_and_images(report: CheckReport, batch: CheckBatch) -> None:
 
 
 def _check_answers(report: CheckReport, batch: CheckBatch) -> None:
-    """Report how many images have an answer to explain, and warn about the other images."""
+    """Add to `report` how many images have an answer to explain, and a warning about the rest."""
     failures = Counter(str(item) for item in batch.questions if isinstance(item, ValueError))
     n_images = len(batch.questions)
     n_answered = n_images - failures.total()
@@ -205,6 +209,6 @@ def _check_softmax(report: CheckReport, logits_BK: Tensor) -> None:
     elif top_probability > MAX_TOP_PROBABILITY:
         report.warnings.append(
             f"The softmax is saturated (largest probability {top_probability:.4f}), so probability "
-            "curves are step functions. Use log-odds instead, or lower model.scale for a model "
-            "with prototypes."
+            "curves are step functions. Use log-odds instead (judge=regions judge.read=log_odds), "
+            "or lower model.scale for a model with prototypes."
         )

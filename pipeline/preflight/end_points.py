@@ -30,7 +30,7 @@ def check_end_points(
 
     Args:
         report: The report to extend. It gets a table, and a warning for each masking under which
-            much of the probability remains.
+            much of the probability remains. It is unchanged if no image has an answer.
         batch: The images and the model. Images that have no answer are skipped.
         maskings: The maskings to check.
         logits_BK: The logits of the unmasked images.

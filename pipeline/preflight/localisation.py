@@ -3,7 +3,8 @@
 There are two tests. In the first, a small image is pasted onto a grey background, and the heatmap
 should prefer the image to the background. In the second, two images with different predictions are
 pasted side by side, and the heatmap should prefer the image whose class is explained. The score is
-an AUC: the probability that a pixel of the right image outranks a pixel that it is compared with.
+an AUC: the probability that a pixel of the explained image outranks a pixel that it is compared
+with.
 """
 
 from collections.abc import Mapping
@@ -92,7 +93,10 @@ def _measure_against_other_class(
 
 
 def _pair_with_other_class(targets: list[int]) -> dict[int, int]:
-    """Map the index of each image to the next image, cyclically, that has a different target."""
+    """Map the index of each image to the next image, cyclically, that has a different target.
+
+    The result is empty if all images have the same target.
+    """
     partners = {}
     for i, target in enumerate(targets):
         for j in (*range(i + 1, len(targets)), *range(i)):
@@ -105,7 +109,7 @@ def _pair_with_other_class(targets: list[int]) -> dict[int, int]:
 def _assess_method(
     against_grey_B: Tensor, against_image_B: Tensor | str | None
 ) -> tuple[list[str], str | None]:
-    """Return a method's four table cells, and the warning for the first test that it fails."""
+    """Return a method's four table cells, and a warning for its first failed test or None."""
     cells = []
     warning = None
     for auc_B, template in ((against_grey_B, BACKGROUND_WARNING), (against_image_B, CLASS_WARNING)):

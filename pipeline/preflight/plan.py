@@ -64,7 +64,7 @@ class MethodCost:
         device_hours: The time on one device like the device that was timed.
         bytes: The size of the result rows before compression.
         peak_bytes: The most memory that one batch needed in addition to the model. See
-            `pipeline.engine.device.PeakMemory`.
+            `pipeline.engine.memory.PeakMemory`.
         failures: For each error message, the number of timed images that failed with it. In a run,
             these images would get failed rows.
         is_upper_bound: Whether the rehearsal ran out of time, so that the estimate uses the
@@ -89,7 +89,7 @@ def estimate_costs(
     seconds: float = math.inf,
     report_progress: Callable[[str], None] = lambda text: None,
 ) -> list[MethodCost]:
-    """Rehearse an evaluation on its first readable images, and extrapolate to all images.
+    """Estimate each method's cost on a dataset from a trial run on the first readable images.
 
     Args:
         work: The evaluation, with its model on the device to time.
@@ -249,8 +249,9 @@ def _read_first_images(
             break
     if not images:
         raise UsageError(
-            f"dataset.shards: None of the {len(refs)} images can be read. Check that the shards "
-            "hold valid image files."
+            f"dataset.shards: None of the {len(refs)} images can be read and divided into players. "
+            "Check that the shards hold valid image files, and that the setting `players` suits "
+            "the model's input size."
         )
     return images
 
@@ -429,7 +430,7 @@ def _bound_image_cost(
 def _rehearse_or_record_failure(
     work: CurvesWork, image: _TimedImage, name: str, totals: _RehearsalTotals
 ) -> EngineCoroutine[None]:
-    """Rehearse a method on one image, and count an error just as a run would store a failed row."""
+    """Run `_rehearse` on one image, and count any error in `totals` instead of raising it."""
     try:
         yield from image.bind_question(_rehearse(work, image.prepared, name, totals))
     except Exception as error:
@@ -439,7 +440,7 @@ def _rehearse_or_record_failure(
 def _rehearse(
     work: CurvesWork, image: PreparedImage, name: str, totals: _RehearsalTotals
 ) -> EngineCoroutine[None]:
-    """Run a method and its metric on one image with random outputs, and add up their work."""
+    """Run a method and its metric on one image with random outputs, and add to `totals`."""
     method = work.methods[name]
     session = yield from work.open_session(image)
     random_outputs = partial(RandomOutputs, rng=np.random.default_rng(0))

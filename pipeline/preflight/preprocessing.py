@@ -59,7 +59,7 @@ class ImageScores(NamedTuple):
     is_correct_B: Tensor | None
 
     def format_cells(self) -> list[str]:
-        """Return the accuracy and the mean probability as table cells."""
+        """Return the accuracy, or "-" if there is none, and the mean probability as table cells."""
         accuracy = "-"
         if self.is_correct_B is not None:
             accuracy = f"{float(self.is_correct_B.double().mean()):.3f}"
@@ -161,7 +161,7 @@ def _format_colour_warning(name: str) -> str:
 def _warn_about_better_crop(
     baseline: ImageScores, crop_scores: Mapping[str, ImageScores]
 ) -> list[str]:
-    """Return a warning if the best crop has a higher accuracy and a significant gain, else none."""
+    """Return one warning if another crop is significantly better, or else an empty list."""
     gains_AB = torch.stack([scores.log_p_B - baseline.log_p_B for scores in crop_scores.values()])
     best_name = list(crop_scores)[int(gains_AB.mean(1).argmax())]
     n_correct_before = int(baseline.is_correct_B.sum())  # type: ignore[union-attr]

@@ -12,14 +12,16 @@ from ..game import Game, Objective, Outputs, Query
 
 @dataclass(frozen=True)
 class SetValues:
-    """The values of a set function F for C sets of picked players. It can be indexed like a tensor.
+    """The values of a set function for C sets of picked players. It is indexed like a tensor.
 
     Attributes:
-        value_C: F of each set.
+        value_C: The score of each set. A larger score is better.
         reached_C: True where the prediction has reached the score's goal. For example, the goal of
             insertion is that the model predicts the target.
-        shown: The model's outputs with only the picked players visible, if F evaluates them.
-        left: The model's outputs with the picked players hidden, if F evaluates them.
+        shown: The model's outputs with only the picked players visible, or None if the set function
+            does not evaluate them.
+        left: The model's outputs with the picked players hidden, or None if the set function does
+            not evaluate them.
     """
 
     value_C: Tensor
@@ -40,7 +42,7 @@ class SetValues:
 
     @property
     def rows(self) -> list["SetValues"]:
-        """A separate `SetValues` of length 1 for each set."""
+        """A `SetValues` of length 1 for each set. Each is a view of this object's tensors."""
         return [self[row : row + 1] for row in range(len(self))]
 
     @classmethod
@@ -67,26 +69,26 @@ def _concatenate_outputs(parts: list[Any]) -> Outputs | None:
 
 
 class SetFunction(Protocol):
-    """The function F that gives a value to each set of picked players of one image."""
+    """A function that gives a score to each set of picked players of one image."""
 
     @property
     def start(self) -> float | None:
-        """F of the empty set, or None if F is not defined for it."""
+        """The score of the empty set, or None if that score is not defined."""
         ...
 
     @property
     def tie(self) -> float:
-        """The tolerance within which two values of F count as equal."""
+        """The tolerance within which two scores count as equal."""
         ...
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        """Evaluate F for several sets.
+        """Compute the scores of several sets.
 
         Args:
             picked_CN: The boolean sets. True means that a player is picked.
 
         Yields:
-            The queries that F needs.
+            The queries that the scores need.
 
         Returns:
             The value of each set.
@@ -105,7 +107,8 @@ class HasProbability(Protocol):
             scored: The value of a single set.
 
         Returns:
-            The probability whose log-odds are F, or None if F is not a log-odds value.
+            The probability whose log-odds are the set's score, or None if the score is not a
+            log-odds value.
         """
         ...
 
@@ -115,7 +118,7 @@ class Score(Protocol):
 
     @property
     def objectives(self) -> tuple[Objective, ...]:
-        """The objectives whose curves F evaluates along an order."""
+        """The objectives whose curves the set function evaluates along an order."""
         ...
 
     def forwards(self, n_players: int) -> tuple[int, int]:
@@ -139,6 +142,6 @@ class Score(Protocol):
             Queries for data that all sets need, such as the features of the single players.
 
         Returns:
-            The set function F.
+            The set function.
         """
         ...

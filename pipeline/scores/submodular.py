@@ -37,13 +37,13 @@ def build_iclr_terms() -> dict[str, Term]:
 
 @dataclass(frozen=True, kw_only=True)
 class Submodular(Component):
-    """Scores a set by F(S) = sum_t weight_t * term_t(S) (SMDL, ICLR 2024, eq. 9).
+    """Scores a set S by a weighted sum of terms (SMDL, ICLR 2024, eq. 9).
 
     A term can evaluate the image with only S visible or with S hidden. If the terms use both
     images, one search serves both insertion and deletion.
 
-    The name follows the paper. With these terms, F is in general neither monotone nor submodular,
-    so greedy search has no approximation guarantee.
+    The name follows the paper. With these terms, the score is in general neither monotone nor
+    submodular, so greedy search has no approximation guarantee.
 
     Attributes:
         terms: The terms, under freely chosen names. A term with the weight 0 costs nothing.
@@ -56,7 +56,8 @@ class Submodular(Component):
     def __post_init__(self):
         if not self.active_terms:
             raise UsageError(
-                "score.terms: Every weight is 0. Give at least one term a weight other than 0."
+                "score.terms: Every weight is 0. Give at least one term a weight other than 0, as "
+                "in methods.<method>.score.terms.consistency.weight=1."
             )
 
     @property
@@ -77,13 +78,17 @@ class Submodular(Component):
         return ("insertion", "deletion") if "shown" in self.needs else ("deletion",)
 
     def forwards(self, n_players: int) -> tuple[int, int]:
-        """Count the single players and the whole image once, and one or two images per set."""
+        """Return the number of forward passes for the set-up, and the number for each set.
+
+        The set-up evaluates the single players and the whole image if a term needs their features.
+        A set costs two forward passes if the terms need it both visible and hidden.
+        """
         setup_forwards = n_players * ("singles" in self.needs) + ("whole" in self.needs)
         forwards_per_set = max(1, len({"shown", "left"} & self.needs))
         return setup_forwards, forwards_per_set
 
     def open(self, game: Game) -> Generator[Query, Any, "SubmodularValue"]:
-        """Compute the features of the single players and of the whole image, if terms need them."""
+        """Return the image's set function, after computing the features that its terms need."""
         needs = self.needs
         needs_entropy = "entropy" in needs
         distances_NN = None
@@ -124,7 +129,7 @@ class SubmodularValue:
         self.start = None if "features" in self._needs else float(self._sum_terms(empty)[0])
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        """Evaluate each set visible, hidden or both, as the terms require, and sum the terms."""
+        """Return each set's weighted sum of terms, with the set visible, hidden or both."""
         needs_left = "left" in self._needs
         needs_shown = "shown" in self._needs or not needs_left
         coalitions = []
@@ -153,5 +158,5 @@ class SubmodularValue:
 
 
 def _drop_features(outputs: Outputs | None) -> Outputs | None:
-    """Remove the features from the outputs, so that a search's path does not keep them alive."""
+    """Return the outputs without features, so that their memory is freed. None stays None."""
     return None if outputs is None else replace(outputs, features_CD=None)

@@ -45,7 +45,7 @@ class Target(Component, place="score"):
         return ("insertion",) if self.visible == "picked" else ("deletion",)
 
     def forwards(self, n_players: int) -> tuple[int, int]:
-        """Return no set-up cost and one forward pass per set."""
+        """Return the number of forward passes for the set-up (0) and for each set (1)."""
         return 0, 1
 
     def open(self, game: Game) -> Generator[Query, Any, "TargetValue"]:
@@ -72,7 +72,7 @@ class TargetValue:
         self._has_no_goal = raises_by_hiding and bool(empty.top1_C[0])
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        """Evaluate one coalition for each set."""
+        """Return the score of each set, at the cost of one forward pass per set."""
         shows_picked = self._score.visible == "picked"
         outputs: Outputs = yield Coalitions(picked_CN if shows_picked else ~picked_CN)
         reached_C = outputs.top1_C if self._score.sign > 0 else ~outputs.top1_C
@@ -83,7 +83,11 @@ class TargetValue:
         return SetValues(self._compute_values(outputs), reached_C, left=outputs)
 
     def chance(self, scored: SetValues) -> float | None:
-        """Return the target's probability p, or 1 - p if the sign is -1, when F is log-odds."""
+        """Return the target's probability p for one set, or 1 - p if the sign is -1.
+
+        The result is None if the score is not a log-odds value, as with `read=probability` or a
+        scalar output.
+        """
         outputs = scored.left if scored.shown is None else scored.shown
         if self._score.read == "probability" or outputs is None or outputs.is_scalar:
             return None

@@ -26,11 +26,11 @@ class Backward(Component, place="search"):
     If the model is most confident about a part of the image, a forward search starts without any
     signal and can miss that part. Elimination finds it.
 
-    A round evaluates F(R - a) for every player a of the remaining set R, and shortlists the
-    fraction `share` whose removal costs least. The best player is removed at once. Each other
-    shortlisted player is evaluated again, and is removed only if it now costs no more than the last
-    shortlisted player cost in the ranking, or less than `risk`. Many removals therefore share one
-    ranking, but no removal relies on an outdated value.
+    A round scores the remaining set without each of its players, and shortlists the fraction
+    `share` whose removal costs least. The best player is removed at once. Each other shortlisted
+    player is evaluated again, and is removed only if it now costs no more than the last shortlisted
+    player cost in the ranking, or less than `risk`. Many removals therefore share one ranking, but
+    no removal relies on an outdated value.
 
     The first rounds are the most expensive. For a Vision Transformer, a `probe` can rank them.
     Every shortlisted player is then evaluated exactly, and it may cost only less than `risk`. If
@@ -65,19 +65,22 @@ class Backward(Component, place="search"):
         super().__post_init__()
         if not isinstance(self.probe, KvFrozen | None):
             raise UsageError(
-                "search.probe: Backward elimination cannot use this probe. Use "
-                "kv_frozen.KvFrozen, first_order.FirstOrder or null."
+                "search.probe: Backward elimination cannot use this probe "
+                f"({type(self.probe).__name__}). Use null, or set its _target_ to "
+                "pipeline.searches.probes.kv_frozen.KvFrozen or "
+                "pipeline.searches.probes.first_order.FirstOrder."
             )
         if self.probe is not None and self.probe.verifies_all(0):
             raise UsageError(
-                "search.probe: Backward elimination needs a probe with whole=0. Use search.asked "
-                "to choose the rounds in which all players are evaluated exactly."
+                "search.probe: Backward elimination needs a probe with whole=0. Use the search's "
+                "setting `asked` to choose the rounds in which all players are evaluated exactly."
             )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Assume that each round removes only one player, which is several times the usual cost.
+        """Return the largest number of forward passes, which is several times the usual number.
 
-        The stopping conditions save nothing, because the order is built from its end.
+        The bound assumes that each round removes only one player. The stopping conditions save
+        nothing, because the order is built from its end.
         """
         n_sets = 1  # The full set.
         for n_remaining in range(2, n_players + 1):
@@ -98,10 +101,10 @@ class Backward(Component, place="search"):
 
         Args:
             walk: The walk to extend.
-            set_function: The set function F.
+            set_function: The set function.
 
         Yields:
-            The queries of F and of the probe.
+            The queries of the set function and of the probe.
         """
         tail, path = yield from self.order_players(~walk.picked_N, walk.picked_N, set_function)
         walk.follow(tail, path)
@@ -114,13 +117,13 @@ class Backward(Component, place="search"):
         Args:
             candidates_N: True for the players to order.
             fixed_N: True for the players that come before the candidates and stay in every set.
-            set_function: The set function F.
+            set_function: The set function.
 
         Yields:
-            The queries of F and of the probe.
+            The queries of the set function and of the probe.
 
         Returns:
-            The candidates, the most important first, and F after each of them.
+            The candidates, the most important first, and the score after each of them.
         """
         initial_N = candidates_N | fixed_N
         initial_value = yield from set_function(torch.from_numpy(initial_N[None]))
@@ -136,7 +139,7 @@ class Backward(Component, place="search"):
     def _run_exact_round(
         self, state: "_Elimination", remaining: np.ndarray
     ) -> Generator[Query, Any, None]:
-        """Rank the removals exactly, apply the best removal, and check the other shortlisted."""
+        """Rank the removals exactly, and apply the best and any other acceptable one to `state`."""
         values = yield from state.set_function(state.build_removal_sets(remaining))
         shortlist = self._shortlist_removals(values)
         min_gain = min(state.compute_gain(values[shortlist[-1:]]), 0.0)
@@ -149,7 +152,7 @@ class Backward(Component, place="search"):
     def _run_probe_round(
         self, state: "_Elimination", remaining: np.ndarray, probe: KvFrozen
     ) -> Generator[Query, Any, None]:
-        """Rank the removals with the probe, check each shortlisted one, and apply at least one."""
+        """Rank the removals with the probe, check the best, and apply one or more to `state`."""
         evaluation = state.set_function(state.build_removal_sets(remaining))
         estimates = yield from run_with_probe(evaluation, probe)
         shortlist = self._shortlist_removals(estimates)
@@ -174,7 +177,7 @@ class Backward(Component, place="search"):
         return len(values) - 1 - reversed_rows[: self._get_shortlist_size(len(values))]
 
     def _is_acceptable(self, state: "_Elimination", after: SetValues, min_gain: float) -> bool:
-        """Return whether a removal changes F by at least `min_gain` or costs less than `risk`."""
+        """Return whether a removal adds at least `min_gain` to the score or costs below `risk`."""
         if state.compute_gain(after) >= min_gain - state.set_function.tie:
             return True
         return state.compute_drop(after) < self.risk
@@ -193,9 +196,9 @@ class _Elimination:
     """The state of a backward elimination.
 
     Attributes:
-        set_function: The set function F.
+        set_function: The set function.
         removed_N: True for the players that are not in the current set.
-        path: F of the initial set, and then F after each removal.
+        path: The score of the initial set, and then the score after each removal.
         removed: The removed players, in the order of their removal.
     """
 
@@ -209,11 +212,11 @@ class _Elimination:
         return ~build_candidate_sets(self.removed_N, players)
 
     def evaluate_removal(self, player: int) -> Generator[Query, Any, SetValues]:
-        """Evaluate F of the current set without one player."""
+        """Compute the score of the current set without one player."""
         return self.set_function(self.build_removal_sets(np.array([player])))
 
     def compute_gain(self, after: SetValues) -> float:
-        """Return how much F rises from the current set to another set."""
+        """Return how much the score rises from the current set to another set."""
         return float(after.value_C[0] - self.path[-1].value_C[0])
 
     def compute_drop(self, after: SetValues) -> float:

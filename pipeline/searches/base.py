@@ -15,9 +15,9 @@ class Stop:
     Attributes:
         budget: Stop after this number of players.
         area: Stop before the picked players cover more than this fraction of the pixels.
-        reach: Stop when F is at least this value.
+        reach: Stop when the score of the picked players is at least this value.
         flip: Stop when the prediction reaches the score's goal.
-        gain: Stop when no player increases F.
+        gain: Stop when no player increases the score.
         pace: Stop when the curve's height is less than `pace` for each picked player after the
             first.
         short: Stop when the gaps between a curve of probabilities and 1 add up to this value. A
@@ -44,10 +44,10 @@ class Stop:
         return n_players if self.budget is None else min(self.budget, n_players)
 
     def is_too_slow(self, value: SetFunction, scored: SetValues, picked: int) -> bool:
-        """Check the `pace` condition.
+        """Check whether the curve has risen by less than `pace` per picked player after the first.
 
         Args:
-            value: The set function F.
+            value: The set function.
             scored: The value of the set of picked players.
             picked: The number of picked players.
 
@@ -67,9 +67,9 @@ class SearchResult:
 
     Attributes:
         order: The picked players, the best player first. It is incomplete after an early stop.
-        path: F after each player of the order. It is None if the order is empty or if the search
-            did not evaluate these sets.
-        singles: F of each player alone, if the search evaluated all single players.
+        path: The score after each player of the order. It is None if the order is empty or if the
+            search did not evaluate these sets.
+        singles: The score of each player alone, or None unless the search evaluated them all.
         details: JSON-compatible facts about the search, which are stored in the result row.
     """
 
@@ -87,7 +87,7 @@ class Search(Protocol):
 
         Args:
             n_players: The number of players of the image.
-            per_set: The number of forward passes that F needs for one set.
+            per_set: The number of forward passes that the set function needs for one set.
             stop: The stopping conditions.
 
         Returns:
@@ -101,12 +101,12 @@ class Search(Protocol):
         """Order the players of one image.
 
         Args:
-            value: The set function F to maximise.
+            value: The set function to maximise.
             game: The image's game.
             stop: The stopping conditions.
 
         Yields:
-            The queries of F.
+            The queries of the set function.
 
         Returns:
             The order and the values along it.

@@ -17,7 +17,7 @@ from .walk import Walk
 
 
 class _BeamEntry(NamedTuple):
-    """A partial order in the beam, and the sum of F over its prefixes."""
+    """A partial order in the beam, and the sum of the scores of its prefixes."""
 
     total: float
     walk: Walk
@@ -25,9 +25,9 @@ class _BeamEntry(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Beam(Component, place="search"):
-    """Keeps the `width` best sets of each size, rated by the sum of F along their orders.
+    """Keeps the `width` best sets of each size, rated by the sum of the scores along an order.
 
-    The AUC rewards this sum rather than the last value of F. If two orders reach the same set, only
+    The AUC rewards this sum rather than the last score. If two orders reach the same set, only
     the better order continues.
 
     Attributes:
@@ -40,7 +40,7 @@ class Beam(Component, place="search"):
     width: int = setting(4, at_least(1))  # The number of orders to keep. 1 is greedy search.
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count every extension of every order in the beam, at each step."""
+        """Return the largest number of forward passes: all extensions of the beam at each step."""
         n_sets = 0
         beam_size = 1
         for n_picked in range(stop.count_max_picks(n_players)):
@@ -68,7 +68,7 @@ class Beam(Component, place="search"):
     def _select_extensions(
         self, beam: list[_BeamEntry], values: SetValues, tie: float
     ) -> list[_BeamEntry]:
-        """Return the best `width` extensions with distinct sets, given F of all extensions."""
+        """Return the best `width` extensions with distinct sets, given the scores of all."""
         candidates = [entry.walk.rest for entry in beam]
         player_C = np.concatenate(candidates)
         parent_C = np.repeat(np.arange(len(beam)), [len(players) for players in candidates])

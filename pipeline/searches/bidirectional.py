@@ -18,10 +18,10 @@ from .walk import Walk, append_players
 class Bidirectional(Component, place="search"):
     """Finds the best and the worst remaining player in each round (LiMA, arXiv 2504.00470).
 
-    The set S of the best players gains argmax_a F(S + a). The `pending` players with the lowest
-    F(S + a) are the candidates for the worst player. Of these, the set D gains argmin_a F(D + a).
-    When at most `pending` players remain, only the best player is chosen. The order is S followed
-    by D in reverse.
+    Let F be the set function. The set S of the best players gains argmax_a F(S + a). The `pending`
+    players with the lowest F(S + a) are the candidates for the worst player. Of these, the set D
+    gains argmin_a F(D + a). When at most `pending` players remain, only the best player is chosen.
+    The order is S followed by D in reverse.
 
     If F has a diversity term, the authors choose the candidates for the worst player by the
     diversity of D + a. This class uses S + a.
@@ -37,7 +37,7 @@ class Bidirectional(Component, place="search"):
     pending: int = setting(8, at_least(1))
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count the two-sided rounds, the one-sided rounds, and the prefixes that end in D."""
+        """Return the largest number of forward passes: all rounds, and the end of the curve."""
         n_sets = n_worst = 0
         n_remaining = n_players
         for _ in range(stop.count_max_picks(n_players)):
@@ -54,7 +54,7 @@ class Bidirectional(Component, place="search"):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Run rounds until no player remains or a stopping condition holds."""
+        """Order the players from both ends, until none remains or a stopping condition holds."""
         walk = Walk(value, game, stop)
         worst_N = np.zeros(game.n_players, dtype=bool)
         worst: list[int] = []

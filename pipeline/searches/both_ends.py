@@ -26,8 +26,8 @@ class BothEnds(Component, place="search"):
     which removals cost least (`probes.first_order`).
 
     A forward search starts without any signal. If the model is unsure about the whole image and the
-    curve rises slowly, the forward search has missed the model's evidence. Its picks are then
-    discarded, and elimination orders all players.
+    curve rises slowly, the forward search has missed the players that the model relies on. Its
+    picks are then discarded, and elimination orders all players.
 
     The result's `details["front"]` is the number of players that the forward search contributed. It
     is 0 if its picks were discarded.
@@ -35,11 +35,11 @@ class BothEnds(Component, place="search"):
     Attributes:
         front: The search that picks the first players.
         steps: The largest number of players that `front` picks.
-        reach: The value of F at which `front` stops early, or None to take all steps.
+        reach: The score at which `front` stops early, or None to take all steps.
         behind: The elimination that orders the other players.
         pace: The picks of `front` are discarded if the probability rises by less than
             pace * (1 - p) per player, where p is the probability of the whole image. They are
-            always kept if `pace` is None or if F is not a log-odds value.
+            always kept if `pace` is None or if the score is not a log-odds value.
     """
 
     component_id: ClassVar[str] = "pipeline.searches.both_ends.BothEnds"
@@ -63,7 +63,7 @@ class BothEnds(Component, place="search"):
             )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Add the bounds of both searches, as if the forward search's picks were discarded."""
+        """Return the largest number of forward passes: `front` plus a complete elimination."""
         front_stop = self._build_front_stop(stop, n_players, pace=None)
         front_forwards = self.front.forwards(n_players, per_set, front_stop)
         return front_forwards + self.behind.forwards(n_players, per_set, stop)

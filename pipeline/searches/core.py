@@ -24,11 +24,11 @@ MAX_EXCHANGE_ROUNDS = 3
 class Core(Component, place="search"):
     """Orders all players by elimination, and then reorders the first players by greedy search.
 
-    A two-sided score such as v(S) + 1 - v(N - S) can be searched from either end. Elimination finds
-    the players that are sufficient together, where greedy search starts without any signal. Greedy
-    search finds the players whose absence hurts the model first. The core, which is the start of
-    the elimination's order, is small, so greedy search within the core is cheap. The order with the
-    larger AUC is kept, and then neighbours may be swapped.
+    A two-sided score, which evaluates a set both visible and hidden, can be searched from either
+    end. Elimination finds the players that are sufficient together, where greedy search starts
+    without any signal. Greedy search finds the players whose absence hurts the model first. The
+    core, which is the start of the elimination's order, is small, so greedy search within the core
+    is cheap. The order with the larger AUC is kept, and then neighbours may be swapped.
 
     The result's `details["core"]` names the search that ordered the core: `greedy` or `backward`.
 
@@ -58,7 +58,10 @@ class Core(Component, place="search"):
             )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Add the bounds of the three stages. Stopping early saves nothing, as in elimination."""
+        """Return the largest number of forward passes: elimination, greedy search and swaps.
+
+        Stopping early saves nothing, because the order is built from its end.
+        """
         core_size = self._get_core_size(n_players)
         greedy_sets = core_size * (core_size + 1) // 2
         swap_sets = 0 if self.exchange is None else MAX_EXCHANGE_ROUNDS * (n_players - 1)
@@ -108,13 +111,13 @@ def order_greedily(
     Args:
         players: The players to order.
         n_players: The number of players of the image.
-        set_function: The set function F.
+        set_function: The set function.
 
     Yields:
-        The queries of F.
+        The queries of the set function.
 
     Returns:
-        The players in greedy order, and F after each of them.
+        The players in greedy order, and the score after each of them.
     """
     picked_N = np.zeros(n_players, dtype=bool)
     order: list[int] = []

@@ -26,13 +26,13 @@ def swap_neighbours(
 
     Args:
         order: The players. The list is changed in place.
-        path: F after each player of the order. The list is changed in place.
+        path: The score after each player of the order. The list is changed in place.
         n_players: The number of players of the image.
-        set_function: The set function F.
+        set_function: The set function.
         min_rise: A swap is tried only if the curve is predicted to rise by more than this.
 
     Yields:
-        The queries of F, for one set at a time.
+        The queries of the set function, for one set at a time.
     """
     n_pairs = len(order) - 1
     rises = np.array([_predict_swap_rise(path, index, set_function) for index in range(n_pairs)])
@@ -54,8 +54,8 @@ def swap_neighbours(
 def _predict_swap_rise(path: list[SetValues], index: int, set_function: SetFunction) -> float:
     """Predict the rise of the curve if the players at `index` and `index + 1` are swapped.
 
-    The prediction assumes that each player adds the same amount to F in both positions. It is 0 for
-    the first pair if F(empty) is undefined.
+    The prediction assumes that each player adds the same amount to the score in both positions. It
+    is 0 for the first pair if the empty set has no score.
     """
     before = float(path[index - 1].value_C[0]) if index else set_function.start
     if before is None:

@@ -14,17 +14,17 @@ from .walk import Walk
 
 @dataclass(frozen=True, kw_only=True)
 class Greedy(Component):
-    """Picks argmax_b F(S + b) among the remaining players at each step.
+    """Picks, at each step, the remaining player that gives the picked set the highest score.
 
-    A complete order of n players evaluates n(n+1)/2 sets. If F is monotone and submodular, every
-    prefix reaches at least 1 - 1/e of the best value for its size (Nemhauser et al., 1978). The
-    search has no settings.
+    A complete order of n players evaluates n(n+1)/2 sets. If the set function is monotone and
+    submodular, every prefix reaches at least 1 - 1/e of the best value for its size (Nemhauser et
+    al., 1978). The search has no settings.
     """
 
     component_id: ClassVar[str] = "pipeline.searches.greedy.Greedy"
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count the n - k + 1 remaining players of each step k.
+        """Return the largest number of forward passes: all remaining players at each step.
 
         With `stop.gain`, the last step may pick no player. The bound includes that step.
         """

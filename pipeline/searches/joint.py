@@ -22,9 +22,9 @@ from .walk import Walk, append_players
 class Joint(Component, place="search"):
     """Picks several players per step for their joint effect (VX-CODE, arXiv 2412.00666).
 
-    Each step evaluates F(S + a) for all remaining players. It then evaluates S together with every
-    combination of `r` of the `top` best players, and it picks the best combination. Within the
-    combination, the player that is better alone comes first.
+    Each step scores the picked set S together with each remaining player. It then evaluates S
+    together with every combination of `r` of the `top` best players, and it picks the best
+    combination. Within the combination, the player that is better alone comes first.
 
     Attributes:
         r: The number of players per step. With 1, the search is greedy search.
@@ -44,11 +44,11 @@ class Joint(Component, place="search"):
         if self.top < self.r:
             raise UsageError(
                 f"search.top={self.top}: A step picks its players from the top players, so the "
-                f"value must be at least search.r={self.r}."
+                f"value must be at least the search's setting r={self.r}."
             )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count each step's single players, its combinations, and the prefixes between them."""
+        """Return the largest number of forward passes: each step's players, groups and prefixes."""
         max_picks = stop.count_max_picks(n_players)
         n_sets = n_picked = 0
         while n_picked < max_picks:
@@ -90,7 +90,7 @@ class Joint(Component, place="search"):
 def _find_best_combination(
     set_function: SetFunction, picked_N: np.ndarray, candidates: np.ndarray, size: int
 ) -> Generator[Query, Any, np.ndarray]:
-    """Return the indices within `candidates` of the `size` players that raise F most together."""
+    """Return the indices within `candidates` of the `size` players with the best joint score."""
     members_CS = np.array(list(combinations(range(len(candidates)), size)))
     sets_CN = np.repeat(picked_N[None], len(members_CS), 0)
     sets_CN[np.arange(len(members_CS))[:, None], candidates[members_CS]] = True

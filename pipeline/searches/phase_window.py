@@ -19,11 +19,11 @@ from .walk import Walk, append_players
 class PhaseWindow(Component, place="search"):
     """Picks several players from one evaluation of all candidates (PhaseWin, arXiv 2511.10914).
 
-    A phase picks the best player and then computes the gain g(a) = F(S + a) - F(S) of every other
-    player. Let G be the largest gain. Players with less than `prune` * G are set aside. The best
-    players with at least `accept` * G form a window, and the phase evaluates only this window from
-    then on. It picks all players at once whose gain is at least `accept` * G and at least `near`
-    times the window's best gain.
+    Let F be the set function and S the picked players. A phase picks the best player and then
+    computes the gain g(a) = F(S + a) - F(S) of every other player. Let G be the largest gain.
+    Players with less than `prune` * G are set aside. The best players with at least `accept` * G
+    form a window, and the phase evaluates only this window from then on. It picks all players at
+    once whose gain is at least `accept` * G and at least `near` times the window's best gain.
 
     A phase ends when no player qualifies, or when the gains start to fall faster. With the previous
     gains g2 and g1, this means g1/g - g2/g1 > `bend`. When no player has a gain any more, one last
@@ -64,11 +64,11 @@ class PhaseWindow(Component, place="search"):
         if self.prune > self.accept:
             raise UsageError(
                 f"search.prune={self.prune}: The search would set aside players that it accepts. "
-                f"The value must be at most search.accept={self.accept}."
+                f"The value must be at most the search's setting accept={self.accept}."
             )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Assume that every phase picks only one player.
+        """Return the largest number of forward passes, reached if each phase picks one player.
 
         Such a phase evaluates all remaining players twice and one window without success. The last
         evaluation and the prefixes of the remaining players are added.
@@ -131,7 +131,7 @@ class PhaseWindow(Component, place="search"):
         min_gain: float,
         previous_gains: list[float],
     ) -> Generator[Query, Any, None]:
-        """Pick from a window of `accepted` until no gain reaches `min_gain` or the gains bend."""
+        """Extend `walk` from `accepted` until no gain reaches `min_gain` or gains fall faster."""
         n_players = len(walk.picked_N)
         while not walk.done and len(accepted):
             window = accepted[: self._get_window_size(n_players)]
@@ -174,11 +174,11 @@ class PhaseWindow(Component, place="search"):
         return selected, False
 
     def _get_baseline(self, walk: Walk) -> float:
-        """Return the value that is subtracted from F(S + a): F(S), or 0 to compare whole values."""
+        """Return the score from which gains are measured: the current score, or 0 for `values`."""
         return walk.value if self.compares == "gains" else 0.0
 
     def _compute_gains(self, values: SetValues, walk: Walk) -> np.ndarray:
-        """Return F(S + a) minus the baseline for each candidate, in float64."""
+        """Return each candidate's score minus the result of `_get_baseline`, in float64."""
         return values.value_C.double().numpy() - self._get_baseline(walk)
 
     def _is_falling_faster(self, previous_gains: list[float], gain: float) -> bool:

@@ -21,7 +21,7 @@ class ProbeErrorFilter:
         n_players: The number of players of the image.
 
     Attributes:
-        mean_N: The expected error for each player, in units of F. The best estimate of a
+        mean_N: The expected error for each player, in units of the score. The best estimate of a
             candidate's value is the probe's estimate plus this error.
     """
 
@@ -40,7 +40,7 @@ class ProbeErrorFilter:
             players: The player indices.
 
         Returns:
-            The standard deviation of each player's error, in units of F.
+            The standard deviation of each player's error, in units of the score.
         """
         return np.sqrt(np.maximum(self._covariance_NN[players, players], 0))
 

@@ -62,7 +62,7 @@ class Revised(Component, place="search"):
             )
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Add the bounds of the search, the elimination and the swaps."""
+        """Return the largest number of forward passes: search, elimination and swaps."""
         max_picks = stop.count_max_picks(n_players)
         reorder_forwards = self.again.forwards(min(self.first, max_picks), per_set, Stop())
         swap_forwards = 0 if self.exchange is None else per_set * max(max_picks - 1, 0)
@@ -90,7 +90,7 @@ class Revised(Component, place="search"):
     def _reorder_first_players(
         self, order: list[int], path: list[SetValues], n_players: int, set_function: SetFunction
     ) -> Generator[Query, Any, None]:
-        """Replace the start of `order` and `path` with elimination's order if that is better."""
+        """Replace the start of `order` and `path` in place if elimination finds a better order."""
         heights = get_curve_heights(set_function, path[: self.first])
         possible_rise = np.maximum(heights[-1:] - heights, 0).sum()
         if possible_rise <= self.rise * n_players:

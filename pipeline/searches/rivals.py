@@ -19,7 +19,8 @@ class Rivals(Component):
 
     A rival that picks from the front is stopped as soon as it cannot win, even with a probability
     of 1 for the rest of its curve. It therefore costs little on images that the first search orders
-    well. If F is not a log-odds value, the curve has no upper bound and the rival always finishes.
+    well. If the score is not a log-odds value, the curve has no upper bound and the rival always
+    finishes.
 
     Both searches order all players, so a search that stops early returns a prefix of the same
     order. The result has the winner's `details`, and `details["rival"]` is True if the rival won.
@@ -35,7 +36,7 @@ class Rivals(Component):
     rival: Search = field(default_factory=Greedy)  # Its order is used if it has a larger AUC.
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Add the bounds of two complete searches. The stopping conditions save nothing."""
+        """Return the largest number of forward passes: two complete searches, for any `stop`."""
         searches = (self.search, self.rival)
         return sum(search.forwards(n_players, per_set, Stop()) for search in searches)
 

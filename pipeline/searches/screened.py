@@ -23,10 +23,11 @@ from .walk import Walk
 class Screened(Component, place="search"):
     """Approximates greedy search by verifying only the most promising candidates of each step.
 
-    To verify a candidate means to evaluate F(S + a) exactly. The expected value of a candidate is
-    the probe's estimate, corrected by the probe's earlier errors (`ProbeErrorFilter`). A step
-    verifies the candidates with the largest expected improvement first. It ends when all unverified
-    candidates together are expected to improve on the best verified candidate by at most `risk`.
+    To verify a candidate means to compute the exact score of the picked set with that candidate
+    added. The expected value of a candidate is the probe's estimate, corrected by the probe's
+    earlier errors (`ProbeErrorFilter`). A step verifies the candidates with the largest expected
+    improvement first. It ends when all unverified candidates together are expected to improve on
+    the best verified candidate by at most `risk`.
 
     While the prediction is saturated, the search takes several of the top-ranked players at once
     without comparing candidates. It still evaluates the curve. The result's `details["tail"]` is
@@ -65,7 +66,7 @@ class Screened(Component, place="search"):
     sets: int | None = setting(None, at_least(1), later=True)
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count the verified candidates of all steps, discarded prefixes and the probe's passes."""
+        """Return the largest number of forward passes, for exact evaluations and for the probe."""
         n_steps = stop.count_max_picks(n_players)
         verified_sets = sum(
             self._count_max_verified(step, n_players - step) for step in range(n_steps)
@@ -123,7 +124,7 @@ class Screened(Component, place="search"):
         filters: list[ProbeErrorFilter],
         budget: "SetBudget",
     ) -> Generator[Query, Any, SetValues]:
-        """Verify promising candidates, pick the best of them, and return F after that pick.
+        """Verify promising candidates, append the best to `walk`, and return its score.
 
         The first of `filters` corrects the estimates. All filters observe the exact values.
         """
@@ -180,7 +181,11 @@ class Screened(Component, place="search"):
         return n_candidates if self.probe.verifies_all(step) else min(self.most, n_candidates)
 
     def _is_saturated(self, point: SetValues) -> bool:
-        """Return whether the target is nearly certain with the set, and nearly gone without it."""
+        """Return whether the target is nearly certain with the set, and nearly gone without it.
+
+        Only the sides that the score evaluates are checked. The result is False if `saturated` is
+        None.
+        """
         if self.saturated is None:
             return False
         shown, left = point.shown, point.left

@@ -18,10 +18,11 @@ from .walk import Walk, append_players
 class StaleScope(Component, place="search"):
     """Evaluates only the two ends of an older ranking in most rounds (EAGLE's efficient search).
 
-    Every `update` rounds, the search ranks all remaining players by F(S + a). In the other rounds,
-    it picks the best of the first `scope` players of that ranking. Each round also assigns the last
-    free position of the order. It goes to the player, among the last `pending` of the ranking,
-    whose removal from the full set leaves the highest F.
+    Every `update` rounds, the search ranks all remaining players by the score of the picked set
+    with that player added. In the other rounds, it picks the best of the first `scope` players of
+    that ranking. Each round also assigns the last free position of the order. It goes to the
+    player, among the last `pending` of the ranking, whose removal from the full set leaves the
+    highest score.
 
     Attributes:
         scope: The number of candidates for the next position.
@@ -36,7 +37,10 @@ class StaleScope(Component, place="search"):
     update: int = setting(10, at_least(1))  # The number of rounds between complete rankings.
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count the candidates for the next and for the last position in each round."""
+        """Return the largest number of forward passes that the search needs for one image.
+
+        Each round evaluates the candidates for the next position and for the last free position.
+        """
         n_sets = 1  # The prefix that ends with the worst player of the first round.
         n_remaining = n_players
         for round_index in range(stop.count_max_picks(n_players)):
@@ -53,7 +57,7 @@ class StaleScope(Component, place="search"):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Run rounds until no player remains or a stopping condition holds."""
+        """Order the players from both ends, until none remains or a stopping condition holds."""
         walk = Walk(value, game, stop)
         worst_N = np.zeros(game.n_players, dtype=bool)
         worst: list[int] = []
@@ -82,7 +86,7 @@ class StaleScope(Component, place="search"):
     def _find_worst_player(
         self, set_function: SetFunction, ranking: np.ndarray, worst_N: np.ndarray
     ) -> Generator[Query, Any, int]:
-        """Return the low-ranked player whose removal, after `worst_N`, leaves the highest F."""
+        """Return the low-ranked player whose removal, after `worst_N`, leaves the best score."""
         candidates = np.sort(ranking[-self.pending :])
         values = yield from set_function(~build_candidate_sets(worst_N, candidates))
         return int(candidates[argmax_with_ties(values.value_C, set_function.tie)])

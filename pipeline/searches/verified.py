@@ -34,7 +34,7 @@ class VerifiedSetFunction:
     sets have been recomputed, all later calls use only fp32.
 
     Args:
-        value: The set function F to evaluate.
+        value: The set function to evaluate.
     """
 
     def __init__(self, value: SetFunction):
@@ -47,7 +47,10 @@ class VerifiedSetFunction:
 
     @property
     def delta(self) -> float:
-        """The current bound on the error of reduced precision, in units of F."""
+        """The current bound on the error of reduced precision, in units of the score.
+
+        It is defined only after the first call.
+        """
         return float(np.quantile(self._errors, ERROR_QUANTILE, method="higher"))
 
     @property
@@ -91,7 +94,10 @@ class VerifiedSetFunction:
         return replace(merged, value_C=value_C)
 
     def chance(self, scored: SetValues) -> float | None:
-        """Return the probability that the wrapped set function gives for one set."""
+        """Return the probability whose log-odds are one set's score.
+
+        The result is None if the scores of the wrapped set function are not log-odds.
+        """
         return get_probability(self._set_function, scored)
 
     def _record_errors(self, exact: SetValues, estimates: SetValues) -> None:

@@ -20,14 +20,15 @@ class Walk:
     """The state of a search that appends players to its order until a stopping condition holds.
 
     Args:
-        value: The set function F.
+        value: The set function.
         game: The image's game.
         stop: The stopping conditions.
 
     Attributes:
         order: The picked players, in the order in which they were picked.
         picked_N: True for the picked players.
-        singles: F of each player alone, once all single players have been evaluated together.
+        singles: The score of each player alone, or None until all single players have been
+            evaluated together.
         done: Whether the search must stop.
     """
 
@@ -65,12 +66,12 @@ class Walk:
 
     @property
     def value(self) -> float:
-        """F of the picked players. It starts at F(empty), or at -inf if that is undefined."""
+        """The score of the picked players. It is -inf for an empty set that has no score."""
         return self._current_value
 
     @property
     def path(self) -> SetValues | None:
-        """F after each pick, or None before the first pick."""
+        """The score after each pick, or None before the first pick."""
         return SetValues.cat(self._path) if self._path else None
 
     def build_result(self, details: dict[str, Any] | None = None) -> SearchResult:
@@ -80,18 +81,20 @@ class Walk:
             details: Facts about the search to store in the result row.
 
         Returns:
-            The order so far and the values along it.
+            The order so far and the values along it. The order is this walk's own list, not a copy.
         """
         return SearchResult(order=self.order, path=self.path, singles=self.singles, details=details)
 
     def evaluate_candidates(self, players: np.ndarray) -> Generator[Query, Any, SetValues]:
-        """Evaluate F(S + a) for each candidate a, without picking a candidate.
+        """Score the picked set with each candidate added, without picking a candidate.
+
+        If the candidates are all single players, the result is also stored in `singles`.
 
         Args:
             players: The candidates.
 
         Yields:
-            The queries of F.
+            The queries of the set function.
 
         Returns:
             One value for each candidate.
@@ -104,11 +107,13 @@ class Walk:
     def pick(self, players: np.ndarray) -> Generator[Query, Any, tuple[int, SetValues]]:
         """Evaluate the candidates, and append the best candidate with `take`.
 
+        A stopping condition may prevent the pick. The result is the same in that case.
+
         Args:
             players: The candidates. The earliest candidate wins a tie.
 
         Yields:
-            The queries of F.
+            The queries of the set function.
 
         Returns:
             The index of the best candidate within `players`, and the values of all candidates.
@@ -123,7 +128,7 @@ class Walk:
 
         Args:
             player: The player to append.
-            scored: The single value F(S + player).
+            scored: The score of the picked set with this player added.
         """
         stop = self._stop
         new_value = float(scored.value_C.numpy()[0])
@@ -158,7 +163,7 @@ class Walk:
 
         Args:
             order: The players to append.
-            rows: F after each of these players.
+            rows: The score after each of these players.
         """
         for player, point in zip(order, rows, strict=True):
             self.take(player, point)
@@ -176,12 +181,12 @@ def append_players(
 
     Args:
         walk: The walk to extend.
-        set_function: The set function F.
+        set_function: The set function.
         tail: The players to append, in order.
         n_players: The number of players of the image.
 
     Yields:
-        The queries of F, which evaluate all new prefixes at once.
+        The queries of the set function, which evaluate all new prefixes at once.
     """
     tail = list(tail)[: walk.n_picks_left]
     if not tail:

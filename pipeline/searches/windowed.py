@@ -24,7 +24,7 @@ class Windowed(Component, place="search"):
     Attributes:
         window: The number of candidates per step. A window of n players is greedy search.
         prior: The method whose order, for its first objective, is the prior order. None ranks the
-            players by F of each player alone.
+            players by the score of each player alone.
     """
 
     component_id: ClassVar[str] = "pipeline.searches.windowed.Windowed"
@@ -34,7 +34,7 @@ class Windowed(Component, place="search"):
     prior: Any = None
 
     def forwards(self, n_players: int, per_set: int, stop: Stop) -> int:
-        """Count the prior and one window per step."""
+        """Return the largest number of forward passes: the prior order and one window per step."""
         steps = range(stop.count_max_picks(n_players))
         n_sets = sum(min(self.window, n_players - n_picked) for n_picked in steps)
         if self.prior is None:

@@ -192,7 +192,7 @@ def test_phase_window_finds_the_orders_of_its_authors_code():
     [
         (Bidirectional, {"pending": 0}, "search.pending=0"),
         (StaleScope, {"scope": 0}, "search.scope=0"),
-        (Joint, {"r": 3, "top": 2}, "search.r=3"),
+        (Joint, {"r": 3, "top": 2}, "setting r=3"),
         (Joint, {"share": 2.0}, "search.share=2.0"),
         (Beam, {"width": 0}, "search.width=0"),
         (Windowed, {"window": 0}, "search.window=0"),

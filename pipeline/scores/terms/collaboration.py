@@ -11,12 +11,13 @@ from .base import TermInputs, compute_feature_cosine, get_target_probability
 
 @dataclass(frozen=True, kw_only=True)
 class Collaboration(Component, place="collaboration"):
-    """Rewards a set S if little evidence remains when S is hidden (SMDL, ICLR 2024, eq. 8).
+    """Rewards a set S if hiding S changes the model's result (SMDL, ICLR 2024, eq. 8).
 
     Attributes:
         weight: The term's factor in the score.
-        read: `probability` computes 1 - p_y(N - S), as the authors' code does. `cosine` computes
-            1 - cos(F(N - S), F(N)) of the features F, as the paper prints it.
+        read: `probability` computes 1 minus the target's probability with S hidden, as the authors'
+            code does. `cosine` computes 1 minus the cosine between the features with S hidden and
+            the features of the whole image, as the paper prints it.
     """
 
     component_id: ClassVar[str] = "pipeline.scores.terms.collaboration.Collaboration"
@@ -30,7 +31,7 @@ class Collaboration(Component, place="collaboration"):
         return {"left"} if self.read == "probability" else {"left", "features", "whole"}
 
     def __call__(self, seen: TermInputs) -> Tensor:
-        """Return 1 minus the probability or the cosine of the image without each set."""
+        """Return, with each set hidden, 1 minus the target's probability or the feature cosine."""
         if self.read == "probability":
             return 1 - get_target_probability(seen.left)
         return 1 - compute_feature_cosine(seen.left, seen.whole_1D)

@@ -69,9 +69,9 @@ class Confidence(Component):
         assert features_CD is not None
         if features_CD.shape[1] != head.weight_KD.shape[1]:
             raise UsageError(
-                f"confidence.head={self.head}: The head reads {head.weight_KD.shape[1]} features, "
-                f"but the model has {features_CD.shape[1]}. Train a head for this model with "
-                "`pixel-quorum evidential`."
+                f"score.terms.confidence.head={self.head}: The head reads "
+                f"{head.weight_KD.shape[1]} features, but the model has {features_CD.shape[1]}. "
+                "Train a head for this model with `pixel-quorum evidential`."
             )
         logits_CK = (features_CD.float() @ head.weight_KD.T + head.bias_K).double()
         evidence_CK = (self._get_scale(head) * logits_CK).clamp(-10, 10).exp()
@@ -87,8 +87,9 @@ def _compute_entropy_confidence(outputs: Outputs) -> Tensor:
     assert outputs.entropy_C is not None
     if outputs.entropy_C.isnan().any():
         raise UsageError(
-            "confidence.head=null: The entropy needs model.output=softmax. Set confidence.head to "
-            "a file from `pixel-quorum evidential`, or set the term's weight to 0."
+            "score.terms.confidence.head=null: The entropy needs model.output=softmax. Set "
+            "methods.<method>.score.terms.confidence.head to a file from `pixel-quorum "
+            "evidential`, or set methods.<method>.score.terms.confidence.weight=0."
         )
     return 1 - outputs.entropy_C.double() / math.log(outputs.n_classes)
 
@@ -104,7 +105,10 @@ class _EvidentialHead(NamedTuple):
 
 @lru_cache(maxsize=4)
 def _load_head(path: str) -> _EvidentialHead:
-    """Read an evidential head from a safetensors file, or raise UsageError if it holds no head."""
+    """Read an evidential head from a safetensors file, and cache it by its path.
+
+    UsageError is raised if the file is missing, cannot be read, or holds no head.
+    """
     try:
         with safe_open(path, "pt") as file:
             weight_KD = file.get_tensor("weight").float()
@@ -112,8 +116,9 @@ def _load_head(path: str) -> _EvidentialHead:
             scale = float((file.metadata() or {}).get("scale", 1))
     except (OSError, SafetensorError, ValueError) as error:
         raise UsageError(
-            f"confidence.head={path}: This is not a safetensors file with weight (K, D) and bias "
-            f"(K,) ({error}). Use a file that `pixel-quorum evidential` wrote."
+            f"score.terms.confidence.head={path}: The head cannot be loaded ({error}). Check that "
+            "the path exists and is a safetensors file with weight (K, D) and bias (K,), as "
+            "`pixel-quorum evidential` writes it."
         ) from None
     content = torch.cat([weight_KD.flatten(), bias_K]).numpy().tobytes()
     return _EvidentialHead(weight_KD, bias_K, scale, hashlib.sha256(content).hexdigest()[:16])

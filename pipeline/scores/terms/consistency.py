@@ -16,7 +16,8 @@ class Consistency(Component, place="consistency"):
     Attributes:
         weight: The term's factor in the score.
         read: `probability` computes the target's probability p_y(S), as the authors' code does.
-            `cosine` computes cos(F(S), F(N)) of the features F, as the paper prints it.
+            `cosine` computes the cosine between the features with only S visible and the features
+            of the whole image, as the paper prints it.
     """
 
     component_id: ClassVar[str] = "pipeline.scores.terms.consistency.Consistency"
@@ -30,7 +31,7 @@ class Consistency(Component, place="consistency"):
         return {"shown"} if self.read == "probability" else {"shown", "features", "whole"}
 
     def __call__(self, seen: TermInputs) -> Tensor:
-        """Return the probability or the cosine of the image that shows only each set."""
+        """Return, with only each set visible, the target's probability or the feature cosine."""
         if self.read == "probability":
             return get_target_probability(seen.shown)
         return compute_feature_cosine(seen.shown, seen.whole_1D)

@@ -17,7 +17,7 @@ SETS_PER_CHUNK = 64
 class Effectiveness(Component):
     """Rewards a set whose players differ from each other (SMDL, ICLR 2024).
 
-    The term is sum_{i in S} min_{j in S, j != i} d(F(I_i), F(I_j)). F(I_i) holds the model's
+    The term is sum_{i in S} min_{j in S, j != i} d(f_i, f_j). The vector f_i holds the model's
     features when only player i is visible, and d = arccos(cosine) / pi. A set with a single player
     has the value 0.
 
@@ -35,7 +35,10 @@ class Effectiveness(Component):
         return {"singles"}
 
     def __call__(self, seen: TermInputs) -> Tensor:
-        """Return each set's diversity. With non-negative features it is at most half the size."""
+        """Return each set's diversity: the sum of each player's distance to its nearest neighbour.
+
+        With non-negative features, the diversity is at most half the size of the set.
+        """
         assert seen.distances_NN is not None
         return compute_diversity(seen.picked_CN, seen.distances_NN)
 

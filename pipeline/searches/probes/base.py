@@ -40,7 +40,7 @@ class Probe(Protocol):
         """Create the estimator for one image.
 
         Args:
-            value: The set function F to estimate.
+            value: The set function to estimate.
             game: The image's game.
 
         Returns:
@@ -60,7 +60,7 @@ class ProbeEstimator(Protocol):
     renewed: bool
 
     def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
-        """Estimate F(S + a) for each remaining player a.
+        """Estimate, for each remaining player, the score of the picked set with that player added.
 
         Args:
             walk: The state of the search.
@@ -99,6 +99,6 @@ def get_current_value(walk: Walk) -> float:
         walk: The state of the search.
 
     Returns:
-        F(S) of the picked players, or 0 if no player is picked and F(empty) is undefined.
+        The score of the picked players, or 0 if no player is picked and the empty set has no score.
     """
     return walk.value if np.isfinite(walk.value) else 0.0

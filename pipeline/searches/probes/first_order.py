@@ -61,11 +61,11 @@ class FirstOrder(KvFrozen):
     whole: int = setting(0, at_least(0), later=True)
 
     def verifies_all(self, step: int) -> bool:
-        """Return True for the first `whole` steps."""
+        """Return whether a step must evaluate all candidates exactly: the first `whole` do."""
         return step < self.whole
 
     def forwards(self, n_players: int) -> int:
-        """Count each pass twice, because it includes a backward pass."""
+        """Return the largest number of forward passes. Each backward pass counts as one more."""
         return 2 * super().forwards(n_players)
 
     def ask(self, coalitions: Coalitions) -> Query:
@@ -79,7 +79,8 @@ class FirstOrderQuery:
 
     Attributes:
         coalitions: Coalitions that each differ from one common set by one player.
-        share: The fraction of the blocks with frozen tokens, if the players are added.
+        share: For added players, the fraction of the blocks in which the common set's tokens are
+            computed once for all coalitions. See `FrozenTokenQuery`.
     """
 
     coalitions: Coalitions
@@ -87,7 +88,9 @@ class FirstOrderQuery:
     sets = 2
 
     def at(self, context: GameContext) -> Request:
-        """Build a request for first-order estimates, or for frozen tokens if players are added.
+        """Build a request that estimates removals to first order, or additions by shared tokens.
+
+        Coalitions that add a player are passed on to `FrozenTokenQuery`.
 
         Raises:
             UsageError: If the masking is not `token_drop`, or if the score needs more than the
@@ -106,7 +109,9 @@ class FirstOrderQuery:
         if rows.readout.entropy or rows.readout.features:
             raise UsageError(
                 "First-order estimates provide only log-odds, but the score needs the entropy or "
-                "the features. Use another probe, or a score that reads only the target's output."
+                "the features. Use another probe in the search's setting `probe`, such as "
+                "pipeline.searches.probes.kv_frozen.KvFrozen, or a score that reads only the "
+                "target's output."
             )
         return Request(RemovalProgram(), ObjectRows([RemovalRow(rows, toggles)]))
 
@@ -146,14 +151,14 @@ class RemovalProgram:
     """
 
     def lengths(self, model: Model, rows: ObjectRows) -> int:
-        """Count the set's tokens twice, because a backward pass to the tokens costs as much."""
+        """Return the row's size: twice the common set's tokens, to include the backward pass."""
         n_prefix = require_timm_vit(model).num_prefix_tokens
         return 2 * (n_prefix + int(rows[0].toggles.visible_L.sum()))
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> list[RemovalValues]:
-        """Run one forward and one backward pass for each group of images with equal shapes."""
+        """Return each image's estimates on the host, from one forward and one backward pass."""
         rows: list[RemovalRow] = [row for piece in pieces for row in piece]
         results: list[Any] = [None] * len(rows)
         for indices in group_indices_by_shape([_get_shape(row.toggles) for row in rows]):
@@ -203,7 +208,7 @@ def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
         rows: B images with the same numbers of removals and visible patches.
 
     Returns:
-        The estimated log-odds (B, C) and the predictions (B,) of the common sets.
+        The estimated log-odds (B, C) and the predictions (B,) before any removal, on the host.
     """
     vit = require_timm_vit(model)
     targets_B1 = torch.tensor([row.coalition_rows.readout.classes[:1] for row in rows])

@@ -40,6 +40,9 @@ from ...models.tokens.timm import run_block_on_first_tokens
 class FrozenTokenQuery:
     """A query for estimated outputs of coalitions. It counts as one forward pass.
 
+    The tokens of the common set are "frozen": they are computed once for all coalitions, which
+    ignores how the added or removed player would change them.
+
     Attributes:
         coalitions: Coalitions that each differ from one common set by one player.
         share: The fraction of the blocks, counted from the input, with frozen tokens.
@@ -89,7 +92,7 @@ class FrozenTokenProgram(CoalitionProgram):
 
 
 def _unwrap_rows(pieces: list[ObjectRows]) -> list[CoalitionRows]:
-    """Return the `CoalitionRows` that each piece holds as its only row."""
+    """Return the `CoalitionRows` that each request holds as its only row."""
     return [coalition_rows for (coalition_rows,) in pieces]
 
 
@@ -111,6 +114,9 @@ class Toggles(NamedTuple):
 class FrozenTokenMasking(TokenDrop):
     """Replaces `TokenDrop` in a probe's pass, and encodes all coalitions of an image together.
 
+    The tokens that all coalitions have in common are "frozen": they are computed only once, which
+    ignores how the added or removed player would change them.
+
     Attributes:
         share: The fraction of the blocks, counted from the input, with frozen tokens.
     """
@@ -126,7 +132,7 @@ class FrozenTokenMasking(TokenDrop):
             coalitions_CN: Coalitions that each differ from one common set by one player.
 
         Returns:
-            The mean number of tokens per block. Frozen tokens count once for all coalitions.
+            The mean number of tokens per block. Tokens that all coalitions share count once.
         """
         vit = require_timm_vit(model)
         n_prefix = vit.num_prefix_tokens
@@ -153,7 +159,7 @@ class FrozenTokenMasking(TokenDrop):
         return torch.cat(features)
 
     def _count_frozen_blocks(self, vit: Any) -> int:
-        """Return the number of leading blocks in which the set's tokens are frozen."""
+        """Return the number of leading blocks in which all coalitions share the common tokens."""
         return round(self.share * len(vit.blocks))
 
 
@@ -203,15 +209,18 @@ def find_toggles(prepared: EmbeddedImage, coalitions_CN: Tensor) -> Toggles:
     added = bool((size_C == intersection_N.sum() + 1).all())
     if not added and not (size_C == union_N.sum() - 1).all():
         raise ValueError(
-            "Frozen keys and values need coalitions that each add, or each remove, one player of a "
-            "common set. Use a score that evaluates one coalition per set, or use the Stale probe."
+            "Frozen keys and values need coalitions that each add, or each remove, one player of "
+            "a common set. Use a score that evaluates one coalition per set, or change the "
+            "search's setting `probe`: use the Stale probe "
+            "(pipeline.searches.probes.stale.Stale), or null in backward elimination."
         )
     common_N = intersection_N if added else union_N
     toggled_CL = (visible_CN ^ common_N)[:, player_L]
     if len(set(toggled_CL.sum(1).tolist())) > 1:
         raise UsageError(
             "Frozen keys and values need players with the same number of patches. Use a patch "
-            "grid, or use the Stale probe."
+            "grid that divides the model's patches evenly, or use a method without this probe, "
+            "such as moxi_screened."
         )
     return Toggles(common_N[player_L], toggled_CL, added)
 
@@ -254,7 +263,10 @@ def _get_shape(toggles: Toggles) -> tuple[int, int, bool, int]:
 
 
 def _build_groups(image: EmbeddedImage, toggles: Toggles, n_prefix: int) -> Tensor:
-    """Build each candidate's private tokens (C, G, D): the prefix tokens and any added patches."""
+    """Build each candidate's private tokens (C, G, D): the prefix tokens and any added patches.
+
+    For removals, the result is an expanded view of the image's tokens and must not be written to.
+    """
     tokens_LD = image.tokens_LD
     n_candidates = len(toggles.toggled_CL)
     prefix_CPD = tokens_LD[:n_prefix].expand(n_candidates, -1, -1)
@@ -268,7 +280,10 @@ def _build_groups(image: EmbeddedImage, toggles: Toggles, n_prefix: int) -> Tens
 def _run_frozen_pass(
     vit: Any, images: list[tuple[EmbeddedImage, Toggles]], n_frozen: int
 ) -> Tensor:
-    """Estimate the features (B, C, D) of images with equal shapes, freezing `n_frozen` blocks."""
+    """Estimate the features (B, C, D) of all coalitions of images with equal shapes.
+
+    In the first `n_frozen` blocks, the coalitions of an image share the tokens of their common set.
+    """
     n_prefix = vit.num_prefix_tokens
     shared_BSD = torch.stack(
         [gather_visible_tokens(image, toggles.visible_L, n_prefix) for image, toggles in images]

@@ -20,11 +20,13 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, kw_only=True)
 class KvFrozen(Component, place="search.probe"):
-    """Estimates all candidates in one pass that freezes the keys and values of the current set.
+    """Estimates all candidates in one pass that shares the keys and values of the current set.
 
     `frozen_tokens` describes the pass. For insertion, the first pass is exact. Between passes, a
     candidate is expected to add what it added in the last pass. The probe needs a Vision
     Transformer and `masking=token_drop`.
+
+    These shared keys and values are "frozen": the pass ignores how a candidate would change them.
 
     Attributes:
         first: The number of initial steps that each run a pass.
@@ -43,7 +45,7 @@ class KvFrozen(Component, place="search.probe"):
     share: float = setting(1.0, between(0, 1))
 
     def forwards(self, n_players: int) -> int:
-        """Count one forward pass for each initial step and for each refresh."""
+        """Return the largest number of forward passes: one per initial step and one per refresh."""
         n_initial = min(self.first, n_players)
         n_refreshes = 0 if self.refresh is None else (n_players - n_initial) // self.refresh
         return n_initial + n_refreshes
@@ -61,7 +63,7 @@ class KvFrozen(Component, place="search.probe"):
         return step < self.first or (self.refresh is not None and steps_since_pass >= self.refresh)
 
     def verifies_all(self, step: int) -> bool:
-        """Return False, because every step can rely on the estimates."""
+        """Return False, because no step has to evaluate all candidates exactly."""
         return False
 
     def ask(self, coalitions: Coalitions) -> Query:
@@ -85,7 +87,7 @@ class KvFrozenEstimator:
 
     Args:
         probe: The probe that schedules the passes and builds their queries.
-        value: The set function F to estimate.
+        value: The set function to estimate.
         n_players: The number of players of the image.
     """
 
@@ -98,7 +100,11 @@ class KvFrozenEstimator:
         self._last_pass_step = 0
 
     def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
-        """Run a pass if it is due and allowed, and return F(S) plus each candidate's last gain."""
+        """Return the current score plus each candidate's estimated gain.
+
+        If `ask` is True and a pass is due, the model runs first and the stored gains are replaced.
+        `renewed` records whether that happened.
+        """
         candidates = walk.rest
         step = len(walk.order)
         self.renewed = ask and self._probe.is_pass_due(step, step - self._last_pass_step)

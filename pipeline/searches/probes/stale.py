@@ -30,11 +30,14 @@ class Stale(Component, place="search.probe"):
     refresh: int | None = setting(None, at_least(1))
 
     def forwards(self, n_players: int) -> int:
-        """Return 0, because this probe never runs the model."""
+        """Return 0 forward passes, because this probe never runs the model."""
         return 0
 
     def verifies_all(self, step: int) -> bool:
-        """Return True for the `first` steps and for every `refresh`-th step after them."""
+        """Return whether a step must evaluate all candidates exactly.
+
+        This holds for the `first` steps and for every `refresh`-th step after them.
+        """
         is_refresh = self.refresh is not None and (step - self.first + 1) % self.refresh == 0
         return step < self.first or is_refresh
 
@@ -53,6 +56,6 @@ class StaleEstimator:
     renewed = False
 
     def __call__(self, walk: Walk, *, ask: bool) -> Generator[Query, Any, np.ndarray]:
-        """Return F(S) as the estimate of every candidate."""
+        """Return the score of the picked players as the estimate of every candidate."""
         yield from ()
         return np.full(len(walk.rest), get_current_value(walk))
