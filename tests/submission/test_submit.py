@@ -390,7 +390,7 @@ def test_a_job_in_the_background(tmp_path):
     wrong = ["--", "jobs.pack", "dataset.name=x", f"images={tmp_path}/nowhere"]
     wrong += [f"out={tmp_path}/run"]
     failed = job("submit", *given, *wrong, check=False)
-    assert failed.returncode == 2 and "nowhere is no folder" in failed.stdout
+    assert failed.returncode == 2 and "nowhere is not a directory" in failed.stdout
     assert "-2: submitted" in job("submit", *given, *wrong, check=False).stdout
 
 
