@@ -202,9 +202,9 @@ def test_help_says_what_every_setting_means(command):
 def test_help_holds_the_comments_and_follows_the_choices():
     said = help_text.format_help("evaluate", "", ["model=timm"])
     for words in (
-        "# the class explained: prediction | label | a class index or name",
-        "# the member or column with the class index, or json.<field>",
-        "# deaths of a worker process before its image is given up",
+        "# The class to explain: prediction | label | a class index or name",
+        "# Where the class index is stored: cls, or json.<field>.",
+        "# An image is given up after it has crashed this many workers.",
         "# model=timm\n# Any timm model",
         "# methods=[moxi_fast,gradcam,random_0]",
         "masking@curve_masking  black",
@@ -365,7 +365,7 @@ def test_the_wheel_holds_all_settings_and_templates(tmp_path):
 def test_help_shows_a_choice_that_changes_another_as_one():
     said = help_text.format_help("evaluate", "", ["cluster=ray", "methods=[smdl_lima]"])
     assert "\n# cluster=ray\n" in said and "address: auto\n" in said
-    assert said.count("  tries: 3") == 1 and "An embedded Ray" not in said
+    assert said.count("  tries: 3") == 1 and "Start an embedded Ray" not in said
     assert "methods.smdl_lima.score:\n  terms:" in said
 
 

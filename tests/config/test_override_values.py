@@ -25,7 +25,10 @@ def found(command, *overrides: str, key: str = ""):
 
 def test_names_are_taken_as_they_are_typed():
     for name in NAMES.split("|"):
-        for kind in (SettingKind(accepts_text=True), SettingKind(accepts_text=True, many=True)):
+        for kind in (
+            SettingKind(accepts_text=True),
+            SettingKind(accepts_text=True, accepts_list=True),
+        ):
             several = kind.many and name.startswith("[") and name.endswith("]")
             assert parse_override_value(name, kind) == ([name[1:-1]] if several else name)
             assert parse_override_value(f"/data/{name}", kind) == f"/data/{name}"

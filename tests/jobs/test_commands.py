@@ -24,7 +24,7 @@ def test_a_usage_error_is_exit_status_2_and_leaves_nothing_behind(tmp_path, fork
     given = ["dataset.name=x", "dataset.shards=/nowhere/x.tar", f"out={out}"]
     done = job("evaluate", *given, check=False, env=forked)
     assert (done.returncode, done.stdout) == (2, "")
-    assert done.stderr == "error: dataset.shards: /nowhere/x.tar does not exist; check the path\n"
+    assert done.stderr == "error: dataset.shards: /nowhere/x.tar does not exist. Check the path.\n"
     assert not out.exists()
 
 
@@ -64,7 +64,7 @@ def test_a_long_run_has_a_first_report_of_some_photographs(tmp_path, shared_ray)
     assert done.returncode == 0, said
     early, last = re.findall(r"(so far: )?\d of 4 patches .* \(median of (\d+) images", done.stdout)
     assert (early, last) == (("so far: ", "8"), ("", "24"))
-    assert "24 images in" in done.stdout and done.stdout.count("which of 4 patches") == 1
+    assert "24 images in" in done.stdout and done.stdout.count("Ranking 4 patches") == 1
 
 
 @pytest.mark.thorough

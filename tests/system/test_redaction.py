@@ -110,7 +110,7 @@ def test_a_job_does_not_depend_on_its_output(output, tmp_path):
     command = f"{locale} {sys.executable} -m jobs.pack {given} {output}"
     done = subprocess.run(["sh", "-c", command], cwd=ROOT, capture_output=True, encoding="utf-8")
     assert done.returncode == 0
-    said = "the output cannot be written: No space left on device\n"
+    said = "The output cannot be written: No space left on device. The job continues.\n"
     assert done.stderr == (said if "full" in output else "")
     assert len(list(tmp_path.glob("out/*.tar"))) == 1
 
