@@ -64,7 +64,8 @@ def _format_group(counts: Counter[str]) -> str:
     """Return the most frequent message of a group, followed by the group's number of rows."""
     example = min(counts, key=lambda reason: (-counts[reason], reason))
     suffix = " similar" if len(counts) > 1 else ""
-    return f"{_truncate(format_one_line(example))} ({counts.total()}{suffix})"
+    text = _truncate(format_one_line(example).removesuffix("."))
+    return f"{text} ({counts.total()}{suffix})"
 
 
 def _generalize_reason(reason: str) -> str:
