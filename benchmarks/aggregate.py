@@ -1,7 +1,7 @@
 """Measure the time and memory that `pixel-quorum aggregate` needs for a large run.
 
 The benchmark writes a run of synthetic rows, with one row for each image, method and objective. It
-then aggregates the run in a separate process. The exit status is 1 if that takes more than
+then aggregates the run in a separate process. The exit status is 1 if that fails or takes more than
 --seconds or --gib.
 
     python -m benchmarks.aggregate --rows 1000000
@@ -150,7 +150,10 @@ def _to_list_array(matrix: np.ndarray) -> pa.ListArray:
 
 
 def main() -> None:
-    """Write the run, aggregate it, and print the time and the peak memory."""
+    """Write the run, aggregate it, and print the time and the peak memory.
+
+    The process exits with status 1 if the aggregation fails or exceeds a limit, and otherwise 0.
+    """
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -335,14 +335,14 @@ def _draw_dataset(
 def _simulate_independent_images(
     distribution: Distribution, n_images: int, n_methods: int, seed: int
 ) -> dict[str, bool]:
-    """Return the claims about one dataset of independent images."""
+    """Draw independent images, and return which procedures claim that methods differ."""
     return collect_claims(_draw_dataset(distribution, n_images, n_methods, seed))
 
 
 def _simulate_clustered_images(
     distribution: Distribution, design: tuple[int, int, bool], seed: int
 ) -> dict[str, bool]:
-    """Return the claims about two methods on one dataset of clustered images."""
+    """Draw clustered images, and return which procedures claim that two methods differ."""
     rng = np.random.default_rng([seed, *design])
     difference_n, cluster_n = draw_clustered_differences(rng, distribution, *design)
     return collect_claims(np.stack([difference_n, 0 * difference_n], 1), cluster_n)

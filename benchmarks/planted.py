@@ -224,7 +224,7 @@ def train_network(task: ShortcutTask, steps: int = 500) -> nn.Module:
         steps: The number of batches of 32 images.
 
     Returns:
-        The network in eval mode, with frozen weights.
+        The network in eval mode, with `requires_grad` off. PyTorch's global seed is left changed.
     """
     torch.manual_seed(task.seed)
     pixels_nHWC, label_n, _ = task.draw_dataset(4000, training=True)

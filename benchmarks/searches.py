@@ -78,7 +78,8 @@ SCORES = {
     "smdl": Submodular(),
     # This score has the term weights of the preset `smdl` instead of the class's defaults.
     "smdl_superpixels": build_preset("methods", "smdl").score,
-    # This score is v(S) + 1 - v(N - S), so it rewards both insertion and deletion.
+    # This score rewards both insertion and deletion: it is the value with only the picked players
+    # visible, plus 1 minus the value with only them hidden.
     "sides": build_preset("methods", "smdl_vps").score,
 }
 COLUMNS = ("insertion", "deletion", "forwards")

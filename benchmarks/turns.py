@@ -1,8 +1,8 @@
 """Timing helpers that compare implementations fairly on a busy machine.
 
-The implementations take turns on the same small pieces of work, and every second turn runs in
+The implementations take turns on the same small inputs, and every second turn runs in
 reverse order (A B B A). Any background load therefore affects all of them equally. A ratio compares
-sums over the pieces. Its interval comes from resampling the rounds of each piece, and measurements
+sums over the inputs. Its interval comes from resampling the rounds of each input, and measurements
 from the same round stay together.
 """
 
@@ -74,7 +74,7 @@ class MatmulCeiling:
         self()  # The first call is slower than all later calls.
 
     def __call__(self, piece: Any = None) -> None:
-        """Multiply the matrix by itself. The piece of work from `run_in_turns` is ignored."""
+        """Multiply the matrix by itself. The input from `run_in_turns` is ignored."""
         configure_tf32(self._precision)
         torch.mm(self._matrix, self._matrix, out=self._product)
 
@@ -83,7 +83,7 @@ def restart_in_worker_environment() -> None:
     """Restart this program with the environment variables of a worker, if any of them is missing.
 
     A restart is needed because OpenMP reads its waiting policy only when a process starts.
-    Variables that are already set keep their values.
+    Variables that are already set keep their values. After a restart, this call does not return.
     """
     if WORKER_ENVIRONMENT.keys() - os.environ.keys():
         command = [sys.executable, *sys.orig_argv[1:]]
@@ -114,16 +114,16 @@ def run_in_turns(
     rounds: int,
     device: torch.device,
 ) -> dict[str, list[list[Timing]]]:
-    """Time every implementation on every piece of work, in alternating order.
+    """Time every implementation on every input, in alternating order.
 
     Args:
-        implementations: The functions to compare, by name. Each is called with one piece.
-        pieces: The pieces of work.
-        rounds: How often each implementation runs on each piece.
+        implementations: The functions to compare, by name. Each is called with one input.
+        pieces: The inputs, such as the steps of a search.
+        rounds: How often each implementation runs on each input.
         device: The device on which the implementations compute.
 
     Returns:
-        For each name, the timings indexed by piece and then by round.
+        For each name, the timings indexed by input and then by round.
     """
     names = list(implementations)
     timings: dict[str, list[list[Timing]]] = {name: [[] for _ in pieces] for name in names}
@@ -144,7 +144,7 @@ def collect_seconds(timings: list[list[Timing]], clock: str = "wall") -> np.ndar
         clock: `wall` or `cpu`.
 
     Returns:
-        The seconds, with the shape (pieces, rounds).
+        The seconds, with the shape (inputs, rounds).
     """
     return np.array([[getattr(timing, clock) for timing in rounds] for rounds in timings])
 
@@ -155,7 +155,7 @@ def estimate_ratio(
     """Estimate the ratio of two sums of measurements that were taken in turns.
 
     Args:
-        numerator_PR: One measurement for each of P pieces and R rounds.
+        numerator_PR: One measurement for each of P inputs and R rounds.
         denominator_PR: The matching measurements of the other implementation.
         draws: The number of bootstrap resamples.
 

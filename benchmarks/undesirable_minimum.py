@@ -77,8 +77,9 @@ def compute_derivatives(
 
 
 def prove_local_minima(df_Bcc: Tensor, da_Bcc: Tensor, method: Undesirable, steps: int) -> Tensor:
-    """Search with FISTA for the l and q that satisfy the inequality in the module's docstring.
+    """Try to prove for each image that blurring nothing is a local minimum of the loss.
 
+    FISTA searches for the variables l and q of the inequality in the module's docstring.
     Both variables are scaled so that their length is at most 1.
 
     Args:
@@ -88,7 +89,7 @@ def prove_local_minima(df_Bcc: Tensor, da_Bcc: Tensor, method: Undesirable, step
         steps: The number of gradient steps.
 
     Returns:
-        For each image, whether l and q were found.
+        For each image, True if the proof succeeded. False means undecided.
     """
 
     def compute_slack(l_B: Tensor, q_2Bcc: Tensor) -> Tensor:

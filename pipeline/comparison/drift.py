@@ -138,11 +138,14 @@ class _RunColumns:
         return self._values[column]
 
     def get_order(self, index: int) -> np.ndarray:
-        """Return the order of a row."""
+        """Return the order of a row, as a view that must not be written to."""
         return self._flat_orders[self._order_offsets[index] : self._order_offsets[index + 1]]
 
     def get_metric(self, index: int) -> tuple[str | None, float | None]:
-        """Return the name and value of a row's metric. Older rows only have `auc_probability`."""
+        """Return the name and value of a row's metric. Each is None if the row lacks it.
+
+        Older rows have no `value`, so their `auc_probability` is used.
+        """
         value = _nan_to_none(self["value"][index])
         if value is None:
             value = _nan_to_none(self["auc_probability"][index])
@@ -150,9 +153,10 @@ class _RunColumns:
         return self["measure"][index] or default_name, value
 
     def get_players_until_flip(self, index: int) -> np.ndarray | None:
-        """Return a row's order up to its flip, or the whole order if the prediction never flips.
+        """Return a row's order up to the step at which the prediction flips, or else all of it.
 
         The result is None unless the curve takes one step per player, most important player first.
+        Otherwise it is a view of the shared array of orders, so do not write to it.
         """
         if not self._has_curve[index] or (self["judge"][index] or "").startswith("pixel_steps"):
             return None

@@ -146,8 +146,8 @@ def match_rows(
     changed_P = np.asarray(pc.fill_null(pc.not_equal(content, against_content), False)).astype(bool)
     if changed_P.all():
         raise UsageError(
-            f"The runs {run.out} and {against_run.out} have the same keys, but the bytes of all "
-            "images differ. Evaluate both runs on the same copy of the dataset."
+            f"The runs {run.out} and {against_run.out} have the same keys, but the bytes or the "
+            "labels of all images differ. Evaluate both runs on the same copy of the dataset."
         )
     return MatchedRows(
         sides=(side, against_side),
@@ -284,7 +284,7 @@ def _count_unmatched(
 
 
 def _explain_mismatch(side: RunRows, against_side: RunRows, key_columns: Sequence[str]) -> str:
-    """Name the columns in which two runs share no value, and say how to compare the runs."""
+    """Return text that names the columns in which two runs share no value, and a fix."""
     differences = []
     options = []
     for position, column in enumerate(key_columns):
@@ -296,7 +296,9 @@ def _explain_mismatch(side: RunRows, against_side: RunRows, key_columns: Sequenc
         against_listed = format_first_values(sorted(map(str, against_values)))
         differences.append(f"{column} is {listed} and {against_listed}")
         options += [name for name, columns in COLUMNS_BY_ACROSS_OPTION.items() if column in columns]
-    cause = "; ".join(differences) or "no image has the same game in both runs"
+    cause = "; ".join(differences) or (
+        "no image has a successful row with the same method and settings in both runs"
+    )
     if options:
         return f"{cause}. Add across=[{','.join(dict.fromkeys(options))}] to compare them anyway."
     return f"{cause}. Evaluate both runs on the same images with the same settings."

@@ -42,7 +42,8 @@ def compare_orders(order: Order, other_order: Order, n_players: int, top: float)
         top: The fraction of the players that `overlap` considers. At least one player is used.
 
     Returns:
-        The statistics. The rank correlations are None if an order gives all players the same rank.
+        The statistics. The rank correlations are None if the orders differ and one of them gives
+        all players the same rank.
     """
     first = np.asarray(order, dtype=np.int64)
     second = np.asarray(other_order, dtype=np.int64)

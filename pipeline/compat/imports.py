@@ -81,7 +81,7 @@ def get_job_module_arguments(job: str) -> list[str]:
 
 
 def install_finder() -> None:
-    """Put the finder on `sys.meta_path`, ahead of the finder that searches folders."""
+    """Make our old module names importable, by putting a finder first on `sys.meta_path`."""
     sys.meta_path.insert(0, _AliasFinder())
 
 

@@ -45,7 +45,7 @@ def build_undesirable_greedy(**settings: Any) -> Subset:
 
 
 def explain_by_heatmap(method: Any, game: Game) -> Generator[Any, Any, Any]:
-    """Run `HeatMap.explain` for a method that does not inherit from `HeatMap`.
+    """Rank the players by a method's heatmap, as `HeatMap.explain` does for its subclasses.
 
     Args:
         method: An object with a `heat` coroutine.
@@ -58,7 +58,7 @@ def explain_by_heatmap(method: Any, game: Game) -> Generator[Any, Any, Any]:
 
 
 def request_heatmap(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
-    """Run `HeatMap.heat` for a method that does not inherit from `HeatMap`.
+    """Request one image's heatmap from the engine, as `HeatMap.heat` does for its subclasses.
 
     Args:
         method: An object with a batched `heatmaps` method.
@@ -72,7 +72,7 @@ def request_heatmap(method: Any, image_CHW: Tensor, target: int) -> Generator[An
 
 
 def average_over_points(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
-    """Run `MultiPointGradientMethod.mean` for a method that does not inherit from that class.
+    """Average a gradient method's values over its points, like `MultiPointGradientMethod.mean`.
 
     Args:
         method: An object with `points` and `summed`.

@@ -92,7 +92,7 @@ def _reset_versions(description: Any) -> Any:
 
 
 def _convert_permutations_to_forwards(method: dict[str, Any], grid: int | None) -> None:
-    """Replace a Shapley method's number of permutations with the equivalent forward passes."""
+    """Replace a Shapley method's `permutations` with the equivalent `forwards`, in place."""
     if grid and grid > 1 and method.get("permutations"):
         method["forwards"] = (grid**2 - 1) * method.pop("permutations")
 

@@ -131,7 +131,8 @@ def export(
             The context's value is called with the number of newly finished maps.
 
     Returns:
-        The destination and the counts of maps.
+        The destination and the counts of maps. A map that cannot be drawn raises no error, but is
+        listed in `problems`.
 
     Raises:
         UsageError: If an argument is invalid, the run lacks the requested rows or its dataset, or

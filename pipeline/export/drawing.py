@@ -16,6 +16,7 @@ from ..errors import UsageError
 from ..players import build_blank_view, decode_heatmap, upsample_heatmap
 from ..players.png import decode_regions
 from ..report.image_reader import GalleryRow, RunImageReader, index_by_fingerprint
+from ..system.error_messages import end_sentence
 from .projection import get_original_size, project_to_original
 
 REQUIRED_COLUMNS = [
@@ -120,7 +121,10 @@ class MapRenderer:
         return np.dstack([overlay_HWC, is_visible_HW])
 
     def _get_regions(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
-        """Return the player of each pixel, reading the image only if the players depend on it."""
+        """Return the player of each pixel. The array may be cached, so do not write to it.
+
+        The image is read only if the players depend on it.
+        """
         if row["regions"] is not None:
             return decode_regions(row["regions"]).numpy()
         provenance = self._provenance[row["fingerprint"]]
@@ -157,7 +161,8 @@ class MapRenderer:
             if shared_reader.open_error:
                 raise UsageError(
                     "This export needs the run's images, but the dataset cannot be opened: "
-                    f"{shared_reader.open_error}"
+                    f"{end_sentence(shared_reader.open_error)} Make the dataset available at the "
+                    "location that the run used."
                 )
             reader = copy(shared_reader)  # A reader has a current image, so each thread needs one.
             reader.read(row["shard"], row["key"])
@@ -177,8 +182,8 @@ def convert_order_to_heat(row: GalleryRow) -> np.ndarray:
     """Give each player an importance that falls linearly with its position in a row's order.
 
     Args:
-        row: A result row. For a class-targeted order, only the players after phase A count,
-            because these players carry the class.
+        row: A result row. For a class-targeted order, only the players that were hidden after the
+            target became the prediction count, because these players carry the target class.
 
     Returns:
         A float32 array of shape (N,). The first player has 1, and each later player has

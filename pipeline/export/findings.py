@@ -55,7 +55,9 @@ class _ExportOptions:
 
 
 def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
-    """Write the table and the FiftyOne datasets of a run's findings.
+    """Export the images that rely on a finding, as a table and as FiftyOne datasets.
+
+    A finding is a visual cue on which the model's predictions depend, such as a watermark.
 
     Args:
         run: The run directory, opened for the rows of `pixel-quorum findings`.
@@ -157,7 +159,7 @@ def _build_detections(boxes: list[Box], label: str, fields: Mapping[str, Any]) -
 
 
 def _encode_heatmap(heat_P: Any, reader: RunImageReader) -> bytes:
-    """Return the heat of the cells as a small PNG with the aspect ratio of the original image."""
+    """Return a heatmap of grid cells as a small PNG with the original image's aspect ratio."""
     heat_hw = upsample_cells(heat_P, reader.pixels_HWC.shape[:2])
     image = Image.fromarray((255 * _project_to_image(heat_hw, reader)).astype(np.uint8))
     image.thumbnail((MAX_HEATMAP_SIDE_PIXELS, MAX_HEATMAP_SIDE_PIXELS))
@@ -176,7 +178,10 @@ def _project_to_image(map_hw: np.ndarray, reader: RunImageReader) -> np.ndarray:
 def _compute_boxes(
     cells_P: Any, reader: RunImageReader, *, split_components: bool = False
 ) -> list[Box]:
-    """Return the bounding box of a region of the current image, or of each connected component."""
+    """Return the bounding box of some grid cells, or of each connected group of them.
+
+    Boxes are in fractions of the original current image. The list is empty if no cell is selected.
+    """
     mask_hw = upsample_cells_to_mask(cells_P, reader.pixels_HWC.shape[:2])
     components_hw = mask_hw.astype(np.int16)
     if split_components:

@@ -99,7 +99,7 @@ class MapIndex:
             )
 
     def prune_and_count_slots(self) -> dict[str, int]:
-        """Drop the entries of deleted Zarr arrays from all index files, and measure the others.
+        """Drop the entries of deleted Zarr arrays from all index files, and count used slots.
 
         Returns:
             The number of used slots of each array, by its path. An unknown path gives 0.
@@ -168,7 +168,7 @@ class MapIndex:
             self.save()
 
     def remove(self, entry: IndexEntry) -> None:
-        """Forget a map of the current shard.
+        """Remove a map's entry from the current shard. The index file changes at the next save.
 
         Args:
             entry: The entry of a map that has been deleted.

@@ -71,7 +71,8 @@ def compute_input_coordinates(
 
     Returns:
         The y coordinates (H,) and the x coordinates (W,), in pixels from the input's top left
-        corner. Cropped rows and columns lie outside the input.
+        corner. Cropped rows and columns lie outside the input. The arrays are cached and shared
+        between calls, so do not write to them.
 
     Raises:
         UsageError: If the preprocessing contains a step that cannot be undone.

@@ -67,8 +67,8 @@ class RowSelection:
                         yield list(image_rows)
             except FileNotFoundError:
                 raise RunError(
-                    f"out={self.run.out}: Another command rewrote the file {part_name} during the "
-                    "export. Run this command again."
+                    f"out={self.run.out}: The file {part_name} disappeared during the export, "
+                    "probably because another command rewrote it. Run this command again."
                 ) from None
 
     def _add_folder(self, row: Row) -> Row:

@@ -181,7 +181,7 @@ class ZarrSink:
             return [entry for path in list(self._pending) for entry in self._write_pending(path)]
 
     def finish(self) -> None:
-        """Cut off the slots that a killed export has left behind the last map."""
+        """Shrink the opened arrays to their used slots, dropping leftovers of a killed export."""
         for path, group in self._groups.items():
             for name in (self._array_name, *IMAGE_ARRAYS):
                 array = group[name]

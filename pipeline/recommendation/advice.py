@@ -1,4 +1,4 @@
-"""Present the outcome of a race as advice in words and as a table."""
+"""Present the comparison of methods by quality and cost as advice in words and as a table."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -52,7 +52,7 @@ class Recommendation:
         return self.worthwhile_methods[-1]
 
     def format_advice(self) -> str:
-        """Return lines with the first choice, cheaper alternatives, and open or refused methods."""
+        """Return text with the first choice, cheaper options, and undecided or unusable methods."""
         lines = [f"use {self.choice}: {self._format_cost(self.choice)}"]
         for name in reversed(self.worthwhile_methods[:-1]):
             gap = _format_estimate(self._estimate_gap(name))

@@ -70,5 +70,6 @@ def _check_objectives(work: Any, method: str, objectives: Collection[str]) -> No
     for objective in objectives:
         if (method, objective) not in work.expected_rows:
             raise UsageError(
-                f"The method has no order for {objective}. Choose another objective= to include it."
+                f"The method has no order for {objective}. To include it, use "
+                f"objective={'deletion' if objective == 'insertion' else 'insertion'}."
             )

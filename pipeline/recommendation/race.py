@@ -62,7 +62,9 @@ class Race:
     settled: dict[tuple[str, str], Comparison] = field(default_factory=dict)
 
     def compare_methods(self, qualities: Mapping[str, np.ndarray]) -> list[Comparison]:
-        """Run one round of comparisons. A comparison that is already settled is not repeated.
+        """Compare each method with the best cheaper method, for one round.
+
+        Conclusive comparisons are stored in `settled`, and later rounds return them unchanged.
 
         Args:
             qualities: Each method's quality on the same images, with NaN where it is missing.
@@ -105,7 +107,8 @@ def estimate_gain(quality_n: np.ndarray, reference_n: np.ndarray, confidence: fl
         confidence: The confidence level of the interval.
 
     Returns:
-        The mean of `quality_n - reference_n` over the images that both methods have.
+        The mean of `quality_n - reference_n` over the images that both methods have, with its
+        interval. The mean is NaN without such images, and the interval is NaN for fewer than two.
     """
     gain_n = quality_n - reference_n
     return estimate_mean(gain_n[np.isfinite(gain_n)], confidence=confidence, within=(-1, 1))
@@ -118,7 +121,8 @@ def list_undecided_methods(comparisons: Sequence[Comparison]) -> list[str]:
         comparisons: The result of a round.
 
     Returns:
-        Both methods of every open comparison, without duplicates.
+        Both methods of every undecided comparison, without duplicates. The list is empty if all
+        comparisons are settled.
     """
     methods = []
     for comparison in comparisons:

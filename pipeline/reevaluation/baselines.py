@@ -94,7 +94,8 @@ def _follow_pointer(pointers: Storage, path: str, name: str, kind: RowKind) -> B
         pointer = Baseline(**json.loads(content))
     except (ValueError, TypeError) as error:
         raise UsageError(
-            f"The file {path} is not a valid baseline ({error}). Promote the run again."
+            f"The file {path} is not a valid baseline ({error}). Promote the run again with "
+            f"`pixel-quorum reevaluate promote=true baseline={name} out=<run directory>`."
         ) from None
     run = RunDir(pointer.run, kind)
     fingerprints = set(pointer.fingerprints.values())
@@ -165,7 +166,7 @@ def _find_varying_column(
 
 
 def _get_method_fingerprints(rows: pa.Table, out: str) -> dict[str, str]:
-    """Return the fingerprint of each method. A method with two fingerprints is an error."""
+    """Return the fingerprint of each method, or raise `UsageError` if a method has two."""
     fingerprints: dict[str, str] = {}
     for pair in _list_distinct(rows, ["method", "fingerprint"]):
         method = pair["method"]
@@ -253,7 +254,7 @@ def _check_reproducible(baseline: Baseline, provenances: Sequence[Mapping[str, A
         raise UsageError(
             f"The run {baseline.run} was written by a release with incompatible rows (schema "
             f"version {provenances[0]['schema_version']}, now {SCHEMA_VERSION}). Evaluate the "
-            "baseline again and promote the new run."
+            "baseline again in a new directory, and promote the new run."
         )
     latest_config = provenances[-1]["config"]
     for provenance in provenances:

@@ -39,8 +39,9 @@ def add_box_overlap(
     form: str,
     plugins: Sequence[str],
 ) -> tuple[pa.Table, list[str]]:
-    """Fill the columns `inside`, `against_inside` and `moved` for the images that have boxes.
+    """Measure how much of each heatmap lies inside the object's boxes, in both runs.
 
+    This fills the columns `inside`, `against_inside` and `moved` for the images that have boxes.
     `moved` is `against_inside - inside`. If both rows of a pair have the same fingerprint, `moved`
     is 0, the image is not read, and the other two columns stay null.
 
@@ -52,7 +53,7 @@ def add_box_overlap(
         plugins: Other packages whose classes the runs' provenance may name.
 
     Returns:
-        The updated table, and one note for each reason why images could not be measured.
+        A new table, and one note for each reason why images could not be measured.
     """
     rows = drift.select([*ROW_KEY_COLUMNS, "against_fingerprint"]).to_pylist()
     rows_by_image = defaultdict[ImageId, list[Row]](list)
@@ -124,7 +125,7 @@ class _OverlapMeter:
         self._regions_by_fingerprint: dict[str, Tensor] = {}
 
     def measure_fraction_inside(self, fingerprint: str, objective: str) -> float | None:
-        """Return the fraction of a row's positive heat in the boxes, or None if it has no heat."""
+        """Return the fraction of a row's heatmap in the boxes, or None if no pixel is positive."""
         row = self._rows[(*self._image, fingerprint, objective)]
         if fingerprint not in self._regions_by_fingerprint:
             regions_HW = torch.from_numpy(self.reader.compute_regions(row))

@@ -85,7 +85,8 @@ def compare_with_baseline(
         The result, and whether the history did not contain this re-evaluation before.
 
     Raises:
-        UsageError: If the two runs have no rows in common, or the history contains a foreign file.
+        UsageError: If the two runs have no rows in common, or the history directory contains a
+            JSON file that is not a record.
     """
     run = RunDir(options.out, kind)
     runs = (run, RunDir(baseline.run, kind))

@@ -27,7 +27,8 @@ def collect_quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -
         tolerance: The tolerances for "auc", "orders", "moved" and "flips". None skips a kind.
 
     Returns:
-        The quantities of each method and objective, followed by the changed predictions.
+        The quantities of each method and objective, followed by the changed predictions. "moved"
+        is omitted where no image has a box overlap.
     """
     quantities: list[Quantity] = []
     for group, rows in iter_groups(drift, ("method", "objective", "measure")):

@@ -85,7 +85,10 @@ class NightlyResult:
         """Return how to get a verdict after an inconclusive result."""
         n_needed = self.images_needed
         if n_needed is None:
-            return "More images are unlikely to help, so review the tolerance."
+            return (
+                "More images are unlikely to help, so review the tolerance of the inconclusive "
+                "quantities (tolerance.auc, tolerance.orders, tolerance.moved or tolerance.flips)."
+            )
         return (
             f"About {n_needed - self.images} more images are needed, so promote a baseline with "
             f"{n_needed} images."

@@ -191,7 +191,8 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
         rule: The confidence level and the power.
 
     Returns:
-        The verdict with its statistics. Identical rows pass however few they are.
+        The verdict with its statistics. Fewer than `MIN_IMAGES` images are inconclusive, unless
+        both runs have the same fingerprints and values, which always passes.
     """
     values_n = quantity.values_n
     n = len(values_n)
@@ -255,7 +256,8 @@ def compute_mean_interval(quantity: Quantity, rule: DecisionRule) -> Range:
 
     Returns:
         The lower and the upper bound. A proportion has the Clopper-Pearson lower bound and
-        Wilson's upper bound, unless both runs have the same rows.
+        Wilson's upper bound, unless both runs have the same rows. Both bounds are NaN if there are
+        too few images for an interval.
     """
     values_n = quantity.values_n
     if quantity.is_binary and len(values_n) and not quantity.has_same_rows:

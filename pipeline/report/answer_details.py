@@ -46,8 +46,8 @@ def describe_answer(
     Returns:
         An empty dictionary if the row explains a class. Otherwise it has the answer's "kind" and a
         one-line "title". Depending on the kind, it also has "box" (left, top, right, bottom),
-        "inside" (an image of the region, white on black), "prompt", and "parts" (the pieces of
-        the reply, of which the pieces at odd indices are explained).
+        "inside" (an image of the region, white on black), "prompt", and "parts" (the reply split
+        into substrings, of which those at odd indices are the explained phrase).
     """
     if row.get("answer") is None:
         return {}

@@ -28,7 +28,7 @@ def encode_log_odds(values: Any) -> str:
     """Encode signed numbers with two decimals.
 
     Args:
-        values: An array or list. Magnitudes above 327.67 are clipped.
+        values: An array or list. Magnitudes above 327.67 are clipped, and NaN becomes 0.
 
     Returns:
         The hundredths as little-endian int16 values in base64.

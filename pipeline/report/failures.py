@@ -34,7 +34,7 @@ def group_failures(run: RunDir) -> Iterator[FailureGroup]:
         run: The run directory.
 
     Yields:
-        The groups, the largest group first.
+        The groups, the largest group first. Nothing is yielded if no row has failed.
     """
     rows = run.read([*IMAGE_COLUMNS, "method", "status", "error"])
     failed_rows = rows.filter(pc.not_equal(rows["status"], "ok"))

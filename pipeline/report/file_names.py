@@ -25,7 +25,10 @@ def slugify(title: str) -> str:
 
 
 def key_to_file_name(key: str) -> str:
-    """Turn an image's key into a file name, keeping keys like "cat (1)" and "cat 1" distinct.
+    """Turn an image's key into a file name without an extension.
+
+    Keys like "cat (1)" and "cat 1" stay distinct. Keys that differ only in case or in separators,
+    like "Cat-1" and "cat/1", get the same name.
 
     Args:
         key: The key of an image.

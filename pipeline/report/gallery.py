@@ -99,7 +99,9 @@ class Gallery:
             row: A result row of the run.
 
         Returns:
-            A reader that is shared by all rows with the same dataset, preprocessing and model.
+            A reader that is shared by all rows with the same dataset, preprocessing and model, so
+            any caller's `read` replaces its current image. If the dataset cannot be opened, the
+            reader's `open_error` holds the reason.
         """
         provenance = self._provenance[row["fingerprint"]]
         config = provenance["config"]

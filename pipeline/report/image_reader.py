@@ -130,7 +130,7 @@ class RunImageReader:
             row: A row of the current image. If it stores its regions, they are only decoded.
 
         Returns:
-            The player of each pixel, with shape (H, W).
+            The player index of each pixel, with shape (H, W).
 
         Raises:
             ValueError: If the players depend on a heatmap and the row does not store its regions.
@@ -209,7 +209,7 @@ class RunImageReader:
         }
 
     def _load_class_names(self, provenance: Mapping[str, Any]) -> list[str] | None:
-        """Return the class names of the provenance, or else those of the dataset or the model."""
+        """Return the stored class names, else those of the dataset or the model, else None."""
         stored_names = provenance.get("class_names")
         if stored_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]

@@ -24,7 +24,8 @@ def read_image_rows(run: RunDir, key: str, shard: str | None = None) -> list[dic
         shard: The name of the image's shard. It is needed if several shards contain the key.
 
     Returns:
-        The image's rows without duplicates, with every column except `heat`.
+        The image's rows without duplicates, including failed rows. They have every column except
+        `heat`.
 
     Raises:
         UsageError: If the run is empty, or if no image or more than one image matches.

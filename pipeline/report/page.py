@@ -142,7 +142,7 @@ def _build_index_entry(entry: GalleryEntry, chunk_number: int, position: int) ->
 def _build_page_data(
     sections: Sequence[Section], index: list[dict[str, Any]], n_images: int, confidence: float
 ) -> dict[str, Any]:
-    """Return the object that the scripts know as `pageData`."""
+    """Return the curves, image index and colours that the page's scripts read as `pageData`."""
     return {
         "curves": [_curve_to_dict(curve) for section in sections for curve in section.curves],
         "index": index,

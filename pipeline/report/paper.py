@@ -134,7 +134,8 @@ def draw_paper_figures(
         double: The width in inches of a two-column figure, which shows both objectives.
 
     Yields:
-        The file name, without an extension, and the figure.
+        The file name, without an extension, and the figure. A two-column figure is yielded only if
+        both objectives have curves.
     """
     groups: dict[tuple[tuple[str, ...], str], list[MeanCurve]] = {}
     for curve in curves:

@@ -60,7 +60,7 @@ def choose_number_format(values: Sequence[float], number_format: str) -> str:
         number_format: A fixed-point format with the minimum decimals, such as ".3f" or "+.3f".
 
     Returns:
-        A format that never prints a negative zero. If `MAX_DECIMALS` are not enough, the original
+        A format specification that never prints -0. If `MAX_DECIMALS` are not enough, the original
         decimals are kept, or scientific notation is used if all values would read as zero.
     """
     prefix, _, decimals_text = number_format.removesuffix("f").partition(".")

@@ -124,8 +124,8 @@ def _read_json_attribute(
     values = [values_by_sample.get(sample) for sample in samples]
     if all(value is None for value in values):
         raise UsageError(
-            f"{setting}=json.{field}: No sample has that field. Use a field of the samples' JSON "
-            "files."
+            f"{setting}=json.{field}: No sample has that field. Use a top-level field of the "
+            "samples' JSON files, or a column such as label if the dataset has no JSON files."
         )
     return values
 

@@ -43,7 +43,7 @@ class Band:
             points: The number of points.
 
         Returns:
-            A band that is NaN everywhere.
+            A band that is NaN everywhere. Its three fields share one array, so do not write to it.
         """
         nan_G = np.full(points, np.nan)
         return cls(mean_G=nan_G, low_G=nan_G, high_G=nan_G)

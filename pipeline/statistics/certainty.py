@@ -1,7 +1,7 @@
 """The rule that decides whether one method is significantly better than another.
 
-Every table, report and command uses this rule. The evaluated images are a sample, and the evidence
-about further images is the confidence interval of the mean per-image difference. Two methods differ
+Every table, report and command uses this rule. The evaluated images are a sample, and conclusions
+about further images use the confidence interval of the mean per-image difference. Methods differ
 significantly if that interval excludes 0, or a margin (`locate_interval`). For two equally good
 methods this happens in at most a fraction 1 - confidence of all datasets, for any sample size.
 Below `get_min_sample_size` no conclusion is drawn, because all differences have the same sign too
@@ -108,7 +108,7 @@ class Estimate:
             return 0.0
         t = (self.mean - claim) / self.error
         corrected_t = self._apply_hall_correction(t)
-        # The correction may only weaken the evidence. If it flips the sign, no evidence is left.
+        # The correction may only increase the p value. If it flips the sign, t counts as 0.
         corrected_size = max(0.0, math.copysign(corrected_t, t * corrected_t))
         plain_p = 2 * special.stdtr(self._degrees_of_freedom, -abs(t))
         corrected_p = 2 * special.stdtr(self._degrees_of_freedom, -min(abs(t), corrected_size))
@@ -182,7 +182,7 @@ class Conclusion:
         return self.outcome in ("above", "below")
 
     def reverse(self) -> "Conclusion":
-        """Return the conclusion about B - A, if this conclusion is about A - B."""
+        """Return a new conclusion about B - A, given that this conclusion is about A - B."""
         opposites: dict[DifferenceOutcome, DifferenceOutcome] = {"above": "below", "below": "above"}
         outcome = opposites.get(self.outcome, self.outcome)
         return replace(self, outcome=outcome, low=-self.high, high=-self.low)
@@ -346,7 +346,7 @@ def compute_probability_above(
 
     Returns:
         A value from 0 to 1. It is at least c only if the interval with confidence c lies above the
-        threshold. It is 0.5 if there is no evidence for either side.
+        threshold. It is 0.5 if the images favour neither side, or if there are no images.
     """
     if difference.mean == claim or math.isnan(difference.mean):
         return 0.5

@@ -80,18 +80,18 @@ class Decision:
                 f"needs at least {minimum} images"
             )
         test = "single test" if self.once else "sequential test"
-        evidence = (
+        interval_text = (
             f"{difference} [{self.low:+.4f}, {self.high:+.4f}], "
             f"{100 * (1 - self.alpha):g}% confidence ({test})"
         )
         if self.verdict is None:
-            return f"not decided after {images}: {evidence}"
+            return f"not decided after {images}: {interval_text}"
         verdict = self.verdict
         if verdict == "equivalent":
             verdict = f"equal within {self.margin:g}"
         elif self.margin:
             verdict += f" by more than {self.margin:g}"
-        return f"decided on {images}: {verdict}; {evidence}"
+        return f"decided on {images}: {verdict}; {interval_text}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -236,6 +236,9 @@ class PairedResults:
 
         Returns:
             The decision. Its verdict is None if more images are needed.
+
+        Raises:
+            UsageError: If the methods differ by more than 1 on an image.
         """
         gain_n = self.compute_gains(order)
         question = self.question
@@ -247,8 +250,10 @@ class PairedResults:
         method = row["method"]
         if self.fingerprints.setdefault(method, row["fingerprint"]) != row["fingerprint"]:
             raise UsageError(
-                f"The run has rows of {method} with several settings. Select one of them with "
-                "curve_masking= or judge=, or use a run that has only one."
+                f"The run has rows of {method} with several settings. If they differ in the "
+                "masking of the curves or in the metric, select one with `pixel-quorum decide` and "
+                "curve_masking=<name> or judge=<name>. "
+                "Otherwise evaluate the two methods in a new run directory."
             )
         value = row[question.quantity] if row["status"] == "ok" else np.nan
         if value is None:
@@ -266,9 +271,12 @@ class PairedResults:
     def _build_no_rows_error(self, setting: str, method: str) -> UsageError:
         """Return the error for a method that has no matching rows."""
         if method in self.seen_methods:
+            question = self.question
             return UsageError(
-                f"{setting}={method}: No rows of this method match. Check the settings objective, "
-                "curve_masking and judge."
+                f"{setting}={method}: No rows of this method match objective={question.objective}, "
+                f"curve_masking={question.curve_masking or 'null'} and "
+                f"judge={question.judge or 'null'}. Change these settings to values that the "
+                "method was evaluated with."
             )
         suggestion = suggest_names(method, sorted(self.seen_methods))
         return UsageError(f"{setting}={method}: The run has no rows of this method. {suggestion}")
@@ -308,7 +316,8 @@ def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: f
     if len(finite_gain_n) and np.abs(finite_gain_n).max() > 1:
         raise UsageError(
             "Some differences are larger than 1, but a decision needs a quantity from 0 to 1. "
-            "Use quantity=auc_top1, or compare the methods with `pixel-quorum aggregate`."
+            "Use quantity=auc_top1 (until.quantity=auc_top1 during an evaluation), or compare the "
+            "methods with `pixel-quorum aggregate`."
         )
     final = None
     if len(gain_n) >= total and len(finite_gain_n):

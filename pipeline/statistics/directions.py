@@ -14,8 +14,8 @@ def read_metric_directions(
 ) -> dict[str, Directions]:
     """Return the `more_is_better` declaration of the metric behind each fingerprint.
 
-    The metric's class is asked if it can be imported. Otherwise the declaration that was stored
-    with the rows is used.
+    The declaration is read from the metric's class if that class can be imported. Otherwise the
+    declaration that was stored with the rows is used.
 
     Args:
         provenance: The metadata of the run's Parquet files.

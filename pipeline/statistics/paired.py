@@ -64,7 +64,8 @@ def compare_paired(
         confidence: The confidence level of the intervals.
 
     Returns:
-        The mean difference, its p value, effect sizes and sample sizes.
+        The mean difference, its p value, effect sizes and sample sizes. With fewer than two images
+        or clusters, the intervals are NaN and the p value is 1.
     """
     mean = estimate_mean(difference_n, cluster_n, confidence=confidence)
     sign_n = np.sign(difference_n)

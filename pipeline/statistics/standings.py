@@ -158,7 +158,11 @@ def rank_methods(values_nM: np.ndarray) -> np.ndarray:
 def _limit_leader_probability(
     drawn_RM: np.ndarray, mean_M: np.ndarray, values_nM: np.ndarray, unit_n: np.ndarray
 ) -> np.ndarray:
-    """Lower the leader in the first draws, until it wins no more often than its test allows."""
+    """Return a copy of the draws in which the method with the best mean wins less often.
+
+    Its value is lowered in just enough draws that its fraction of wins does not exceed the
+    certainty that it beats its closest rival.
+    """
     leader = int(mean_M.argmax())
     certainty_by_rival = {
         rival: compute_probability_above(

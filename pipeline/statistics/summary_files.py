@@ -26,7 +26,7 @@ def save_summary(
     rows: Sequence[Mapping[str, Any]],
     optional_columns: Sequence[str] = (),
 ) -> None:
-    """Write rows to `<out>/<name>.parquet` and `<out>/<name>.csv`.
+    """Write rows to `<out>/<name>.parquet` and `<out>/<name>.csv`, replacing existing files.
 
     Args:
         run: The directory to write to.

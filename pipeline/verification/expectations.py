@@ -11,6 +11,7 @@ from ..data import get_dataset_fingerprint_settings
 from ..errors import UsageError
 from ..storage import RunDir
 from ..studies import get_study_name
+from ..system.error_messages import format_one_line
 from .survey import PartSurvey, RowKey
 
 IGNORED_SETTINGS = (
@@ -32,7 +33,7 @@ def read_last_accepted_settings(run: RunDir) -> list[Settings]:
 
     Returns:
         The settings that produce this kind of rows. A sweep has one entry for each of its cells.
-        The list is empty if the file does not exist.
+        The list is empty if the file does not exist or has no settings for this kind of rows.
 
     Raises:
         UsageError: If the file does not contain settings.
@@ -49,9 +50,11 @@ def read_last_accepted_settings(run: RunDir) -> list[Settings]:
         ]
     except FileNotFoundError:
         return []
-    except (yaml.YAMLError, TypeError, KeyError, UnicodeDecodeError):
+    except (yaml.YAMLError, TypeError, KeyError, UnicodeDecodeError) as error:
         raise UsageError(
-            f"The file {path} does not contain the settings of a run. Remove it."
+            f"The file {path} does not contain the settings of a run "
+            f"({type(error).__name__}: {format_one_line(error)}). Remove it, because the result "
+            "files store their own settings."
         ) from None
 
 

@@ -75,7 +75,7 @@ class RowCheck:
     staged: Tally = field(default_factory=Tally)
 
     def get_problems(self) -> dict[str, Tally]:
-        """Return, by name, the tallies that must all be zero for the run to be whole."""
+        """Return, by name, the tallies that must all be zero for the run to pass the check."""
         names = ("missing", "duplicate", "failed", "foreign", "unreadable")
         return {name: getattr(self, name) for name in names}
 
@@ -173,7 +173,7 @@ def _check_shard(
 def _check_surveys(
     check: RowCheck, surveys: Sequence[PartSurvey], method_names: Mapping[RowKey, str]
 ) -> None:
-    """Add damaged files and unrequested rows, and show the commonest errors for failed rows."""
+    """Add damaged files and unrequested rows to `check`, and list its commonest row errors."""
     error_counts: Counter[str] = Counter()
     for survey in surveys:
         if survey.read_error:
@@ -193,7 +193,7 @@ def _check_surveys(
 
 
 def _check_other_files(check: RowCheck, run: RunDir) -> None:
-    """Add foreign files among the results, and staged files.
+    """Add to `check` the staged files, and the files among the results that are not Parquet.
 
     Names with a leading dot are ignored, because they are interrupted writes that no reader opens.
     """

@@ -44,7 +44,8 @@ def survey_part(run: RunDir, path: str) -> PartSurvey:
         path: The path of the file.
 
     Returns:
-        The summary. For a damaged file, it has only the name and the `read_error`.
+        The summary. A damaged file raises no error, and its summary has only the name and the
+        `read_error`.
     """
     survey = PartSurvey(path.rpartition("/")[2])
     variant_column = run.kind.variant_column

@@ -1,4 +1,4 @@
-"""Test explanations of boxes, masks and words on images of digits, where the evidence is known.
+"""Test explanations of boxes, masks and words on digit images, whose important cell is known.
 
 Each answer of a model is about one digit, and that digit lies in one cell of a grid. The first
 player of an explanation is therefore either right or wrong.

@@ -55,7 +55,9 @@ class HitCount:
 def count_hits(
     rows: Iterable[Mapping[str, Any]], dataset: DigitImages, fingerprints: Mapping[str, str]
 ) -> dict[str, HitCount]:
-    """Score the insertion orders of each method. The players must be the cells of the images.
+    """Count how often each method's insertion order starts with the explained digit's cell.
+
+    The players must be the cells of the images. Failed rows are ignored.
 
     Args:
         rows: Result rows with `ORDER_COLUMNS` and `ANSWER_COLUMNS`.

@@ -76,6 +76,10 @@ def prepare_network(
         test_images: The images on which the accuracy is measured.
         steps: The number of training steps.
         seed: The seed of the training.
+
+    Raises:
+        UsageError: If `steps` is not positive, the directory holds a network that was trained with
+            other settings, or the package transformers cannot be imported.
     """
     recipe = NETWORKS[kind]
     train_if_missing(folder, recipe.training_class(steps=steps, seed=seed), digits, recipe.train)

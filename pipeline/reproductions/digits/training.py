@@ -59,13 +59,15 @@ class TrainingSettings:
     def __post_init__(self):
         if self.steps < 1 or self.batch < 1 or self.rate <= 0 or not 0 <= self.hiding <= 1:
             raise UsageError(
-                "training: The settings steps, batch and rate must be positive, and hiding must be "
-                "between 0 and 1."
+                f"A digit network cannot be trained with steps={self.steps}, batch={self.batch}, "
+                f"rate={self.rate} and hiding={self.hiding}. The first three must be positive, and "
+                "hiding must be between 0 and 1. Set the steps with explained.<kind>.steps, where "
+                "<kind> is box, mask or words."
             )
 
     @contextmanager
     def run_reproducibly(self) -> Iterator[None]:
-        """Seed PyTorch and use one thread within the block, so every machine trains alike.
+        """Seed PyTorch and use one thread within the block, so that training is reproducible.
 
         Yields:
             Nothing. The caller's random state is restored afterwards.

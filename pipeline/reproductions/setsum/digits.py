@@ -63,13 +63,14 @@ def load_digit_splits(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
         The training digits and the test digits, which are disjoint.
 
     Raises:
-        UsageError: If scikit-learn is not installed.
+        UsageError: If scikit-learn cannot be imported.
     """
     try:
         from sklearn.datasets import load_digits
-    except ImportError:
+    except ImportError as error:
         raise UsageError(
-            "The handwritten digits need scikit-learn. Run `pip install 'pixel-quorum[demo]'`."
+            f"The handwritten digits need scikit-learn, which cannot be imported ({error}). "
+            "Install or repair it with `pip install 'pixel-quorum[demo]'`."
         ) from None
     dataset = load_digits()
     tiles_MHW = (dataset.images * 255 / 16).round().astype(np.uint8)  # The originals are 0 to 16.

@@ -63,8 +63,9 @@ def collect_top1_curves(
     keys = sorted(set.intersection(*(set(curve_by_key) for curve_by_key in curves.values())))
     if not keys:
         raise UsageError(
-            "No composite is both classified correctly and explained by every method. Raise "
-            "training.steps or composites.test, with a new out."
+            "No composite is both classified correctly and explained by every method. If rows have "
+            "failed, fix their errors and run again with retry=failed. Otherwise raise "
+            "training.steps or composites.test, and choose a new directory with out=<path>."
         )
     return keys, {
         method: np.array([curve_by_key[key] for key in keys], dtype=np.float64)

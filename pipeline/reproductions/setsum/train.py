@@ -168,7 +168,7 @@ def measure_accuracy(vit: VisionTransformer, images_nHW: np.ndarray, labels_n: n
 def _forward_visible_tiles(
     vit: VisionTransformer, x_BCHW: Tensor, visible_B4: np.ndarray
 ) -> Tensor:
-    """Return the logits without the tokens of hidden tiles. All rows must show equally many."""
+    """Return the logits from only the visible tiles. Each image must have equally many."""
     n_images = len(x_BCHW)
     tokens_BLD = vit._pos_embed(vit.patch_embed(x_BCHW))
     class_token_B1 = torch.zeros(n_images, 1, dtype=torch.int64)
