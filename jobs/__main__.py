@@ -33,7 +33,10 @@ Papers          fig5, setsum, undesirable, answers
 
 
 def main() -> None:
-    """Run the job that the first argument names, or list the available jobs."""
+    """Run the job that the first argument names, or list the available jobs.
+
+    If the first argument is not a job or a known flag, the process exits with status 2.
+    """
     guard_output()
     jobs = {path.stem: path for path in sorted(Path(__file__).parent.glob("[!_]*.py"))}
     name = sys.argv[1] if len(sys.argv) > 1 else "--help"
@@ -59,6 +62,9 @@ def complete(jobs: Collection[str]) -> None:
 
     Hydra completes only settings, so the names of jobs are completed here.
 
+    The completions are printed. To pass a request on to Hydra, the environment variable `COMP_LINE`
+    is rewritten.
+
     Args:
         jobs: The names of all jobs.
     """
@@ -75,7 +81,10 @@ def complete(jobs: Collection[str]) -> None:
 
 
 def _run_job(name: str) -> None:
-    """Import a job's module and run its command with the arguments in `sys.argv`."""
+    """Import a job's module and run its command with the arguments in `sys.argv`.
+
+    The command may end the process with its exit status.
+    """
     importlib.import_module(f"{__package__}.{name}").main()
 
 

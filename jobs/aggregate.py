@@ -111,7 +111,10 @@ def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[
 def _save_study_files(
     run: "Storage", summary: "StudySummary", sweep_cells: "Sequence[CellRecord]"
 ) -> None:
-    """Write a study's summary, with a column for each swept setting, and its other tables."""
+    """Write a study's summary, with a column for each swept setting, and its other tables.
+
+    A Parquet table of an earlier aggregation is deleted if this summary has no such table.
+    """
     from pixel_quorum.sweep import comparison
 
     from pixel_quorum import statistics
@@ -145,7 +148,10 @@ def _save_table(run: "Storage", name: str, table: "Table") -> None:
 def _build_study_sections(
     summaries: "Sequence[StudySummary]", n_gallery_images: int
 ) -> "list[Section]":
-    """Build each study's report section. A gallery includes all linked images."""
+    """Build each study's section of the HTML report.
+
+    A gallery also includes the images that any section links to, unless `n_gallery_images` is 0.
+    """
     linked_images = []
     if n_gallery_images:
         linked_images = [image for summary in summaries for image in summary.linked_images]

@@ -105,7 +105,7 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
-    """Run the evaluation of each kind of answer in turn, in one session, and return the outcomes.
+    """Run the evaluation of each kind of answer in turn, and return the outcomes by kind.
 
     The error that ends an evaluation early is raised at once.
     """

@@ -58,7 +58,10 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object]) -> None:
-    """Compact one table, checking after each rewrite that the lock is still held."""
+    """Merge the Parquet files of one table, and print how many files and rows remain.
+
+    `check_lock` is called after each rewrite, and raises an error if the lock has been lost.
+    """
     from pixel_quorum.storage.compaction import PartSizeLimit, compact_parts
 
     parts_before, rows_before = count_parts_and_rows(run)
@@ -72,7 +75,7 @@ def _compact_table(run: "RunDir", max_rows: int, check_lock: Callable[[], object
 
 
 def count_parts_and_rows(run: "RunDir") -> tuple[int, int]:
-    """Measure one table of a run directory from the footers of its parts.
+    """Count the Parquet files (parts) and the rows of one table, reading only the footers.
 
     Args:
         run: The run directory and the kind of rows.

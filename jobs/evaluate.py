@@ -165,7 +165,8 @@ def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareS
         prepare: Applied to the settings of each cell before it runs.
 
     Returns:
-        The exit status of the command.
+        The exit status: 0 if every cell succeeded, 2 if every cell had a usage error, and 1
+        otherwise.
     """
     from pixel_quorum.sweep.running import run_sweep
 
@@ -199,7 +200,8 @@ def run_curves_sweep(sweep: Sweep) -> int:
         sweep: The sweep that the command line describes.
 
     Returns:
-        The exit status of the command.
+        The exit status: 0 if every cell succeeded, 2 if every cell had a usage error, and 1
+        otherwise.
     """
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.evaluation.stored_orders import resolve_stored_orders

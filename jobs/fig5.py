@@ -22,7 +22,9 @@ from .evaluate import RETRY_HINT, EvaluateConfig
 
 @entry_point("fig5", EvaluateConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Pack the composites, compute the missing rows and print the results.
+    """Pack pairs of images side by side, compute their missing rows and print the results.
+
+    Failed rows are reported, but do not change the exit status.
 
     Args:
         settings: The resolved settings of `EvaluateConfig`.
@@ -73,7 +75,10 @@ def _print_results(rows: Sequence[dict[str, Any]]) -> None:
 
 
 def _format_rate(outcomes: list[bool]) -> str:
-    """Return how many outcomes are true, as a count and in percent with Wilson's interval."""
+    """Return how many outcomes are true, as a count and in percent with Wilson's interval.
+
+    The result is "none" if there are no outcomes.
+    """
     from pixel_quorum.statistics.certainty import estimate_proportion
 
     if not outcomes:
@@ -83,9 +88,11 @@ def _format_rate(outcomes: list[bool]) -> str:
 
 
 def _measure_fraction_in_label_half(row: dict[str, Any]) -> float:
-    """Return the fraction of phase B's players in the label's half of the image.
+    """Return the fraction of the supporting players that lie in the label's half of the image.
 
     A player that lies on the middle line counts half.
+
+    The supporting players are the players that the class-targeted search hid in its phase B.
     """
     import numpy as np
 

@@ -52,7 +52,9 @@ class FindingsConfig:
 
 @entry_point("findings", FindingsConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Compute the missing orders, run all steps, print the findings and optionally export them.
+    """Search a run for shortcuts of the model, print the findings and optionally export them.
+
+    Orders that the run lacks are computed first.
 
     Args:
         settings: The resolved settings of `FindingsConfig`.
@@ -131,7 +133,11 @@ def _read_evaluation_settings(
 
 
 def _choose_method(requested: str | None, available: Sequence[str], out: str) -> str:
-    """Return the requested method, or else the run's best search. Raise UsageError without one."""
+    """Return the requested method, or else the first of `PREFERRED_METHODS` that is available.
+
+    Raises:
+        UsageError: If the run has no such method.
+    """
     for name in [requested] if requested else PREFERRED_METHODS:
         if name in available:
             return name

@@ -117,7 +117,8 @@ def find_recommendation(
         thorough: Whether to run every method on every image in a single round.
 
     Returns:
-        The recommendation, and the forward passes that every method on every image would take.
+        The recommendation, and an estimate of the forward passes that running every method on every
+        image would take.
 
     Raises:
         UsageError: If fewer than two methods are usable.

@@ -98,7 +98,8 @@ def main(settings: dict[str, Any]) -> None:
 
     Raises:
         UsageError: If the baseline cannot be loaded or reproduced.
-        SystemExit: After a comparison, with the exit status of the verdict.
+        SystemExit: After a comparison. The status is 3 for a regression, 4 for an inconclusive
+            result with `strict`, and 0 otherwise.
     """
     config = read_options(ReevaluateConfig, settings)
     if config.promote:
@@ -195,7 +196,10 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
 
 
 def _override_model(model: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-    """Apply the overrides that are not None to the settings of the baseline's model."""
+    """Return a copy of the baseline's model settings with the overrides that are not None.
+
+    New `weights` without a new `label` reset the label to None.
+    """
     changes = {name: value for name, value in overrides.items() if value is not None}
     if "weights" in changes and "label" in model:
         changes.setdefault("label", None)  # The baseline's label would misname the new weights.

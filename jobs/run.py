@@ -160,7 +160,10 @@ def check_run_directory(settings: dict[str, Any]) -> None:
 
 
 def _list_image_roots(dataset_settings: Mapping[str, Any]) -> list[str]:
-    """Return each `dataset.path` as an absolute path, cut off at its first wildcard."""
+    """Return each `dataset.path` as an absolute path, cut off at its first wildcard.
+
+    The list is empty for a dataset without `path`, such as tar shards.
+    """
     paths = dataset_settings.get("path") or []
     if isinstance(paths, str):
         paths = [paths]
@@ -188,7 +191,10 @@ class RunAnnouncer:
     has_announced: bool = False
 
     def __call__(self, worklist: "Worklist") -> None:
-        """Announce the run.
+        """Print the plan of the run on the first call, and do nothing on later calls.
+
+        A classifier with at most `MAX_CHECKED_PARAMETERS` parameters is also run on a few images to
+        print warnings. For a local run without a GPU, it is timed too, which sets `estimated_s`.
 
         Args:
             worklist: The rows that are about to be computed.

@@ -58,7 +58,8 @@ def main(settings: dict[str, Any]) -> None:
         outcome = "wrongly" if config.mistakes else "correctly"
         raise UsageError(
             f"out={config.out}: No image of this run has a label and is classified {outcome}. "
-            "Evaluate more labelled images, or check the settings classes and mistakes."
+            f"Evaluate more labelled images, or change classes={config.classes or 'null'} or "
+            f"mistakes={str(config.mistakes).lower()}."
         )
     with fsspec.open(config.keys, "w", encoding="utf-8", newline="\n", auto_mkdir=True) as file:
         file.write(format_key_list(sorted(labels)))

@@ -72,7 +72,11 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _select_methods(rows: list[Any], methods: list[str], key: str) -> list[Any]:
-    """Keep the rows of the given methods, or all rows if no method is given."""
+    """Keep the rows of the given methods, or all rows if no method is given.
+
+    Raises:
+        UsageError: If the image `key` has no row of one of the methods.
+    """
     available = {row["method"] for row in rows}
     if missing := sorted(set(methods) - available):
         raise UsageError(

@@ -77,13 +77,15 @@ class SubmitConfig:
 
 @entry_point("submit", SubmitConfig, translate_arguments)
 def main(settings: dict[str, Any]) -> None:
-    """Submit, preview, query or stop a job. After waiting for a job, exit with its exit status.
+    """Submit, preview, query or stop a job.
 
     Args:
         settings: The validated settings; see `SubmitConfig`.
 
     Raises:
         UsageError: If the command to submit is missing or invalid.
+        SystemExit: After waiting for a job or querying it. The status is the job's if it failed or
+            was stopped, and otherwise 0, even if the job has not finished.
     """
     config = read_options(SubmitConfig, settings)
     backend: Backend = build_component(config.submit, "submit")
@@ -101,7 +103,10 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _submit(backend: "Backend", config: SubmitConfig) -> None:
-    """Submit the command and wait for it if requested, or only print it for a dry run."""
+    """Submit the command, or only print the submission for a dry run.
+
+    With `wait` or `follow`, this waits for the job and then exits with the job's exit status.
+    """
     from pixel_quorum.submission import lifecycle
 
     job = compose_job(config.command, backend)
@@ -118,7 +123,11 @@ def _submit(backend: "Backend", config: SubmitConfig) -> None:
 
 
 def _print_status(backend: "Backend", config: SubmitConfig) -> None:
-    """Print the state of the latest submission, and exit with its exit status."""
+    """Print the state of the latest submission, and exit.
+
+    The exit status is that of the job if it failed or was stopped. Otherwise it is 0, even if the
+    job is still pending or running.
+    """
     from pixel_quorum.submission import lifecycle
 
     id, state = lifecycle.find_existing_submission(backend, _resolve_id(backend, config))
@@ -127,7 +136,7 @@ def _print_status(backend: "Backend", config: SubmitConfig) -> None:
 
 
 def _stop(backend: "Backend", config: SubmitConfig) -> None:
-    """Stop the latest submission, and wait until it has ended."""
+    """Stop the latest submission and wait until it has ended, or remove a schedule."""
     from pixel_quorum.submission import lifecycle
 
     lifecycle.stop_job(backend, _resolve_id(backend, config), poll_s=config.poll_s, log=_log)
@@ -160,7 +169,7 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
         The job, with the git revision and a fingerprint of its settings as metadata.
 
     Raises:
-        UsageError: If the job is unknown, or its settings are invalid or cannot work there.
+        UsageError: If the job is unknown, or its settings are invalid or unfit for the backend.
     """
     from pixel_quorum.submission import Job
     from pixel_quorum.submission.git_state import describe_revision

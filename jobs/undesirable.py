@@ -55,7 +55,8 @@ def run_sweep(sweep: Sweep) -> int:
         sweep: The sweep, whose cells are the combinations.
 
     Returns:
-        The exit status of the command.
+        The exit status: 0 if every cell succeeded, 2 if every cell had a usage error, and 1
+        otherwise.
     """
     from pixel_quorum.undesirable.rows import MASKS
 

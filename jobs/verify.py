@@ -44,7 +44,7 @@ def main(settings: dict[str, Any]) -> None:
 
     Raises:
         UsageError: If the directory has no rows, or one of its datasets cannot be opened.
-        RunError: If the run has any problem.
+        RunError: If the run has any problem. The command then exits with status 1.
     """
     from pixel_quorum.storage import RunDir
     from pixel_quorum.studies import load_row_kinds
@@ -74,7 +74,7 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _is_empty(check: "RowCheck") -> bool:
-    """Return whether the run neither expects nor contains anything of this kind of rows."""
+    """Return whether a verification found neither expected nor stored rows of its kind."""
     return not check.expected and not any(tally.count for tally in check.get_tallies().values())
 
 

@@ -53,13 +53,13 @@ class RandomOutputs(CoalitionProgram):
     __hash__ = object.__hash__
 
     def lengths(self, model: Model, rows: CoalitionRows) -> int:
-        """Count every coalition as one token, because it costs nothing."""
+        """Return 1 as the number of tokens per coalition, because no model is run."""
         return 1
 
     def launch(
         self, model: Model, pieces: list[CoalitionRows], spent: ForwardCounter
     ) -> BatchReadout:
-        """Draw random outputs in the layout of a real batch, and count the coalitions."""
+        """Return random outputs in the layout of a real batch, and update `visible_fractions`."""
         n_rows = sum(map(len, pieces))
         n_read_classes = max(len(piece.readout.classes) for piece in pieces)
         # Each class has a logit and its log-odds. The last two columns describe the whole output.

@@ -102,9 +102,9 @@ def resolve_stored_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
             of `SELECTOR_KEYS`. An already resolved mapping is looked up again.
 
     Returns:
-        A copy of the settings. Unless `orders` was empty, it is now a mapping with the `run`, the
-        `model` and `weights` of the orders, that model's `preprocessing` geometry, and the order
-        `fingerprints` by method.
+        A shallow copy of the settings. Unless `orders` or `methods` was empty, `orders` is now a
+        mapping with the `run`, the `model` and `weights` of the orders, that model's
+        `preprocessing` geometry, and the order `fingerprints` by method.
 
     Raises:
         UsageError: If the run has no matching orders for a method, or if the choice is ambiguous.
@@ -199,7 +199,11 @@ def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> lis
 def _find_matching_orders(
     run: RunDir, variants: Sequence[RunVariant], wanted: OrderSettings, method_name: str
 ) -> list[StoredOrder]:
-    """Return the stored orders, of any model and under any name, that match a wanted method."""
+    """Return the stored orders, of any model and under any name, that match a wanted method.
+
+    Raises:
+        UsageError: If no usable order matches. The result is therefore never empty.
+    """
     variants_by_fingerprint: dict[str, list[RunVariant]] = {}
     same_name_mismatches: list[list[str]] = []
     stored_names: set[str] = set()
@@ -246,7 +250,11 @@ def _find_matching_orders(
 def _apply_selector(
     orders: Sequence[StoredOrder], selector: Mapping[str, Any], method_name: str
 ) -> list[StoredOrder]:
-    """Keep the orders that have the model, weights and fingerprint that the user chose."""
+    """Keep the orders that have the model, weights and fingerprint that the user chose.
+
+    Raises:
+        UsageError: If no order is left.
+    """
     wanted_fingerprint = selector.get("fingerprints", {}).get(method_name)
     selected = [
         order
@@ -260,7 +268,8 @@ def _apply_selector(
         models = _format_sorted({order.source_model for order in orders})
         raise UsageError(
             f"orders={choice}: No orders of {method_name} match this choice. Choose among the "
-            f"stored orders, which are from {models}."
+            f"stored orders, which are from {models}. In orders, `model` is the name and `weights` "
+            "is the hash in parentheses."
         )
     return selected
 

@@ -68,7 +68,10 @@ class TransferWork(CurvesWork):
     def compute_rows(
         self, image: PreparedImage, requested: RequestedRows, known: KnownRows
     ) -> Task:
-        """Score each stored order for its own target. A missing or unfit order gives a failure."""
+        """Return a coroutine that scores each stored order for the class that it explains.
+
+        An order that is missing or does not fit the image gives a row with the status `failed`.
+        """
         sample = image.sample
         rows: list[Row] = []
         requested_by_target: dict[int, list[tuple[str, Objective]]] = {}
@@ -91,11 +94,16 @@ class TransferWork(CurvesWork):
         return rows
 
     def check_settings(self) -> None:
-        """Try the metric. The players' prior is skipped, because it ran on the other model."""
+        """Try the metric on a synthetic image, and raise `UsageError` if it cannot work.
+
+        The heatmap method from which players are derived is not tried, because it ran on the other
+        model.
+        """
         if self._metric_repeats:
             raise UsageError(
                 f"orders={self.source_run}: This metric explains images again, which only the "
-                "model of these orders can do. Set judge to another metric."
+                "model of these orders can do. Set judge to another metric, such as judge=moxi, "
+                "or remove the setting orders."
             )
         run_dry_run(
             self.model,
@@ -107,7 +115,10 @@ class TransferWork(CurvesWork):
         )
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Add up the end points and the metric. An image without stored orders costs nothing."""
+        """Return the expected number of forward passes for one image, or 0 if it has no orders.
+
+        They are the passes for the whole and the fully hidden image, and those of the metric.
+        """
         n_orders = sum(row_id in known for row_id in requested)
         if not n_orders:
             return 0

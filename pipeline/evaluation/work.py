@@ -201,7 +201,11 @@ class Explainer:
         return OrderResult(attribution, columns)
 
     def _get_path_values(self, attribution: Attribution, metric_columns: Row) -> Tensor | None:
-        """Return the game's value after each step of an order, if the search or metric saw it."""
+        """Return the set function's value after each step of an order, or None if it is unknown.
+
+        The values come from the search, or from the metric if it used the same masking. The result
+        may be a view of their data, so it must not be changed.
+        """
         n_steps = len(attribution.order)
         if attribution.path is not None:
             return attribution.path.value_C[:n_steps]
@@ -254,7 +258,11 @@ class CurvesWork(Explainer, Work):
     def compute_rows(
         self, image: PreparedImage, requested: RequestedRows, known: KnownRows
     ) -> Task:
-        """Explain a class or another kind of answer with each method, and score the orders."""
+        """Return a coroutine that runs each method on an image and returns the scored rows.
+
+        The methods explain the target class, or the `answer` if there is one. An error gives rows
+        with the status `failed`.
+        """
         if self.answer is None:
             return (yield from self._compute_target_rows(image, requested, known))
 
@@ -410,7 +418,7 @@ class CurvesWork(Explainer, Work):
 
     @property
     def metric_directions(self) -> dict[str, bool]:
-        """The metric's declaration `more_is_better`."""
+        """Whether more is better, by measure name, as far as the metric declares it."""
         return get_declared_directions(self.judge)
 
     @cached_property
@@ -444,7 +452,10 @@ class CurvesWork(Explainer, Work):
         )
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """Measure a greedy step, which on average tries half of the players, with one visible."""
+        """Return the coalitions in an average greedy step, and the tokens of the smallest one.
+
+        Such a step tries half of the players. The tokens are counted with one player visible.
+        """
         view = build_blank_view(self.model.preprocessing)
         session = ImageSession(self.model, view, self.blank_regions_HW, "")
         first_player_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
@@ -453,7 +464,11 @@ class CurvesWork(Explainer, Work):
         return max(1, self.n_players // 2), n_tokens
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Add up the forward passes of the end points, the prior, the methods and the metric."""
+        """Return the expected number of forward passes for the requested rows of one image.
+
+        They are the passes for the whole and the fully hidden image, for any heatmap from which the
+        players are derived, for the methods without a known order, and for the metric.
+        """
         to_search = [row_id for row_id in requested if row_id not in known]
         total = END_POINT_FORWARDS
         if to_search and not self.uses_one_masking:
@@ -579,7 +594,7 @@ def _encode_attribution(attribution: Attribution) -> Row:
 
 
 def _to_float32_array(values: Tensor | None) -> np.ndarray | None:
-    """Convert a tensor to a float32 array, and leave None unchanged."""
+    """Convert a CPU tensor to a float32 array, which may share its memory. None stays None."""
     return None if values is None else values.float().numpy()
 
 
@@ -592,5 +607,8 @@ def _group_by_method(requested: RequestedRows) -> dict[str, list[Objective]]:
 
 
 def _get_members(component: Any) -> tuple[str, ...]:
-    """Return the extensions of the sample's files that a component reads besides the image."""
+    """Return the extensions of the sample's files that a component reads besides the image.
+
+    The result is empty if the component reads no such file.
+    """
     return tuple(getattr(component, "members", ()))

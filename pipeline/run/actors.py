@@ -111,7 +111,10 @@ class ActorPool:
     job: PoolJob = field(init=False)
 
     def add_idle_actor(self) -> None:
-        """Start an actor in the group that is furthest below its size. It loads the model."""
+        """Start an actor, which loads the model in the background, and append it to `idle`.
+
+        The actor belongs to the group of the layout that lacks the most actors.
+        """
         occupied = [group for _, group in self.idle]
         occupied += [member.group for member in self.members.values()]
         n_actors = Counter(map(id, occupied))
@@ -255,7 +258,11 @@ class ActorPool:
     def _release_member(
         self, member: PoolActor, closing_report: ActorReport | None, *, keep_alive: bool
     ) -> set[RowIdentity]:
-        """Remove a closed actor from the run, and return any rows that had to be sealed for it."""
+        """Remove a closed actor from the run, and return any rows that had to be sealed for it.
+
+        The actor is killed, unless it closed cleanly with no image in flight and `keep_alive` is
+        true. It then becomes idle.
+        """
         if closing_report is None or closing_report.commit_error is not None:
             return self.kill_member(member)
         del self.members[member.name]
@@ -273,7 +280,8 @@ def describe_actor_error(error: BaseException) -> str:
         error: An error of Ray, or an exception that was raised inside an actor.
 
     Returns:
-        One line.
+        The last line of the error's message, or its class name if it has no message. For an
+        out-of-memory kill, it is an explanation with advice.
     """
     if isinstance(error, OutOfMemoryError):
         return (

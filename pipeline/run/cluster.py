@@ -61,7 +61,11 @@ def connect_to_ray(cluster: ClusterSettings) -> Iterator[None]:
 
 
 def _init_ray(address: str | None) -> None:
-    """Call `ray.init`, and turn any failure into a `UsageError`."""
+    """Call `ray.init`, and turn any failure into a `UsageError`.
+
+    This also sets environment variables of this process for Ray and its workers, and does not
+    restore them.
+    """
     ensure_writable_cache_dirs()  # Ray writes to the home and the temporary directory.
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
     options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
@@ -110,7 +114,10 @@ class _WorkerImportPaths(list[str]):
 
 
 def _abandon_dead_cluster() -> None:
-    """Leave a Ray that no longer responds: kill its local processes and avoid any long wait."""
+    """Leave a Ray that no longer responds: kill its local processes and avoid any long wait.
+
+    When this process ends later, it skips Python's normal shutdown and exits with status 1.
+    """
     node: Any = worker._global_node
     if node is not None:
         with suppress(Exception):

@@ -31,7 +31,7 @@ class CrashHistory:
         self._file_exists = bool(self._inherited)
 
     def save(self) -> None:
-        """Write the current suspects. No file is created as long as there are none."""
+        """Write the suspected images to suspects.json. No file is created if there are none."""
         locate = self.worklist.get_shard_and_key
         deaths = self.suspects.deaths
         groups = [

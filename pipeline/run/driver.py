@@ -183,7 +183,10 @@ class Driver:
         return max(round(total), counters.forwards)
 
     def _find_slowest_image(self) -> tuple[str, float] | None:
-        """Return `<shard>/<key>` and the seconds of the image that has been in flight longest."""
+        """Return `<shard>/<key>` and the seconds of the image that has been in flight longest.
+
+        The result is None if no actor reports an image in flight.
+        """
         reports = (member.report for member in self.pool.members.values())
         candidates = [report.oldest for report in reports if report and report.oldest]
         if not candidates:
@@ -265,8 +268,9 @@ class Driver:
             return
         needs = " or ".join(str(dict(group.resources)) for group in self.pool.layout.groups)
         raise UsageError(
-            f"No actor could be placed within {waited_s:.0f} s, because the cluster has no free "
-            f"{needs}. Lower cluster.actors or cluster.threads, or add nodes."
+            f"No actor could be placed within {waited_s:.0f} s. Either the cluster has no free "
+            f"{needs}, or the model is still loading. Lower cluster.actors or cluster.threads, add "
+            "nodes, or raise cluster.placement_timeout_s."
         )
 
     def _kill_overdue_actors(self, now: float) -> None:
@@ -280,7 +284,10 @@ class Driver:
             self._end_late(self.pool.members[name], now)
 
     def _end_late(self, member: PoolActor, now: float) -> None:
-        """Treat a hung actor like a dead one. Ray itself never notices that an actor hangs."""
+        """Kill an actor whose image has exceeded the deadline, and requeue its unfinished images.
+
+        Ray itself never notices that an actor hangs.
+        """
         deadline_s = self.limits.image_deadline_s
         silent_s = now - self.schedule.states[member.name].last_report_at
         # Only a recent report can show which of the images hang.
@@ -290,7 +297,10 @@ class Driver:
         self._handle_death(member, reason, likely_culprits=culprits)
 
     def _drain_actor(self, member: PoolActor, reason: str = "") -> None:
-        """Ask a ready actor to finish its images in flight and give back the others."""
+        """Ask a ready actor to finish its images in flight and give back the others.
+
+        Nothing happens if the actor is still starting or is already leaving.
+        """
         if not member.is_ready or self.schedule.states[member.name].leaving:
             return
         if reason:
@@ -407,15 +417,19 @@ class Driver:
         self.crash_history.save()
 
     def _handle_startup_death(self, reason: str) -> None:
-        """Count an actor that died before it was ready. Repeated deaths cost a slot or the run."""
+        """Count an actor that died before it was ready.
+
+        After `cluster.tries` such deaths in a row, the run continues with one actor fewer. If no
+        actor is ready, `RunError` is raised instead.
+        """
         self._n_consecutive_startup_deaths += 1
         if self._n_consecutive_startup_deaths < self.limits.tries:
             return
         n_ready = sum(member.is_ready for member in self.pool.members.values())
         if not n_ready:
             raise RunError(
-                f"The workers cannot start: {end_sentence(reason)} Check that the model fits into "
-                "memory, then run the same command again."
+                f"The workers cannot start: {end_sentence(reason)} A common cause is that the "
+                "model does not fit into memory. Fix the cause, then run the same command again."
             )
         self._n_abandoned_slots += 1
         logger.warning(

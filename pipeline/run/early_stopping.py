@@ -66,9 +66,11 @@ class EarlyStopping:
         methods = {name: until[name] for name in ("method", "against")}
         for name, method in methods.items():
             if (method, objective) not in work.expected_rows:
+                computed = ", ".join(f"{key} ({variant})" for key, variant in work.expected_rows)
                 raise UsageError(
                     f"until.{name}={method}: This run computes no {objective} rows for that "
-                    "method. Add it to methods=, or change until.objective."
+                    "method. Add it to methods=, or change until.objective. The run computes "
+                    f"{computed}."
                 )
         self.fingerprints = {work.fingerprints.get(method) for method in methods.values()}
         self.decision: Decision | None = None
@@ -88,7 +90,7 @@ class EarlyStopping:
         return "until=decided" if self.is_decided else self.stop.reason
 
     def take_shuffled_spans(self, worklist: Worklist) -> list[Span]:
-        """Remove all missing images from a worklist, in the random order that the test uses.
+        """Take the images to compute out of a worklist, in the sequential test's random order.
 
         Args:
             worklist: The worklist of the run.

@@ -112,6 +112,8 @@ def save_cached_fingerprints(
 ) -> None:
     """Add an entry to the cache. If that fails, the next command simply loads the model.
 
+    An existing entry with this key is kept. Errors are logged and not raised.
+
     Args:
         storage: The run directory.
         cache_key: The result of `compute_cache_key`. With None, nothing is stored.

@@ -233,7 +233,10 @@ class ImagePipeline:
             self.on_fatal_error(error)
 
     def _feed_engine(self) -> bool:
-        """Add decoded images to the engine, blocking only if it is empty. Return False to end."""
+        """Add decoded images to the engine, and return False if the pipeline has been closed.
+
+        This waits for an image only if the engine has none.
+        """
         engine = self.engine
         while not engine.in_flight or (
             engine.in_flight < self.images_in_engine and not self._tasks.empty()

@@ -239,7 +239,10 @@ class Lock:
         return holder.get("token") == self._record["token"]
 
     def _is_dead(self, holder: Holder) -> bool:
-        """Return whether the holder is a process on this machine that has ended."""
+        """Return whether the holder is a process on this machine that has ended.
+
+        The result is False for a holder on another machine, whose state is unknown.
+        """
         this_machine = (self._record["host"], self._record["machine"])
         if None in this_machine or (holder.get("host"), holder.get("machine")) != this_machine:
             return False
@@ -268,7 +271,10 @@ def _build_holder_record() -> Holder:
 
 
 def _describe_holder(holder: Holder) -> str:
-    """Return the holder's host, process ID and start time as a phrase for messages."""
+    """Return the holder's host, process ID and start time as a phrase for messages.
+
+    The result is "another run" if the holder's record is empty.
+    """
     if not holder:
         return "another run"
     return f"{holder['host']} pid {holder['pid']} since {holder['since']}"

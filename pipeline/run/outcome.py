@@ -72,7 +72,8 @@ def merge_outcomes(outcomes: Sequence[Outcome], row_counts: RowCounts) -> Outcom
         row_counts: The stored rows of all runs. Runs can share rows, so these are not a sum.
 
     Returns:
-        An outcome with the summed work and the remarks of the last run.
+        An outcome with the summed work and the remarks of the last run. It has no error and no
+        fingerprints, and tolerates any number of failed rows.
     """
     return Outcome(
         images=max((outcome.images for outcome in outcomes), default=0),

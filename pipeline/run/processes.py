@@ -24,7 +24,8 @@ def read_process_start_time(pid: int) -> str | None:
         pid: The process ID.
 
     Returns:
-        The start time in clock ticks since boot, or None if the process has ended.
+        The start time in clock ticks since boot, or None if the process has ended or the system has
+        no `/proc`.
     """
     try:
         # The process name in this file may be truncated in the middle of a UTF-8 character.

@@ -190,7 +190,10 @@ def format_duration_range(low_s: float, high_s: float) -> str:
 
 
 def _list_milestones(status: Status) -> tuple[bool, ...]:
-    """Return which milestones the run has passed. A change is shown without delay."""
+    """Return a flag for each milestone of a run, such as its first finished image.
+
+    The progress is shown without delay whenever a flag changes.
+    """
     return (
         status.total_is_known,
         status.in_flight > 0 or status.done > 0,
@@ -202,7 +205,11 @@ def _list_milestones(status: Status) -> tuple[bool, ...]:
 
 
 def _classify_end(status: Status, error: BaseException | None) -> str:
-    """Return the final state for progress.json. Only an unexpected error counts as `failed`."""
+    """Return the final state for progress.json: `finished`, `stopped` or `failed`.
+
+    A run is `stopped` if images are left without an error, or after an interrupt, an exit or a
+    `UsageError`. Any other exception makes it `failed`.
+    """
     if error is None:
         return "finished" if status.done >= status.images else "stopped"
     return "stopped" if isinstance(error, KeyboardInterrupt | SystemExit | UsageError) else "failed"

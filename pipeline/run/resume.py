@@ -29,7 +29,7 @@ MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
 
 
 def drop_failed_rows(run: RunDir, work: "Work") -> int:
-    """Remove the failed rows of a computation from the run directory.
+    """Remove the failed rows of a computation from the run directory, to compute them again.
 
     Args:
         run: The run directory.

@@ -412,7 +412,7 @@ class Schedule:
         ]
 
     def _compute_target_level(self, state: ActorState) -> int:
-        """Return the number of images that an actor should hold now."""
+        """Return how many images an actor should hold now, in flight and in its queue together."""
         level = state.window + math.ceil(state.speed * PREFETCH_S)
         if self.expects_more_images:
             return level

@@ -269,7 +269,7 @@ class RunSession(ExitStack):
             self._recorded_settings.append(settings)
 
     def compute_total_outcome(self) -> Outcome:
-        """Return the work of all runs so far. A row that several runs request is counted once."""
+        """Return the combined outcome of all runs so far, counting a shared row only once."""
         counts_by_out = (
             count_rows(RunDir(out, self._row_kind), *requests)
             for out, requests in self._requests_by_out.items()
@@ -288,7 +288,11 @@ class RunSession(ExitStack):
     def _conclude_if_already_complete(
         self, run: _Run, cached: CachedFingerprints
     ) -> Outcome | None:
-        """Return the outcome if the cached fingerprints show that there is nothing to do."""
+        """Return the outcome of a run that has nothing to compute, or None if it may have work.
+
+        The check uses the cached fingerprints, so it needs no model. Before an outcome is returned,
+        the run directory is locked and the settings are recorded.
+        """
         selections = list(build_dataset(run.settings).select_samples())
         stamps = ShardStamps(run.directory)
         if any(stamps.has_changed(index) for index, _ in selections):
@@ -347,7 +351,7 @@ class RunSession(ExitStack):
         return self._conclude(run, worklist, computed, early_stopping)
 
     def _build_early_stopping(self, run: _Run, work: "Work") -> "EarlyStopping | None":
-        """Return the sequential test that the `until` settings ask for, if any."""
+        """Return the sequential test that the `until` settings request, or None without one."""
         until = run.options.until
         if not until or not until.get("method"):
             return None
@@ -449,7 +453,7 @@ class RunSession(ExitStack):
         return outcome
 
     def _drop_outdated_rows(self, run: _Run, work: "Work") -> None:
-        """Remove the rows that this run's rows replace, and print their number."""
+        """Remove the stored rows that this run's rows replace, and print their number if not 0."""
         cache = self._recomputed_fingerprints
         if n_dropped := drop_outdated_rows(run.directory, run.settings, work, cache):
             _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")

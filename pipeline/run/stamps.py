@@ -40,6 +40,8 @@ class ShardStamps:
     def record(self, index: ShardIndex) -> None:
         """Record a shard's current stamp, and save the file if the last save is long enough ago.
 
+        A stamp is a short text that changes when the shard's file or its decoding changes.
+
         Args:
             index: The shard's index.
         """
@@ -57,7 +59,7 @@ class ShardStamps:
         self._saved_at = time.monotonic()
 
     def has_changed(self, index: ShardIndex) -> bool:
-        """Check whether a shard's stamp differs from the recorded stamp.
+        """Check whether a shard's file or its decoding has changed since its stamp was recorded.
 
         Args:
             index: The shard's current index.

@@ -44,6 +44,8 @@ class Worker:
 
     For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`.
 
+    The constructor changes the working directory and the number of PyTorch threads of its process.
+
     Args:
         settings: The complete settings of the first run, which describe the model.
         threads: The number of PyTorch threads.

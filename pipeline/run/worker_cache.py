@@ -61,7 +61,7 @@ class WorkerCache(ExitStack):
         return self._pool
 
     def restart(self, settings: Mapping[str, Any]) -> "Future[ActorPool]":
-        """Discard the current pool, and try to start a new one.
+        """Forget the current pool, kill any actors that it has, and start a new pool.
 
         Args:
             settings: The complete settings of the run.

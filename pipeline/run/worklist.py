@@ -136,10 +136,10 @@ class Worklist:
         return bool(self.spans)
 
     def take_spans(self) -> list[Span]:
-        """Remove the images that the scan has found since the previous call.
+        """Return the images that the scan has found since the previous call, and clear `spans`.
 
         Returns:
-            The images with missing rows, in the order of the dataset.
+            The images with missing rows, in the order of the dataset. The list may be empty.
 
         Raises:
             BaseException: The error that ended the scan.

@@ -30,7 +30,7 @@ class Job:
 
     @property
     def id(self) -> str:
-        """A valid Kubernetes name that is the same whenever the settings and the code are."""
+        """The ID of the job: a valid Kubernetes name that depends on the settings and the code."""
         identity = [self.name, self.overrides, self.settings, self.metadata]
         return f"{self.name}-{compute_fingerprint(identity)[:12]}"
 
@@ -73,7 +73,11 @@ class State:
 
     @property
     def exit_status(self) -> int:
-        """The status for a shell: 0 unless the job failed or was stopped, 128 + n for signal n."""
+        """The exit status for a shell.
+
+        It is 0 unless the job failed or was stopped, so it is also 0 for an unfinished job.
+        Otherwise it is the job's exit code, 128 + n for signal n, or 1 if the code is 0 or unknown.
+        """
         if self.phase not in ("failed", "stopped"):
             return 0
         code = self.code or 1

@@ -61,7 +61,7 @@ class CronJob:
         run_kubectl(self.namespace, "apply", "--filename=-", stdin=self.preview(job, id))
 
     def get_state(self, id: str) -> State | None:
-        """Return the phase `scheduled` with the time of the last success, if the CronJob exists."""
+        """Return the phase `scheduled` with the time of any last success, or None if not found."""
         cronjob = fetch_object(self.namespace, "cronjob", id)
         if cronjob is None:
             return None

@@ -104,7 +104,10 @@ class JobServer:
         return self._send("GET", path).status_code == 200
 
     def _parse_response(self, path: str, response: requests.Response) -> Any:
-        """Return the JSON of a successful response, and raise `RunError` for any other response."""
+        """Return the JSON of a successful response, and raise `RunError` for any other response.
+
+        The result is None if a successful response is not JSON.
+        """
         if response.status_code != 200:
             raise RunError(
                 f"{self.address} rejected the request for {path} with status "

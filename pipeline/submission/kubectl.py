@@ -51,8 +51,8 @@ def run_kubectl(namespace: str, *arguments: str, stdin: str | None = None) -> st
         return run_command(command, stdin=stdin, retry_pattern=retry_pattern).stdout
     except FileNotFoundError:
         raise UsageError(
-            "kubectl is not installed on this machine. Install it, or print the manifest with "
-            "--dry-run."
+            "kubectl is not installed on this machine, or is not on the PATH. Install it, or "
+            "print the manifest with --dry-run."
         ) from None
     except RunError as error:
         message = f"kubectl {verb} failed: {end_sentence(str(error))}"
@@ -85,7 +85,7 @@ def validate_manifest(namespace: str, manifest: str) -> None:
         manifest: The manifest as YAML.
 
     Raises:
-        UsageError: If the server rejects the manifest.
+        UsageError: If kubectl fails for any reason, such as a rejected manifest.
     """
     try:
         run_kubectl(namespace, "apply", "--dry-run=server", "--filename=-", stdin=manifest)

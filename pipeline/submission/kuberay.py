@@ -69,7 +69,11 @@ class KubeRay:
     recurring: ClassVar[bool] = False
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return overrides that join the job's cluster and request actors for its largest size."""
+        """Return the overrides with which the job uses the Ray cluster that KubeRay starts.
+
+        They are `cluster.address=auto`, and the `cluster.actors` that fill `max_workers` pods. Each
+        is left out if the user has set it. The list is empty for a job without workers.
+        """
         cluster = get_cluster_settings(settings)
         if cluster is None:
             return []
@@ -105,12 +109,18 @@ class KubeRay:
         run_kubectl(self.namespace, "create", "--filename=-", stdin=self.preview(job, id))
 
     def get_state(self, id: str) -> State | None:
-        """Return the state from the status that the KubeRay operator maintains."""
+        """Return the state from the status that the KubeRay operator maintains.
+
+        The result is None if there is no submission with this ID.
+        """
         rayjob = fetch_object(self.namespace, "rayjob", id)
         return None if rayjob is None else parse_rayjob_state(rayjob)
 
     def read_log(self, id: str) -> str:
-        """Return the log of the newest submitter pod, which follows the output of the driver."""
+        """Return the log of the newest submitter pod, which follows the output of the driver.
+
+        The result is empty if no such pod has started yet.
+        """
         selectors = [f"--selector=job-name={id}", "--field-selector=status.phase!=Pending"]
         options = ["--sort-by=.metadata.creationTimestamp", "--output=name"]
         pods = run_kubectl(self.namespace, "get", "pods", *selectors, *options).split()

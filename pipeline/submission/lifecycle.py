@@ -27,6 +27,8 @@ MAX_OUTAGE_S = 600.0
 def submit_job(backend: Backend, job: Job, id: str, *, again: bool, log: Log) -> str:
     """Submit a job, unless the same job is already pending, running or has succeeded.
 
+    A recurring job is always submitted, which replaces its schedule.
+
     Args:
         backend: The backend to submit to.
         job: The job.
@@ -117,7 +119,8 @@ def wait_for_job(
         state_if_deleted: The state to assume if the submission disappears, where that is expected.
 
     Returns:
-        The final state.
+        The final state. A failed job does not raise an error. For a recurring job, the state
+        `scheduled` is returned at once.
 
     Raises:
         RunError: If the submission disappears unexpectedly, or the backend stays unreachable.
@@ -201,7 +204,11 @@ def _should_resubmit(state: State, *, again: bool) -> bool:
 
 
 def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:
-    """Check and start a job. A failure is ignored if the submission exists afterwards."""
+    """Check and start a job.
+
+    An error during the start is ignored if the submission exists afterwards, unless the job is
+    recurring.
+    """
     backend.check(job, log)
     try:
         backend.start(job, id)
@@ -227,7 +234,10 @@ def _format_numbered_id(id: str, number: int) -> str:
 
 
 def _query_patiently(query: Callable[[], Result], id: str, log: Log) -> Result:
-    """Repeat a query for up to `MAX_OUTAGE_S`, because a job survives an outage of its backend."""
+    """Return the result of a query to a backend, retrying on `RunError` for `MAX_OUTAGE_S`.
+
+    A job survives an outage of its backend, so the wait for the job should survive it too.
+    """
     started_at = time.monotonic()
     has_logged_outage = False
     while True:
@@ -251,7 +261,10 @@ def _query_patiently(query: Callable[[], Result], id: str, log: Log) -> Result:
 
 
 def _find_new_output(shown_output: str, output: str) -> str:
-    """Return the part of a log that has not been shown, even if its beginning has changed."""
+    """Return the part of a log that has not been shown, even if its beginning has changed.
+
+    The whole log is returned if it no longer contains the last lines that were shown.
+    """
     if output.startswith(shown_output):
         return output[len(shown_output) :]
     anchor = "".join(shown_output.splitlines(keepends=True)[-LOG_ANCHOR_LINES:])

@@ -64,7 +64,10 @@ class Local:
         folder.write("process", f"{process.pid} {read_process_start_time(process.pid)}")
 
     def get_state(self, id: str) -> State | None:
-        """Return the state from the job's exit status, or else from whether its process lives."""
+        """Return the state from the job's exit status, or else from whether its process lives.
+
+        The result is None if there is no submission with this ID.
+        """
         folder = SubmissionFolder(self.folder, id)
         # The process is checked first. In the other order, it could end between the two checks.
         is_alive = _find_live_pid(folder) is not None
@@ -80,11 +83,14 @@ class Local:
     look = get_state  # The name in earlier releases.
 
     def read_log(self, id: str) -> str:
-        """Return the content of the job's log file."""
+        """Return the content of the job's log file, or an empty string if there is no file."""
         return SubmissionFolder(self.folder, id).read("log") or ""
 
     def stop(self, id: str) -> None:
-        """Send SIGTERM, which lets the job finish its images in flight."""
+        """Send SIGTERM, which lets the job finish its images in flight.
+
+        This does not wait for the job, and does nothing if the job is not running.
+        """
         pid = _find_live_pid(SubmissionFolder(self.folder, id))
         if pid is not None:
             with suppress(ProcessLookupError):

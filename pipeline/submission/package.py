@@ -83,7 +83,7 @@ def build_package(folder: str, include: Sequence[str], max_mb: float) -> Package
         raise UsageError(
             f"submit.working_dir={folder}: The files take {n_bytes / 1e6:.1f} MB, which is more "
             f"than submit.most_mb={max_mb:g}. The largest entries are {_format_largest(files)}. "
-            "Move them, add them to .gitignore, or raise the limit."
+            "Move them, add them to .gitignore, or raise submit.most_mb."
         )
     return Package(root, files, _zip_files(root, files))
 
@@ -110,7 +110,11 @@ def find_unpackaged_files(settings: Any, package: Package, key: str = "") -> Ite
 
 
 def _find_unpackaged_path(value: str, package: Package) -> str | None:
-    """Return an existing path that a relative path or pattern matches and the package lacks."""
+    """Return an existing path that a relative path or pattern matches and the package lacks.
+
+    The result is None if there is no such path, and for URLs, absolute paths and values without a
+    "/".
+    """
     if "/" not in value or "://" in value or os.path.isabs(value):
         return None
     for pattern in expand_braces(value)[:MAX_CHECKED_SHARDS]:

@@ -49,7 +49,10 @@ class RayJobs:
         JobServer(self.address)  # This validates the address.
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return the override that makes the driver join the cluster on which it runs."""
+        """Return `cluster.address=auto`, so that the driver joins the cluster on which it runs.
+
+        The list is empty if the job has no workers or already has a `cluster.address`.
+        """
         cluster = get_cluster_settings(settings)
         return ["cluster.address=auto"] if cluster and cluster["address"] is None else []
 
@@ -87,8 +90,9 @@ class RayJobs:
             log(f"note: {self.address}: {note}")
         if shortages and not self.growing:
             raise UsageError(
-                f"{self.address}: {' '.join(shortages)} Request fewer resources, or set "
-                "submit.growing=true if the cluster starts nodes on demand."
+                f"{self.address}: {' '.join(shortages)} Lower submit.gpus, or "
+                "cluster.gpus_per_actor or cluster.threads of the job. Alternatively, add nodes, "
+                "or set submit.growing=true if the cluster starts nodes on demand."
             )
 
     def start(self, job: Job, id: str) -> None:
@@ -105,7 +109,10 @@ class RayJobs:
         )
 
     def get_state(self, id: str) -> State | None:
-        """Return the status that the server reports, with the exit code of the driver."""
+        """Return the status that the server reports, with the exit code of the driver.
+
+        The result is None if there is no submission with this ID.
+        """
         details = self._server.find_json(f"/api/jobs/{id}")
         if details is None:
             return None
@@ -118,7 +125,7 @@ class RayJobs:
         return State(phase=phase, code=code, message=format_one_line(message))
 
     def read_log(self, id: str) -> str:
-        """Return the output of the driver."""
+        """Return the output of the job's driver, or an empty string if there is none."""
         response = self._server.find_json(f"/api/jobs/{id}/logs")
         return (response or {}).get("logs") or ""
 
@@ -169,7 +176,11 @@ class RayJobs:
         ]
 
     def _compare_resources(self, cluster: ClusterSettings | None) -> tuple[list[str], list[str]]:
-        """Return sentences on the resources that the cluster lacks, and harmless notes."""
+        """Compare the job's needs with the cluster's resources, and return two lists of sentences.
+
+        The first list describes the resources that are missing, and the second holds harmless
+        notes. Both may be empty.
+        """
         response = self._server.request_json("GET", "/api/v0/nodes?limit=10000")
         nodes = [
             node.get("resources_total") or {}

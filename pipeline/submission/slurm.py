@@ -144,7 +144,10 @@ class Slurm:
         folder.write("number", ";".join(filter(None, match.groups())))
 
     def get_state(self, id: str) -> State | None:
-        """Return the state from the queue, the job's exit status or Slurm's accounting records."""
+        """Return the state from the queue, the job's exit status or Slurm's accounting records.
+
+        The result is None if there is no submission with this ID.
+        """
         folder = SubmissionFolder(self.folder, id)
         if folder.read("job.sh") is None:
             return None
@@ -165,7 +168,10 @@ class Slurm:
         return queue_state or _read_accounting_state(number)
 
     def read_log(self, id: str) -> str:
-        """Return the job's log file, which covers all of its requeued attempts."""
+        """Return the job's log file, which covers all of its requeued attempts.
+
+        The result is empty if the job has not started yet.
+        """
         return SubmissionFolder(self.folder, id).read("log") or ""
 
     def stop(self, id: str) -> None:
@@ -217,7 +223,11 @@ def _translate_state(name: str, reason: str) -> State:
 
 
 def _find_job_number(folder: SubmissionFolder) -> str | None:
-    """Return a submission's recorded job number. If sbatch's reply was lost, search by name."""
+    """Return the Slurm job number of a submission, or None if Slurm has no such job.
+
+    If no number is recorded because sbatch's reply was lost, the queue is searched by name, and the
+    number is written to the submission's directory.
+    """
     recorded = folder.read("number")
     if recorded is not None:
         return recorded.strip()
@@ -279,8 +289,8 @@ def _slurm(*command: str, stdin: str | None = None) -> str:
         process = run_command(command, stdin=stdin, retry_pattern=retry_pattern)
     except FileNotFoundError:
         raise UsageError(
-            f"submit=slurm: {program} is not installed on this machine. Submit the job from a "
-            "login node of the cluster."
+            f"submit=slurm: {program} is not installed on this machine, or is not on the PATH. "
+            "Submit the job from a login node of the cluster."
         ) from None
     except RunError as error:
         raise RunError(f"{program} failed: {end_sentence(str(error))}") from None

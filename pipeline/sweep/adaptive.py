@@ -91,7 +91,7 @@ class Adaptive:
             settings: The complete settings of any cell.
 
         Returns:
-            This strategy with a direction.
+            This strategy if it has a direction, and otherwise a copy with the direction filled in.
 
         Raises:
             UsageError: If the selected rows do not agree on the direction.
@@ -126,10 +126,11 @@ class Adaptive:
             evaluate_cell: Runs the cell of one trial.
 
         Yields:
-            A line with the result of each trial, and finally a line with the best trial.
+            A line with the result of each trial. A line with the best trial follows if any trial
+            has succeeded.
 
         Raises:
-            UsageError: If Optuna is not installed, or `out` is not a local directory.
+            UsageError: If Optuna cannot be imported, or `out` is not a local directory.
         """
         study = self._open_study(out, axes, settings)
         from optuna.samplers import TPESampler
@@ -185,14 +186,16 @@ class Adaptive:
             import optuna
             from optuna.storages import JournalStorage
             from optuna.storages.journal import JournalFileBackend, JournalFileOpenLock
-        except ImportError:
+        except ImportError as error:
             raise UsageError(
-                "sweep=optuna: Optuna is not installed. Run `pip install 'pixel-quorum[sweep]'`."
+                f"sweep=optuna: Optuna is not installed or cannot be imported ({error}). Run `pip "
+                "install 'pixel-quorum[sweep]'`."
             ) from None
         storage = Storage(out)
         if not storage.is_local:
             raise UsageError(
-                f"out={out}: Optuna keeps its journal in a local file. Use a local directory."
+                f"out={out}: Optuna keeps its journal in a local file. Set out to a local "
+                "directory."
             )
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         direction = self.direction or "minimize"

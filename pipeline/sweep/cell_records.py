@@ -58,5 +58,8 @@ def load_cell_records(storage: "Storage") -> list[CellRecord]:
         return [CellRecord(**cell) for cell in json.loads(content)["cells"]]
     except FileNotFoundError:
         return []
-    except (ValueError, TypeError, KeyError):
-        raise UsageError(f"{path} is damaged. Remove it and run the sweep again.") from None
+    except (ValueError, TypeError, KeyError) as error:
+        raise UsageError(
+            f"{path} is damaged. Remove it and run the sweep again. The cause is "
+            f"{type(error).__name__}: {error}."
+        ) from None

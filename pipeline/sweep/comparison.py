@@ -50,7 +50,8 @@ def match_scores_to_cells(
         scores: The scores of all rows in the run directory.
 
     Returns:
-        The cells that have at least one score.
+        The cells that have at least one score. A cell is left out if another cell with the same
+        options has all its scores and more.
     """
     has_several_methods = any(len(cell.fingerprints) > 1 for cell in cells)
     scores_by_fingerprint: dict[str, list[CellScore]] = {}

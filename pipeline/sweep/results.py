@@ -49,7 +49,10 @@ class SweepResult:
 
     @property
     def exit_status(self) -> int:
-        """0 if every cell succeeded, 2 if every cell had a usage error, and 1 otherwise."""
+        """The exit status of the sweep.
+
+        It is 0 if every cell succeeded, 2 if every cell had a usage error, and 1 otherwise.
+        """
         failures = [result.failure for result in self.cells]
         if failures and all(isinstance(failure, UsageError) for failure in failures):
             return 2

@@ -60,7 +60,10 @@ class _SweepRunner:
     fail_fast: bool
 
     def run_grid(self) -> SweepResult:
-        """Run every combination of the swept values."""
+        """Run every combination of the swept values, and return the result of each.
+
+        With `fail_fast`, the first failure ends the sweep, and nothing runs if any cell is invalid.
+        """
         cells = [self._compose(options) for options in iterate_combinations(self.sweep.axes)]
         valid_cells = [cell for cell in cells if cell.error is None]
         if not valid_cells or (len(valid_cells) < len(cells) and self.fail_fast):
@@ -127,7 +130,7 @@ class _SweepRunner:
         return result
 
     def _compose_any_valid_cell(self) -> Combination:
-        """Return the cell at the start of all axes, or else the cell at their end.
+        """Return the cell with the first value of every axis or, if it is invalid, with the last.
 
         Raises:
             UsageError: If both cells are invalid.
@@ -168,7 +171,10 @@ def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combinat
 
 
 def _run_cell(session: RunSession, cell: Combination) -> Outcome:
-    """Run one cell and put its error into the outcome. Only the loss of Ray is raised."""
+    """Run one cell and return its outcome, which holds any `UsageError` or `RunError`.
+
+    `ClusterLostError` and unexpected exceptions are raised.
+    """
     try:
         return session.complete(cell.settings, cell.name)
     except ClusterLostError:

@@ -58,6 +58,8 @@ VEGA_SPEC: dict[str, Any] = {
 def publish_preset(entity: str) -> None:
     """Create our chart preset on the W&B server. An existing preset of that name is kept.
 
+    Any error is logged at the debug level and not raised.
+
     Args:
         entity: The W&B user or team that owns the preset.
     """

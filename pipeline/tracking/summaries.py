@@ -27,6 +27,9 @@ VERDICT_FIELDS_BY_SUFFIX = {"": "mean", "_low": "low", "_high": "high", "_verdic
 def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> None:
     """Log each study's charts, table, images and values, and a reference to the report.
 
+    Nothing happens if tracking is disabled or W&B already has this result. An error of the tracker
+    becomes a warning.
+
     Args:
         settings: The complete settings of the aggregation, which are logged as config.
         summaries: The aggregated results of each study in the run directory.
@@ -60,7 +63,11 @@ def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummar
 def _choose_aggregation_run(
     mode: str, evaluations: Sequence[RunRecord], content_id: str, artifact_name: str
 ) -> RunRecord:
-    """Return the only online evaluation run if it has no aggregation yet, or else a new run."""
+    """Return the record of the tracker's run to which an aggregation is logged.
+
+    In online mode, this is the evaluation's run if there is exactly one online evaluation and it
+    has no aggregation yet. Otherwise it is a new record.
+    """
     online_runs = [record for record in evaluations if record.mode == "online"]
     if mode == "online" and len(online_runs) == 1 and not online_runs[0].content:
         return online_runs[0]
@@ -79,6 +86,9 @@ def log_sweep_cell(
 ) -> None:
     """Log one cell of a sweep as its own run, in the same group as the other cells.
 
+    Nothing happens if tracking is disabled or W&B already has this result. An error of the tracker
+    becomes a warning.
+
     Args:
         settings: The settings of the command, of which `tracking` and `out` are read.
         swept_options: The cell's value of each swept setting, which become the run's config.
@@ -94,6 +104,9 @@ def log_verdict(
     settings: Mapping[str, Any], verdict: Mapping[str, Any], lines: Sequence[str]
 ) -> None:
     """Log the statistics of a re-evaluation, and send an alert unless it passed.
+
+    Nothing happens if tracking is disabled or W&B already has this result. An error of the tracker
+    becomes a warning.
 
     Args:
         settings: The complete settings of the re-evaluation, which are logged as config.
@@ -176,4 +189,4 @@ def _warn_on_error() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        logger.warning("tracking: Nothing was logged, but the results are on disk: %s", error)
+        logger.warning("tracking: Logging failed, but the results are on disk: %s", error)

@@ -105,6 +105,9 @@ def _run_wandb_sync(
     """Run `wandb sync` and return the last line of its output.
 
     Runs in a remote directory are downloaded first, and their markers are copied back afterwards.
+
+    A failure of the command is not raised. Without any output, the result is a text with its exit
+    status.
     """
     command = [sys.executable, "-m", "wandb", "sync", "--project", project]
     if entity:

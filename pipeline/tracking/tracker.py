@@ -109,7 +109,7 @@ def _check_tensorboard(out: str) -> None:
     if not Storage(out).is_local:
         raise UsageError(
             f"tracking=tensorboard: TensorBoard cannot write to the remote directory out={out}. "
-            "Use a local directory, or tracking=offline."
+            "Set out to a local directory, or use tracking=offline."
         )
 
 

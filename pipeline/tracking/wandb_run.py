@@ -104,6 +104,8 @@ class WandbRun:
         """Log an artifact with references to those of the paths that exist.
 
         W&B can declare `uses` as inputs only online. For offline runs, `pixel-quorum sync` does it.
+
+        No files are uploaded.
         """
         if self._is_online:
             for input_name in uses:
@@ -223,7 +225,10 @@ class WandbRun:
 
 
 def _init_run(mode: Literal["online", "offline"], name: str, arguments: Mapping[str, Any]) -> Any:
-    """Call `wandb.init`. Only an online run can be resumed, because that needs the server."""
+    """Start a W&B run and return it. Only an online run is resumed, because that needs a server.
+
+    Offline, this sets `WANDB_ERROR_REPORTING=false` for the rest of the process.
+    """
     if mode == "offline":
         # W&B's error reports would open connections, which an offline run must not do.
         os.environ["WANDB_ERROR_REPORTING"] = "false"

@@ -325,7 +325,7 @@ def test_what_goes_wrong_with_tracking_is_a_warning(tmp_path, monkeypatch, caplo
     place = seal(tmp_path / "run", ([curve("a", "f")], made("f")))
     settings = AGGREGATE | {"out": place.out, "tracking": OFFLINE}
     tracking.log_aggregation(settings, studies.summarize_run(settings))
-    assert "Nothing was logged, but the results are on disk: no network" in caplog.text
+    assert "Logging failed, but the results are on disk: no network" in caplog.text
     evaluated(tmp_path / "run", settings)
     assert "Tracking has stopped, but results are unaffected: no network" in caplog.text
     assert not records.read_records(place)

@@ -293,7 +293,10 @@ class GroupSummarizer:
     def _select_ok_rows(
         self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
     ) -> np.ndarray:
-        """Mark the successful rows of these groups whose `correct_N` has one of these values."""
+        """Return a mask of the successful rows of these groups that have this correctness.
+
+        The correctness is 1 for a correct prediction, 0 for a wrong one, and -1 without a label.
+        """
         in_groups_N = np.isin(self.group_N, groups) & self.stored_rows.ok_N
         return in_groups_N & np.isin(self.stored_rows.correct_N, correctness)
 
@@ -310,7 +313,10 @@ class GroupSummarizer:
         return len(np.unique(self.unit_N[self._select_ok_rows(groups, correctness)]))
 
     def _find_measure(self, ok_N: np.ndarray, metric_name: str | None) -> str:
-        """Return the measure of these rows. If all failed, use other rows of the same metric."""
+        """Return the name of the quantity that these rows measure, such as `auc_probability`.
+
+        If no row is selected, other rows of the same metric are used, and else `DEFAULT_MEASURE`.
+        """
         rows = self.stored_rows.rows
         measures = rows["measure"].filter(pa.array(ok_N)).drop_null()
         if not len(measures):
@@ -327,7 +333,10 @@ class GroupSummarizer:
     def _compute_band(
         self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
     ) -> Band | None:
-        """Return the means and intervals of all K values, or None if there are no such rows."""
+        """Return the means and intervals of the groups' scalar results and curve points.
+
+        The result is None if the groups have no successful row with this correctness.
+        """
         all_sums = [
             self.sums[group].by_correctness[value]
             for group in groups
@@ -340,7 +349,10 @@ class GroupSummarizer:
         return _add_sums(all_sums).compute_band(n_units, self.options.confidence)
 
     def _compute_partial_band(self, groups: Sequence[int], column: str) -> tuple[Band, int]:
-        """Return the mean of a value that only some rows have, and the number of those rows."""
+        """Return the mean of a value that only some rows have, and the number of those rows.
+
+        Without such rows, the result is an empty band and 0.
+        """
         candidates = [self.sums[group].partial.get(column) for group in groups]
         all_sums = [sums for sums in candidates if sums is not None and sums.n]
         if not all_sums:
@@ -350,7 +362,10 @@ class GroupSummarizer:
         return total.compute_band(n_units, self.options.confidence), total.n
 
     def _compute_means(self, groups: Sequence[int], columns: Sequence[str]) -> dict[str, float]:
-        """Return the means and bounds of scalar columns, the normalised AUC and the removals."""
+        """Return the summary columns with the means and interval bounds of these groups.
+
+        They cover `columns`, the normalised AUC, and the `REMOVAL_COLUMNS` that any row has.
+        """
         means: dict[str, float] = {}
         band = self._compute_band(groups) or Band.build_empty(len(SCALAR_COLUMNS))
         for column in columns:
@@ -407,7 +422,7 @@ class GroupSummarizer:
 
 
 def _add_sums(all_sums: Sequence[BootstrapSums]) -> BootstrapSums:
-    """Return the total of one or more sums."""
+    """Return the total of one or more sums. A single sum is returned itself, not copied."""
     return sum(all_sums[1:], all_sums[0])
 
 

@@ -43,7 +43,10 @@ def iter_agreement_rows(groups: Sequence[ComparisonGroup]) -> Iterator[dict[str,
 
 
 def _measure_image_agreement(group: ComparisonGroup) -> dict[str, Any]:
-    """Compute Krippendorff's alpha with each image as a rater that ranks the methods."""
+    """Return a row with Krippendorff's alpha, treating each image as a rater of the methods.
+
+    Alpha is NaN if the group has only one method.
+    """
     rank_nM = rank_methods(group.sign * group.value_nM[group.complete_n])
     return {
         "of": "images",
@@ -60,6 +63,8 @@ def _measure_scoring_agreement(first: ComparisonGroup, second: ComparisonGroup) 
     """Compare two ways of scoring on the methods and images that they have in common.
 
     Kendall's tau compares the methods' means. Krippendorff's alpha compares their per-image ranks.
+
+    Both are NaN if the groups share fewer than two methods or no image.
     """
     second_labels = {member.label for member in second.members}
     labels = [member.label for member in first.members if member.label in second_labels]

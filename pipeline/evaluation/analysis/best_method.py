@@ -94,7 +94,7 @@ class BestMethod:
 
     @property
     def outcome(self) -> str:
-        """The conclusion as a phrase that follows the title, such as `is better than gradcam`."""
+        """The conclusion as a phrase after the method's title, such as `is better than rise`."""
         if self.equal_rivals_text:
             return self._describe_equal_means()
         if self.too_few_note:

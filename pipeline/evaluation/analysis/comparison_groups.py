@@ -234,7 +234,11 @@ def _build_member(
 
 
 def _inspect_method(scored_rows: ScoredRows, fingerprint: str) -> tuple[bool, bool]:
-    """Return whether the method behind a fingerprint is a search, and whether it is a control."""
+    """Return whether the method behind a fingerprint is a search, and whether it is a control.
+
+    A control is a method that does not use the model, such as a random order. Both results are
+    False if the method can no longer be built.
+    """
     searches = False
     is_control = False
     with suppress(UsageError, AttributeError):  # The method's class may no longer exist.

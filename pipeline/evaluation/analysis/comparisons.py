@@ -243,7 +243,11 @@ def _compare_with_reference(
 def _estimate_images_to_decide(
     difference: Estimate, conclusion: Conclusion, confidence: float
 ) -> int | None:
-    """Return how many more images would make a difference significant after the correction."""
+    """Return how many more images would make a difference significant after the correction.
+
+    The correction is for multiple comparisons. The result is 0 if the difference is already
+    significant, and None if the number cannot be estimated.
+    """
     if conclusion.is_significant:
         return 0
     return estimate_more_images(difference, 1 - (1 - confidence) / conclusion.correction_factor)
@@ -290,7 +294,11 @@ def _add_standings(
 
 
 def _iter_profile_rows(group: ComparisonGroup) -> Iterator[Row]:
-    """Yield each method's performance profile, on thresholds that span all values of the group."""
+    """Yield each method's performance profile, on thresholds that span all values of the group.
+
+    A profile is the fraction of images whose value is above each threshold. Nothing is yielded if
+    the group has no finite value.
+    """
     finite_values = group.value_nM[np.isfinite(group.value_nM)]
     if not len(finite_values):
         return

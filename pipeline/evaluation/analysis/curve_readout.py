@@ -171,5 +171,8 @@ def to_float_array(values: pa.ChunkedArray) -> np.ndarray:
 
 
 def _combine_chunks(column: pa.ChunkedArray | pa.Array) -> pa.Array:
-    """Return a column as one contiguous array."""
+    """Return a column as one contiguous array.
+
+    The result may share its memory with the column.
+    """
     return column.combine_chunks() if isinstance(column, pa.ChunkedArray) else column

@@ -128,7 +128,7 @@ def accumulate_sums(
 
 
 def _count_values(grid_points: int) -> int:
-    """Return the length K of the vector that represents one row."""
+    """Return the number of values that represent one row: its scalars and its curve points."""
     return len(SCALAR_COLUMNS) + len(CURVE_COLUMNS) * grid_points
 
 
@@ -176,7 +176,10 @@ class _CurveBatch:
     def add_to(
         self, sums: GroupSums, selected: np.ndarray, correct_n: np.ndarray, weights_nR: np.ndarray
     ) -> None:
-        """Add the `selected` rows to their group's sums, with their correctness and weights."""
+        """Add the `selected` rows of this batch to `sums`, which is changed in place.
+
+        `correct_n` and `weights_nR` hold the correctness and the bootstrap weights of these rows.
+        """
         sums.all_have_curves &= bool(self.has_curve_n[selected].all())
         sums.missed_B += self.missed_nB[selected].sum(0)
         for name in MEAN_COLUMNS:
@@ -202,7 +205,11 @@ class _CurveBatch:
 
 
 def _normalise_auc(rows: pa.Table, curves: RaggedCurves, is_deletion_n: np.ndarray) -> np.ndarray:
-    """Rescale each AUC so that the empty image's probability is 0 and the whole image's is 1."""
+    """Rescale each AUC so that the empty image's probability is 0 and the whole image's is 1.
+
+    The result is NaN unless the whole image's probability exceeds the empty image's by more than
+    `MIN_PROBABILITY_RANGE`.
+    """
     probability_P, _ = curves.flatten(rows["probability"])
     first_n = probability_P[curves.first_n]
     last_n = probability_P[curves.end_n - 1]

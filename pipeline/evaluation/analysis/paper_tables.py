@@ -169,7 +169,8 @@ def build_paper_tables(
         provenance: The metadata of the run's Parquet files.
 
     Returns:
-        One table per title, with the published numbers in parentheses.
+        One table per title, with the published numbers in parentheses. The list is empty if no
+        stored `table` setting has a row for the run's methods.
     """
     with_tables = [metadata for metadata in provenance if metadata.get("config", {}).get("table")]
     datasets = {str(metadata["config"]["dataset"].get("name")) for metadata in with_tables}
@@ -250,7 +251,10 @@ def _build_cell(
 
 
 def _read_result(read: str, group: Any) -> Cell:
-    """Read a summary column or a point of a mean curve from a group, with its interval."""
+    """Read a summary column or a point of a mean curve from a group, with its interval.
+
+    The result is empty if the group is None, has no images, or lacks the column.
+    """
     if group is None or not group.summary["n"]:
         return {}
     name, at_sign, fraction = read.partition("@")
@@ -301,7 +305,7 @@ def _check_table_column(column: Any) -> None:
     if column["objective"] not in OBJECTIVES:
         raise UsageError(
             f"table.columns: The objective of the column {column['head']} must be "
-            f"{' or '.join(OBJECTIVES)}."
+            f"{' or '.join(OBJECTIVES)}, not {column['objective']!r}."
         )
     _, at_sign, fraction = str(column["read"]).partition("@")
     if at_sign and not _is_fraction(fraction):

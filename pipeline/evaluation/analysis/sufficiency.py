@@ -113,7 +113,11 @@ def measure_sufficiency(
 
 
 def _read_players_needed(stored_rows: StoredRows) -> tuple[np.ndarray, np.ndarray]:
-    """Return the players needed and the total players of each row, or NaN for unsuitable rows."""
+    """Return for each row the number of players that restore the prediction, and the total.
+
+    Both are NaN unless the row is a successful insertion row that explains the predicted class. The
+    first is also NaN if the curve never reaches the prediction.
+    """
     rows = stored_rows.rows
     explains_other_class = pc.fill_null(pc.not_equal(rows["target"], rows["prediction"]), False)
     is_insertion = pc.equal(rows["objective"].cast(pa.string()), "insertion")
@@ -148,7 +152,10 @@ def _measure_group(
     mean_forwards: Mapping[str, float],
     varying_labels: Sequence[str],
 ) -> Sufficiency:
-    """Find the best method of a group whose values are the players needed, and its median."""
+    """Find the method of a group that needs the fewest players, and its median number.
+
+    The group's values must be the numbers of players that restore the model's prediction.
+    """
     labels = {label: str(group.labels[label]) for label in varying_labels}
     methods = _build_method_costs(group, mean_forwards, list(labels.values()))
     rankings = [(method.is_control, method.players_needed, method.forwards) for method in methods]

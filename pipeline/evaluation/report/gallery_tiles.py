@@ -78,8 +78,9 @@ def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
         row: A successful row.
 
     Returns:
-        A value from 0 to 1 per player, which highlights the order up to its flip. For a
-        class-targeted order with two phases, it highlights the players that phase B hid.
+        A value from 0 to 1 per player. It highlights the order up to its flip, the step at which
+        the target becomes or stops being the top-1 class. For a class-targeted order, it highlights
+        the players that support the target, which its phase B hid.
     """
     details = _get_details(row)
     if "phase_a" in details:
@@ -89,7 +90,7 @@ def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
 
 
 def compute_pick_heatmap(order: list[int], flip: int | None, n_players: int) -> np.ndarray:
-    """Highlight the players of an order up to its flip, as in Fig. 4 of the MoXI paper.
+    """Return a heatmap that highlights the first players of an order, as in Fig. 4 of MoXI.
 
     Args:
         order: The players, most important first.
@@ -106,7 +107,7 @@ def compute_pick_heatmap(order: list[int], flip: int | None, n_players: int) -> 
 
 
 def compute_value_heatmap(rows: dict[str, GalleryRow]) -> np.ndarray:
-    """Show how much each player of a search's order contributes.
+    """Return a heatmap of how much each player of a search's order contributes.
 
     The contribution is the player's score. Without scores, it is derived from the change that the
     player causes in the curves.

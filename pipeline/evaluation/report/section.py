@@ -155,7 +155,11 @@ def _render_html(
 
 
 def _get_sort_key(aggregate: CurvesAggregate, summary: Summary) -> tuple[Any, ...]:
-    """Sort insertion first, then by measure, then from best to worst, with failed groups last."""
+    """Return the key that sorts a summary into the AUC table.
+
+    Insertion comes first. Within a measure, groups go from best to worst, and failed groups are
+    last.
+    """
     objective = summary["objective"]
     signed_value = aggregate.get_sign(summary) * summary["value"]
     has_failed = math.isnan(signed_value)

@@ -210,7 +210,7 @@ class Work(ABC):
             check_samples_have_labels(self.data, refs)
 
     def get_requested_class(self, sample: Sample) -> int | None:
-        """Return the class that the setting `target` selects for a sample.
+        """Return the class index that the setting `target` selects, or None for the prediction.
 
         Args:
             sample: The sample, whose label is used for `target=label`.

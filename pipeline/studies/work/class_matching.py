@@ -117,7 +117,10 @@ def resolve_target(target: str, class_names: Sequence[str]) -> Any:
 
 
 def _suggest_class_names(target: str, class_names: Sequence[str]) -> str:
-    """Return a sentence, with a leading space, that helps to correct an unknown class name."""
+    """Return a sentence, with a leading space, that helps to correct an unknown class name.
+
+    The result is empty if the model has class names but none is similar.
+    """
     if not class_names:
         return " To use names, set dataset.class_names."
     word = target.casefold()
@@ -208,7 +211,10 @@ def _build_match(
     model_names: Sequence[str],
     n_model_classes: int,
 ) -> ClassMatch:
-    """Drop a mapping that changes nothing, and add a warning about classes without a match."""
+    """Return the `ClassMatch` for a mapping from dataset classes to model classes.
+
+    A mapping that changes no index is stored as None. Classes without a match produce a warning.
+    """
     if all(model_indices.get(index) == (index,) for index in range(len(dataset_names))):
         return ClassMatch(names=model_names or dataset_names)
     unmatched = [

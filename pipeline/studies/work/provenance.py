@@ -43,7 +43,11 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
 
 
 def _describe_class_names(work: Work) -> list[str] | str | None:
-    """Return the class names to store, or `imagenet`, or None if the dataset's names apply."""
+    """Return the model's class names in the form in which the metadata stores them.
+
+    The result is a list of names, or "imagenet" for the ImageNet classes. It is None if the names
+    are unknown or equal to the dataset's names.
+    """
     names = list(work.classes.names)
     if not names:
         is_imagenet_model = work.model.name.endswith(TIMM_IMAGENET_SUFFIXES)
