@@ -73,6 +73,16 @@ CLASS_MIGRATIONS: Mapping[str, ClassMigration] = {
 }
 """The migration for each old value of `_target_`."""
 
+STORED_PACKAGE_NAMES = {
+    "pipeline.metrics.": "pipeline.judges.",
+    "pipeline.reproductions.": "pipeline.experiments.",
+}
+"""The spelling that the classes of moved packages keep in resolved and stored settings.
+
+Settings are compared with those of stored rows, and they are hashed into the names of Optuna
+studies and W&B runs. A class must therefore keep one spelling, wherever its source is.
+"""
+
 REMOVED_SETTING = re.compile(r"methods\.\w+\.objective")
 """Matches the keys that commands still accept although no YAML file has them any more."""
 
@@ -109,7 +119,7 @@ def upgrade_settings(tree: Any) -> Any:
         tree: Settings of any depth, from this or an earlier release.
 
     Returns:
-        A copy that uses today's class paths and arguments.
+        A copy with today's arguments, and with one fixed spelling for each class path.
     """
     if isinstance(tree, list | tuple):
         return [upgrade_settings(value) for value in tree]
@@ -121,9 +131,18 @@ def upgrade_settings(tree: Any) -> Any:
         return node
     migration = CLASS_MIGRATIONS.get(normalize_package_name(target))
     if migration is None:
-        return node | {"_target_": resolve_class_path(target)}
+        return node | {"_target_": _get_stored_class_path(target)}
     del node["_target_"]
-    return {"_target_": migration.target} | dict(migration.convert(node))
+    return {"_target_": _get_stored_class_path(migration.target)} | dict(migration.convert(node))
+
+
+def _get_stored_class_path(path: str) -> str:
+    """Return the one spelling of a class path that resolved and stored settings use."""
+    current_path = resolve_class_path(path)
+    for package, stored_package in STORED_PACKAGE_NAMES.items():
+        if current_path.startswith(package):
+            return stored_package + current_path.removeprefix(package)
+    return current_path
 
 
 def uses_old_defaults(command_history: str) -> bool:

@@ -9,7 +9,7 @@ from ..studies.work import build_methods
 from . import version2
 from .old_rows import RowMigration
 
-VERSION2_METRIC = {"_target_": "pipeline.metrics.regions.Regions"}
+VERSION2_METRIC = {"_target_": "pipeline.judges.regions.Regions"}
 """Version 2 had only this metric, so its settings do not name one."""
 
 

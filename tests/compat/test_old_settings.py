@@ -183,3 +183,11 @@ def test_a_setting_of_an_earlier_default_brings_the_others_of_then():
     assert found["methods"]["moxi_insertion"]["budget"] == 3 and "moxi_minus" in found["methods"]
     chosen = evaluate.main._compose_settings([*data, "methods=[gradcam]"])
     assert list(chosen["methods"]) == ["gradcam"]
+
+
+@pytest.mark.parametrize("package", ["pipeline.judges", "pipeline.metrics", "pixel_quorum.metrics"])
+def test_a_moved_class_keeps_its_spelling_in_resolved_settings(package):
+    """Otherwise, `verify` would not recognise stored rows, and Optuna would start a new study."""
+    overrides = ["dataset=demo", f"judge._target_={package}.regions.Regions"]
+    settings = evaluate.main.settings(overrides)
+    assert settings["judge"]["_target_"] == "pipeline.judges.regions.Regions"
