@@ -27,6 +27,7 @@ PACKAGE_ALIASES = {"pipeline": PACKAGE, "jobs": f"{PACKAGE}.jobs"}
 _TABLE = tomllib.loads(Path(__file__).with_name("old_names.toml").read_text(encoding="utf-8"))
 OLD_MODULES: Mapping[str, str] = _TABLE["modules"]
 OLD_ATTRIBUTES: Mapping[str, Mapping[str, str]] = _TABLE["attributes"]
+OLD_MEMBERS: Mapping[str, Mapping[str, str]] = _TABLE["members"]
 
 
 def resolve_module_name(name: str) -> str:

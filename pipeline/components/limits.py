@@ -10,6 +10,7 @@ import dataclasses
 from collections.abc import Callable
 from typing import Any, ClassVar, Literal, NamedTuple, get_args, get_origin
 
+from ..compat.old_members import serve_old_members
 from ..errors import UsageError
 
 ADDED_LATER = {"added": "later"}
@@ -31,6 +32,7 @@ EXPORT_SIZES = ("input", "image")
 """A map is exported at the size of the model's input or of the original image."""
 
 
+@serve_old_members
 class Limit(NamedTuple):
     """A condition on the value of a setting. It is not applied to None.
 

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
+from ..compat.old_members import serve_old_members
 from ..components.limits import at_least, check_limits, setting
 from ..errors import UsageError
 from . import selection
@@ -67,6 +68,7 @@ class ShardLocation(NamedTuple):
     is_within_split: bool
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Shards:
     """A dataset made of WebDataset tars.

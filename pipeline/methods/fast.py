@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal, get_args
 
+from ..compat.old_members import serve_old_members
 from ..components import describe_component
 from ..components.limits import Component
 from ..game import OBJECTIVES, Game, Objective
@@ -217,6 +218,7 @@ SCORES: Mapping[Objective, Target] = {
 """MoXI's score for each objective."""
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Fast(Component):
     """Finds MoXI's (CVPR 2024) insertion and deletion orders with an automatically chosen search.
@@ -283,6 +285,7 @@ class Fast(Component):
         return explanation
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class FastSubmodular(Component):
     """Finds SMDL's (ICLR 2024) order with the cheaper `Core` search or with greedy search.

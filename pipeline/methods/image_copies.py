@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ..compat.old_members import serve_old_members
 from ..engine import ForwardCounter
 from ..engine.device import to_device, to_host
 from ..errors import UsageError
@@ -25,6 +26,7 @@ TargetOutput = Literal["logit", "probability"]
 """The output of the target class that a heatmap method explains."""
 
 
+@serve_old_members
 class ImageCopies(NamedTuple):
     """The rows of a request: modified copies of one image, identified by their indices.
 
@@ -40,11 +42,6 @@ class ImageCopies(NamedTuple):
 
     def __len__(self) -> int:
         return len(self.indices)
-
-    @property
-    def places(self) -> np.ndarray:
-        """The earlier name of `indices`, which plugins may use."""
-        return self.indices
 
     def take(self, indices: np.ndarray) -> "ImageCopies":
         """Select some of the rows, so that the engine can split a request across batches.

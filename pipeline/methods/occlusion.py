@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
+from ..compat.old_members import serve_old_members
 from ..components.limits import at_least, setting
 from ..engine import Request
 from ..engine.device import to_device
@@ -28,6 +29,7 @@ from .image_copies import (
 )
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Occlusion(HeatMap, place="occlusion"):
     """Slides a window over the image and measures how far hiding the window lowers the target.

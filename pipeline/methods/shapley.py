@@ -18,6 +18,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ..compat.old_members import serve_old_members
 from ..components.limits import at_least, setting
 from ..errors import UsageError
 from ..game import Coalitions, Game
@@ -69,6 +70,7 @@ class ShapleyMoxi(ScoringMethod):
         return build_explanation(total_N / self.rounds, self.most_forwards(n_players))
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class ShapleyPermutation(ScoringMethod):
     """Estimates Shapley values from the contributions along random orders (Castro et al. 2009).

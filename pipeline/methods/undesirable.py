@@ -22,6 +22,7 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 from torchvision.transforms.functional import gaussian_blur
 
+from ..compat.old_members import serve_old_members
 from ..components.limits import above, at_least, odd, setting
 from ..errors import UsageError
 from ..models import Model
@@ -35,6 +36,7 @@ MIN_CPU_BATCH_SIZE = 4
 """On a CPU, smaller batches are padded to this size so that their results are reproducible."""
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Undesirable(HeatMap):
     """Optimises a blur mask that raises the target's probability (Kang et al., arXiv:1909.12446).

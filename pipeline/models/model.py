@@ -10,6 +10,7 @@ import torch
 from PIL import Image
 from torch import Tensor, nn
 
+from ..compat.old_members import serve_old_members
 from ..errors import UsageError
 from .classifier_head import BodyAndHead, split_classifier
 from .feature_maps import FeatureMap, find_feature_map
@@ -20,6 +21,7 @@ from .settings import OutputKind
 from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Model:
     """A classifier in eval mode on one device, whose weights need no gradients.

@@ -9,9 +9,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ..compat.old_members import serve_old_members
 from ..data import Sample
 
 
+@serve_old_members
 @dataclass(eq=False)
 class View:
     """One image as the model sees it, after resizing and cropping.
@@ -38,8 +40,6 @@ class View:
             A new `View` that shares the preprocessing and the sample with this one.
         """
         return replace(self, image_CHW=image_CHW)
-
-    showing = with_image  # Plugins may use this earlier name.
 
     @cached_property
     def pixels_HWC(self) -> np.ndarray:

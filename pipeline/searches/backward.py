@@ -8,6 +8,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ..compat.old_members import serve_old_members
 from ..components.limits import Component, at_least, between, setting
 from ..errors import UsageError
 from ..game import Game, Query
@@ -18,6 +19,7 @@ from .probes.kv_frozen import KvFrozen, run_with_probe
 from .walk import Walk
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Backward(Component, place="search"):
     """Removes players from the full set in rounds, and returns them in the reverse order.

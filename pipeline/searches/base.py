@@ -4,10 +4,12 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from ..compat.old_members import serve_old_members
 from ..game import Game, Query
 from ..scores import SetFunction, SetValues, get_curve_height
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Stop:
     """The conditions under which a search ends before it has ranked all players.
@@ -55,10 +57,6 @@ class Stop:
             True if `pace` is set and the curve is lower than it requires.
         """
         return self.pace is not None and get_curve_height(value, scored) < self.pace * (picked - 1)
-
-    # Plugins may use these earlier names.
-    most = count_max_picks
-    slow = is_too_slow
 
 
 @dataclass(frozen=True, kw_only=True)

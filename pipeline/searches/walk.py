@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 
+from ..compat.old_members import serve_old_members
 from ..game import Game, Query
 from ..players import build_prefix_coalitions
 from ..scores import SetFunction, SetValues, get_curve_height
@@ -16,6 +17,7 @@ AREA_TOLERANCE = 1e-9
 """Allows for rounding errors when the players' fractions of the pixels are summed."""
 
 
+@serve_old_members
 class Walk:
     """The state of a search that appends players to its order until a stopping condition holds.
 
@@ -167,11 +169,6 @@ class Walk:
         """
         for player, point in zip(order, rows, strict=True):
             self.take(player, point)
-
-    # Plugins may use these earlier names.
-    left = n_picks_left
-    found = build_result
-    scored = evaluate_candidates
 
 
 def append_players(

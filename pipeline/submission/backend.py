@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol, cast
 
 from ..compat.imports import get_job_module_arguments
+from ..compat.old_members import serve_old_members
 from ..components import compute_fingerprint
 from ..run.settings import ClusterSettings
 
@@ -84,6 +85,7 @@ class State:
         return code if 0 < code < 256 else 128 + abs(code) % 128
 
 
+@serve_old_members
 class Backend(Protocol):
     """A way to run jobs on other machines or at a later time.
 

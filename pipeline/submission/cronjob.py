@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar
 
+from ..compat.old_members import serve_old_members
 from ..errors import RunError
 from .backend import Job, Log, State
 from .kubectl import (
@@ -15,6 +16,7 @@ from .kubectl import (
 from .templates import render_template
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class CronJob:
     """Schedules a job with kubectl. The container image holds the code, and Ray is embedded.

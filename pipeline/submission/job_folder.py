@@ -11,11 +11,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..compat.old_members import serve_old_members
 from ..errors import RunError
 from ..storage.files import Storage
 from .backend import State
 
 
+@serve_old_members
 @dataclass(frozen=True)
 class SubmissionFolder:
     """The directory of one submission.
@@ -86,5 +88,3 @@ class SubmissionFolder:
         if stop_marker:
             return State(phase="stopped", code=int(code))
         return State(phase="succeeded" if code == "0" else "failed", code=int(code))
-
-    ended = read_final_state  # The name in earlier releases.

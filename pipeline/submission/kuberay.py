@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass
 from importlib.metadata import version
 from typing import Any, ClassVar
 
+from ..compat.old_members import serve_old_members
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
 from .backend import Job, Log, State, get_cluster_settings
@@ -44,6 +45,7 @@ DEPLOYMENT_STATUS_PHASES = {
 SUSPENDED_MESSAGE = "The job is suspended. Set `suspend` to false to resume it, or use --stop."
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class KubeRay:
     """Creates a RayJob with kubectl. The container image holds the code.

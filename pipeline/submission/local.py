@@ -11,12 +11,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
+from ..compat.old_members import serve_old_members
 from ..run.processes import read_process_start_time
 from .backend import Job, Log, State
 from .job_folder import SubmissionFolder
 from .templates import render_template
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Local:
     """Runs a job in a background process that survives the closing of the terminal.
@@ -79,8 +81,6 @@ class Local:
             return None
         message = "The process has ended without an exit status. It may have been killed."
         return State(phase="failed", message=message)
-
-    look = get_state  # The name in earlier releases.
 
     def read_log(self, id: str) -> str:
         """Return the content of the job's log file, or an empty string if there is no file."""

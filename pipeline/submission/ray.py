@@ -9,6 +9,7 @@ from functools import cached_property
 from importlib.metadata import version
 from typing import Any, ClassVar
 
+from ..compat.old_members import serve_old_members
 from ..errors import UsageError
 from ..run.settings import ClusterSettings
 from ..system.credentials import redact_secrets
@@ -25,6 +26,7 @@ NO_AGENT_MESSAGE = "No available agent"
 NO_AGENT_RETRY_DELAYS_S = (2, 4, 8, 15, 30)
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class RayJobs:
     """Submits a job to a running Ray cluster, together with the working directory.

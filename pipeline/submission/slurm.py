@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
+from ..compat.old_members import serve_old_members
 from ..errors import RunError, UsageError
 from ..system.error_messages import end_sentence, format_one_line
 from .backend import Job, Log, State
@@ -55,6 +56,7 @@ REGISTRATION_DELAY_S = 60.0
 """For this long after its submission, a job may still be unknown to some parts of Slurm."""
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Slurm:
     """Submits a job with sbatch. The nodes must share `folder` and the working directory.

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..compat.old_members import serve_old_members
 from ..components import compute_fingerprint
 from ..components.limits import at_least, check_limits, setting
 from ..errors import UsageError
@@ -40,6 +41,7 @@ EvaluateCell = Callable[[Mapping[str, str]], float | None]
 """Runs the cell with these options and returns its value, or None if the cell has failed."""
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Adaptive:
     """Chooses each cell with Optuna, from the results of the earlier cells."""

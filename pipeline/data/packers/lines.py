@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from ...compat.old_members import serve_old_members
 from ...errors import UsageError
 from ...system.error_messages import translate_errors
 from ..number_parsing import detect_decimal_mark, parse_number
@@ -106,6 +107,7 @@ class AnnotationRow:
     values: tuple[Any, ...]
 
 
+@serve_old_members
 @dataclass(frozen=True)
 class KeyedAnnotations:
     """The lines of an annotation file, indexed by their first field.
@@ -152,10 +154,6 @@ class KeyedAnnotations:
         row = self.rows[key]
         line = " ".join(map(str, (key, *row.values)))
         return build_line_error(self.path, row.number, line, expected)
-
-    # Plugins that were modelled on our readers call the methods by these names.
-    of = get_values
-    refused = build_error
 
 
 def read_keyed_annotations(

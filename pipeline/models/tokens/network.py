@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import scaled_dot_product_attention
 
+from ...compat.old_members import serve_old_members
 from ..function_overrides import FunctionOverrides, TensorFunction
 from ..layers import enter_all, override_attribute
 
@@ -39,6 +40,7 @@ ExampleGetter = Callable[[], Tensor]
 """Returns an example image (1, C, H, W) in the form in which the transformer receives it."""
 
 
+@serve_old_members
 class TokenNetwork(ABC):
     """An adapter for a Vision Transformer without windows and without pooling between blocks.
 

@@ -11,6 +11,7 @@ from timm.models.vision_transformer import Block, VisionTransformer
 from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
+from ...compat.old_members import serve_old_members
 from .network import (
     AttentionCallback,
     ExampleGetter,
@@ -60,6 +61,7 @@ class TimmNetwork(TokenNetwork):
         return tuple(self.module.patch_embed.dynamic_feat_size((height, width)))
 
 
+@serve_old_members
 class TimmVit(TimmNetwork):
     """Adapts ViT, DeiT, AugReg, DINO, CLIP and SigLIP, which add positions to their tokens.
 

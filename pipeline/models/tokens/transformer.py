@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor, nn
 
+from ...compat.old_members import serve_old_members
 from ..layers import make_example_image, replace_submodule
 from . import openclip_vit, timm, torchvision_vit, transformers_vit
 from .network import ExampleGetter, TokenNetwork, replace_forward
@@ -40,6 +41,7 @@ ADAPTER_FACTORIES = (
 )
 
 
+@serve_old_members
 class PlainTransformer:
     """A Vision Transformer inside the body of a classifier, for images of one size.
 

@@ -6,6 +6,7 @@ from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 
+from ...compat.old_members import serve_old_members
 from ...components.limits import Component, at_least, between, setting
 from ...engine import map_requests
 from ...game import Coalitions, Game, Query
@@ -18,6 +19,7 @@ from .frozen_tokens import FrozenTokenQuery
 Result = TypeVar("Result")
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class KvFrozen(Component, place="search.probe"):
     """Estimates all candidates in one pass that shares the keys and values of the current set.
