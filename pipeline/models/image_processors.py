@@ -139,8 +139,8 @@ def _find_matching_config(
     shapes = {tuple(image.shape) for image in expected_images}
     if len(shapes) > 1 or expected_images[0].ndim != 3:
         raise UsageError(
-            f"model: Its {class_name} does not produce images of one size, but of the shapes "
-            f"{sorted(shapes)}. {PREPROCESSING_ADVICE}"
+            f"model: Its {class_name} does not produce (C, H, W) images of one size, but of the "
+            f"shapes {sorted(shapes)}. {PREPROCESSING_ADVICE}"
         )
     candidates = _list_candidate_configs(processor.to_dict(), expected_images[0].shape)
     scored = [

@@ -29,11 +29,11 @@ DEFAULT_VOCAB_SIZE = 49408
 DEFAULT_CONTEXT_LENGTH = 77
 
 
-def import_open_clip(name: str) -> Any:
+def import_open_clip(name: str = "") -> Any:
     """Import open_clip.
 
     Args:
-        name: The value of `model.name`, for the error message.
+        name: The value of `model.name` for the error message, if the caller knows it.
 
     Returns:
         The `open_clip` module.
@@ -44,8 +44,9 @@ def import_open_clip(name: str) -> Any:
     try:
         import open_clip  # type: ignore[reportMissingImports]
     except ImportError as error:
+        subject = f"model.name={name!r}" if name else "This model"
         raise UsageError(
-            f"model.name={name!r} needs the package open_clip, which cannot be imported "
+            f"{subject} needs the package open_clip, which cannot be imported "
             f"({format_one_line(error)}). Run `pip install open_clip_torch`."
         ) from None
     return open_clip
@@ -237,7 +238,7 @@ def find_model_with_same_tokenizer(clip: Any) -> str:
     Raises:
         UsageError: If open_clip has no such model.
     """
-    open_clip = import_open_clip("clip")
+    open_clip = import_open_clip()
     text_model = getattr(clip, "text", clip)
     hub_name = getattr(getattr(text_model, "config", None), "_name_or_path", None)
     sizes = (getattr(text_model, "vocab_size", None), getattr(text_model, "context_length", None))

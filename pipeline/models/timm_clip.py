@@ -78,7 +78,7 @@ def pair_with_text_encoder(image_encoder: Any, error_prefix: str) -> EncoderPair
         UsageError: If no text encoder is known for the image encoder's release.
     """
     timm_config = image_encoder.pretrained_cfg
-    open_clip = openclip.import_open_clip("clip")
+    open_clip = openclip.import_open_clip()
     release = f"{timm_config['architecture']}.{timm_config.get('tag')}"
     open_clip_release = find_open_clip_release(release, open_clip)
     if open_clip_release is None:

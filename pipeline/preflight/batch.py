@@ -57,7 +57,8 @@ class CheckBatch:
         """Run the model on one image at a time, so that even a large model fits into memory.
 
         Args:
-            x_BCHW: The images of this batch, or a modified version of them.
+            x_BCHW: The images of this batch, or a modified version of them. For any tensor other
+                than `self.x_BCHW`, the questions are chosen again, so they may differ.
 
         Returns:
             The float32 logits (B, K) on the host. If an answer is explained, they are the logits of

@@ -6,7 +6,6 @@ softmax. It then runs the checks in `end_points`, `preprocessing` and `localisat
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from types import MappingProxyType
 from typing import Any
 
@@ -22,7 +21,7 @@ from ..errors import UsageError
 from ..masking import Masking
 from ..models import Model
 from ..studies.work import match_classes, preprocess_sample, resolve_target
-from ..system.error_messages import end_sentence
+from ..system.error_messages import end_sentence, format_one_line
 from ..system.failures import format_failure_reasons
 from .batch import CheckBatch
 from .end_points import check_end_points
@@ -115,21 +114,24 @@ def check_model_and_data(
 def _read_first_images(
     model: Model, data: Shards, refs: Iterable[SampleRef], n_images: int, members: Sequence[str]
 ) -> tuple[list[Sample], Tensor]:
-    """Return the first readable samples, and their images after the model's preprocessing."""
+    """Return the first readable samples and their preprocessed images, or raise UsageError."""
+    failures: Counter[str] = Counter()
     samples: list[Sample] = []
     tensors: list[Tensor] = []
     for ref in refs:
-        with suppress(ValueError):
+        try:
             sample = data.read(ref, members)
             tensors.append(preprocess_sample(model, sample))
             samples.append(sample)
+        except ValueError as error:
+            failures[format_one_line(error)] += 1
         if len(samples) == n_images:
             break
     if not samples:
+        reasons = format_failure_reasons(failures) or "the dataset is empty"
         raise UsageError(
-            "dataset.shards: None of the images can be read. Check that the dataset is not empty, "
-            "that the shards hold valid image files, and that the samples have the label files "
-            "that `answer` needs with target=label."
+            f"dataset.shards: None of the images can be read: {reasons}. Fix these samples, or "
+            "choose other data."
         )
     return samples, torch.stack(tensors)
 

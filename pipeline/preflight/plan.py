@@ -11,7 +11,6 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -231,8 +230,8 @@ def _select_timing_set(
     if not images:
         raise UsageError(
             f"answer: None of the {failures.total()} timed images has an answer to explain: "
-            f"{end_sentence(format_failure_reasons(failures))} Check the settings of the answer, "
-            "or raise timed_images."
+            f"{end_sentence(format_failure_reasons(failures))} Change `target` or the `answer.*` "
+            "settings that these reasons name, or raise timed_images to try more images."
         )
     return _TimingSet(images, failures, engine.counters, len(refs))
 
@@ -240,18 +239,21 @@ def _select_timing_set(
 def _read_first_images(
     work: CurvesWork, refs: Sequence[SampleRef], n_images: int
 ) -> list[PreparedImage]:
-    """Decode the first readable images and divide them into players."""
+    """Decode the first readable images and divide them into players, or raise UsageError."""
+    failures: Counter[str] = Counter()
     images: list[PreparedImage] = []
     for ref in refs:
-        with suppress(ValueError):
+        try:
             images.append(work.prepare_image(ref, work.expected_rows, {}))
+        except ValueError as error:
+            failures[format_one_line(error)] += 1
         if len(images) == n_images:
             break
     if not images:
+        reasons = format_failure_reasons(failures) or "the dataset is empty"
         raise UsageError(
-            f"dataset.shards: None of the {len(refs)} images can be read and divided into players. "
-            "Check that the shards hold valid image files, and that the setting `players` suits "
-            "the model's input size."
+            f"dataset.shards: None of the {len(refs)} images can be read and divided into players: "
+            f"{reasons}. Fix these samples, or choose other data or other players."
         )
     return images
 

@@ -53,7 +53,8 @@ def select_subset(
     if not attribute:
         raise UsageError(
             f"subset={subset}: There is no such subset. Use one of all, correct, wrong, "
-            "<attribute>:<value>."
+            "<attribute>:<value>. The attribute is a column, as in label:281, or a field of the "
+            "samples' JSON, as in json.breed:collie."
         )
     values = [str(value) for value in read_attribute(run, rows, attribute, "subset", plugins)]
     selected_N = np.array([value == wanted_value for value in values], dtype=bool)

@@ -258,7 +258,7 @@ def test_without_labels_only_channels_are_doubted(tiny_model, photographs, tmp_p
         "other preprocessing" in said for said in found.warnings
     )  # two images tell nothing
     broken = str(write_tar(tmp_path / "broken.tar", {"a.jpg": b"no image"}))
-    with pytest.raises(UsageError, match="None of the images can be read"):
+    with pytest.raises(UsageError, match=r"None of the images can be read: .+ \(\d+"):
         checked(tiny_model, broken)
 
 

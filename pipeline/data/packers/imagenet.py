@@ -246,7 +246,7 @@ def _read_synsets(root: Path, name: str | None) -> list[str]:
         raise UsageError(
             "source.synsets is not set, but source.truth holds ILSVRC's own IDs, whose order "
             "differs from the class indices. Set source.synsets to meta.mat from the development "
-            "kit."
+            "kit, as a path relative to the directory `images`."
         )
     path = root / name
     if path.suffix == ".mat":
