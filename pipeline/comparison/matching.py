@@ -214,7 +214,11 @@ def format_first_values(values: Sequence[str]) -> str:
 
 
 def _select_key_columns(across: Sequence[str]) -> list[str]:
-    """Return the columns that must be equal in paired rows, after validating `across`."""
+    """Return the columns that must be equal in paired rows, after validating `across`.
+
+    Raises:
+        UsageError: If `across` holds an unknown option.
+    """
     unknown = [option for option in across if option not in COLUMNS_BY_ACROSS_OPTION]
     if unknown:
         suggestion = suggest_names(unknown[0], list(COLUMNS_BY_ACROSS_OPTION))
@@ -234,7 +238,13 @@ def _get_sort_key(key: MatchKey) -> tuple[Any, ...]:
 def _read_side(
     run: RunDir, where: Mapping[str, Any], key_columns: Sequence[str], option: str
 ) -> RunRows:
-    """Read, filter and index the rows of a run. Two fingerprints for one key are an error."""
+    """Read and filter the rows of a run, and index the successful rows by `key_columns`.
+
+    Failed rows are only counted.
+
+    Raises:
+        UsageError: If `where` is invalid or leaves no row, or if a key has two fingerprints.
+    """
     rows = filter_rows(run.read(list(REQUIRED_COLUMNS)), where, f"{option} of {run.out}")
     ok_rows = rows.filter(pc.equal(rows["status"], "ok"))
     fingerprints = ok_rows["fingerprint"].to_pylist()
@@ -284,7 +294,10 @@ def _count_unmatched(
 
 
 def _explain_mismatch(side: RunRows, against_side: RunRows, key_columns: Sequence[str]) -> str:
-    """Return text that names the columns in which two runs share no value, and a fix."""
+    """Return text that names the columns in which two runs share no value, and a fix.
+
+    If there is no such column, the text states that no image has a matching row in both runs.
+    """
     differences = []
     options = []
     for position, column in enumerate(key_columns):

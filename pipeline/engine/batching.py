@@ -199,7 +199,12 @@ class Engine:
         return bool(self._pools)
 
     def _resume_task(self, task: Task, on_done: Callable, reply: Reply | Exception | None) -> None:
-        """Resume a task with a reply or an exception, and pool the rows of its next request."""
+        """Resume a task with a reply or an exception, and pool the rows of its next request.
+
+        If the task returns instead, `on_done` gets its return value. If a request is empty or its
+        lengths cannot be computed, the error is thrown into the task. An exception that the task
+        does not catch propagates to the caller.
+        """
         while True:
             try:
                 has_failed = isinstance(reply, Exception)
@@ -260,6 +265,8 @@ class Engine:
         """Remove a pool's oldest rows, up to the token budget, to form a batch.
 
         Both results have one item per request: the queue entry, and the rows themselves.
+
+        At least one row is taken, even if it exceeds the budget.
         """
         program, length = key
         pool = self._pools[key]
@@ -300,7 +307,11 @@ class Engine:
         self.counters.forwards += forwards
 
     def _finish_batch(self, batch: _Batch) -> None:
-        """Wait for a batch, split its answers and cost by request, and resume answered tasks."""
+        """Wait for a batch, split its results and cost by request, and resume the served tasks.
+
+        A task is resumed once all rows of its request are computed. An error of the whole batch or
+        of a single request goes to `_handle_failure`.
+        """
         seconds = measure_elapsed_seconds(batch.start, batch.end)
         sizes = [len(entry.indices) for entry in batch.entries]
         n_rows = sum(sizes)
@@ -329,7 +340,7 @@ class Engine:
                 self._send_reply(pending)
 
     def _send_reply(self, pending: _PendingRequest) -> None:
-        """Join the answers to a request whose rows are all computed, and resume its task."""
+        """Join the partial results of a fully computed request, and resume its task."""
         self._forwards_by_task[pending.task] += pending.forwards
         answer = pending.answers[0]
         if len(pending.answers) > 1:
@@ -341,7 +352,11 @@ class Engine:
     def _handle_failure(
         self, program: Program, length: int, entries: list[QueuedRows], error: Exception
     ) -> None:
-        """Retry rows in smaller batches if memory ran out, or else fail their requests."""
+        """Retry rows in smaller batches if memory ran out, or else fail their requests.
+
+        A single row is not retried. A request fails only once: its pooled rows are dropped, and the
+        error is thrown into its task.
+        """
         n_rows = sum(len(entry.indices) for entry in entries)
         if n_rows > 1 and _is_out_of_memory(error):
             self._budgets[program].halve(length * n_rows)

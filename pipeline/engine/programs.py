@@ -115,7 +115,7 @@ class ProgramWrapper:
         return self.program.answer(outputs, pieces)
 
     def join(self, answers: list[Any], order: np.ndarray, /) -> Any:
-        """Let the wrapped program merge the answers to a split request."""
+        """Let the wrapped program merge the partial results of a split request."""
         return self.program.join(answers, order)
 
 

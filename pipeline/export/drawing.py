@@ -77,7 +77,11 @@ class MapRenderer:
             yield row, result
 
     def _draw_map(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
-        """Draw the requested map. Pixels outside the crop are NaN, or -1 in an order."""
+        """Draw the requested map. Pixels outside the crop are NaN, or -1 in an order.
+
+        The map is a heatmap, an order or an overlay. Only a heatmap or an order at the image's
+        original size has such pixels.
+        """
         if self._what == "overlay":
             return self._draw_overlay(row, cache)
         reader = self._read_image(row, cache) if self._uses_original_size else None
@@ -149,7 +153,11 @@ class MapRenderer:
         return players(build_blank_view(provenance["preprocessing"])).numpy()
 
     def _read_image(self, row: GalleryRow, cache: ImageCache) -> RunImageReader:
-        """Return a reader whose current image is the row's image."""
+        """Return a reader whose current image is the row's image.
+
+        Raises:
+            UsageError: If the run's dataset cannot be opened.
+        """
         provenance = self._provenance[row["fingerprint"]]
         reader_settings = [provenance["config"]["dataset"], provenance["preprocessing"]]
         cache_key = json.dumps(reader_settings, sort_keys=True)

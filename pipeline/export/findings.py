@@ -159,7 +159,7 @@ def _build_detections(boxes: list[Box], label: str, fields: Mapping[str, Any]) -
 
 
 def _encode_heatmap(heat_P: Any, reader: RunImageReader) -> bytes:
-    """Return a heatmap of grid cells as a small PNG with the original image's aspect ratio."""
+    """Return a heatmap of grid patches as a small PNG with the original image's aspect ratio."""
     heat_hw = upsample_cells(heat_P, reader.pixels_HWC.shape[:2])
     image = Image.fromarray((255 * _project_to_image(heat_hw, reader)).astype(np.uint8))
     image.thumbnail((MAX_HEATMAP_SIDE_PIXELS, MAX_HEATMAP_SIDE_PIXELS))

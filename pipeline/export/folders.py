@@ -118,7 +118,11 @@ def _find_shared_maps(run: RunDir, groups: Sequence[Group], candidates: set[str]
 def _compare_objectives(
     run: RunDir, path: str, map_ids: Mapping[str, str]
 ) -> tuple[set[str], set[str]]:
-    """Return the map IDs whose objectives agree on an image of a file, and those that differ."""
+    """Return the map IDs whose objectives agree on an image of a file, and those that differ.
+
+    An ID can be in both sets, for different images. Images with a successful row for only one
+    objective do not count.
+    """
     equal: set[str] = set()
     different: set[str] = set()
     rows = _iter_successful_rows(run, posixpath.basename(path), list(map_ids))

@@ -202,7 +202,10 @@ class ZarrSink:
         return entries
 
     def _open_group(self, path: str, example: np.ndarray | None = None) -> Any:
-        """Open a Zarr group once. If it has no arrays yet, create them for maps like `example`."""
+        """Open a Zarr group once. If it has no arrays yet, create them for maps like `example`.
+
+        No arrays are created if `example` is None, or if the group was opened before.
+        """
         if path not in self._groups:
             import zarr
 

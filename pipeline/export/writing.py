@@ -72,7 +72,11 @@ class MapWriter:
     def _iter_missing(
         self, images: Iterable[list[Row]], report_progress: ProgressCallback
     ) -> Iterator[list[Row]]:
-        """Yield each image's rows whose maps must be drawn, with the new index entry as "entry"."""
+        """Yield each image's rows whose maps must be drawn, with the new index entry as "entry".
+
+        Images without such rows are skipped, and maps that are up to date are counted. For a failed
+        row, any stored map and its index entry are deleted.
+        """
         for rows in images:
             missing_rows = []
             n_up_to_date = 0

@@ -79,7 +79,7 @@ class _CoalitionCache:
         self._first_row_numbers = [0]
 
     def store(self, keys: list[bytes], outputs: Outputs) -> None:
-        """Store an answer that has one row for each cache key. Only its features are copied."""
+        """Store model outputs with one row for each cache key. Only the features are copied."""
         if outputs.features_CD is not None:
             # A view would keep the features of the whole device batch in memory.
             outputs = replace(outputs, features_CD=outputs.features_CD.clone())
@@ -90,7 +90,11 @@ class _CoalitionCache:
         self._first_row_numbers.append(stop)
 
     def answer(self, query: Coalitions) -> Generator[Query, Any, Outputs]:
-        """Return the outputs for a query, after yielding a query for its uncached coalitions."""
+        """Return the outputs for a query, after yielding a query for its uncached coalitions.
+
+        No query is yielded if all coalitions are cached. A cached coalition is evaluated again if
+        it lacks the entropy or the features that the query requests.
+        """
         keys = _build_cache_keys(query.coalitions_CN)
         if self._row_numbers.keys().isdisjoint(keys) and len(set(keys)) == len(keys):
             outputs: Outputs = yield query
@@ -107,7 +111,7 @@ class _CoalitionCache:
         return _gather_outputs([self._find_entry(key) for key in keys], query)
 
     def _find_entry(self, key: bytes) -> _CacheEntry:
-        """Return the stored answer and the row that belong to a cache key."""
+        """Return the stored model outputs and the row that belong to a cache key."""
         row_number = self._row_numbers[key]
         answer_index = bisect_right(self._first_row_numbers, row_number) - 1
         row = row_number - self._first_row_numbers[answer_index]
@@ -115,7 +119,7 @@ class _CoalitionCache:
 
 
 def _gather_outputs(entries: list[_CacheEntry], query: Coalitions) -> Outputs:
-    """Stack rows of several stored answers into the answer to a query."""
+    """Stack rows of several stored model outputs into the outputs for a query."""
     first = entries[0].outputs
     features_CD = None
     if query.features:

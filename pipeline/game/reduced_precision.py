@@ -81,7 +81,10 @@ def get_reduced_precision_model(model: Model) -> Model:
 
 
 def _simulate_bf16(module: nn.Module) -> None:
-    """Round a module's weights to bf16 in place, and add hooks that round each layer's output."""
+    """Round a module's weights to bf16 in place, and add hooks that round each layer's output.
+
+    Floating-point buffers are rounded too. Only layers without submodules get a hook.
+    """
     with torch.no_grad():
         for tensor in [*module.parameters(), *module.buffers()]:
             if tensor.is_floating_point():

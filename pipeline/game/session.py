@@ -266,7 +266,11 @@ class ImageSession:
     def _answer_variant_query(
         self, query: VariantGameQuery, masking: Masking
     ) -> EngineCoroutine[tuple[Any, CoroutineCost]]:
-        """Build a session for a variant of the game, and run the query's coroutine in it."""
+        """Build a session for a variant of the game, and run the query's coroutine in it.
+
+        The variant may replace the image, the players or the masking, and may wrap the programs.
+        The result is the coroutine's return value and its cost.
+        """
         view = self.view if query.image is None else self.view.with_image(query.image(self.view))
         # This runs on the engine's thread, because the function is known only once it is yielded.
         regions_HW = self.regions_HW if query.cut is None else query.cut(view)

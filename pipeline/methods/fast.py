@@ -97,7 +97,11 @@ def _should_use_greedy(n_players: int, quality: Quality) -> bool:
 
 
 def _classify_masking(game: Game) -> MaskingKind:
-    """Return the kind of the game's masking. A game without an image counts as `flat`."""
+    """Return the kind of the game's masking. A game without an image counts as `flat`.
+
+    The kind is "tokens" if tokens are dropped, "flat" for the maskings zero, black and mean, and
+    "detailed" for any other masking.
+    """
     if game.tokens:
         return "tokens"
     if game.masking is None or isinstance(game.masking, Zero | Black | Mean):

@@ -40,7 +40,14 @@ class FullGrad(HeatMap):
         heat_BHW = torch.zeros(len(targets), *model.input_hw, device=images_BCHW.device)
 
         def add_contribution(contribution_BDhw: Tensor) -> None:
-            """Add the contribution of one layer, or of the image, to the heatmaps."""
+            """Add the contribution of one layer, or of the image, to the heatmaps.
+
+            A contribution without spatial positions, such as the classifier's (B, K), is skipped.
+
+            Raises:
+                UsageError: If the contribution has three dimensions, which means that it holds
+                    tokens.
+            """
             nonlocal heat_BHW
             if contribution_BDhw.ndim == 3:
                 raise UsageError(

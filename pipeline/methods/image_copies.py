@@ -162,7 +162,7 @@ class TargetOutputProgram(ABC):
         return list(outputs.split([len(piece) for piece in pieces]))
 
     def join(self, answers: list[Tensor], order: np.ndarray) -> Tensor:
-        """Concatenate the partial answers of a request in the order of its rows."""
+        """Concatenate the partial results of a split request in the order of its rows."""
         return torch.cat(answers)[torch.from_numpy(order)]
 
 

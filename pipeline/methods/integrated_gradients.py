@@ -40,6 +40,7 @@ class IntegratedGradients(MultiPointGradientMethod, place="integrated_gradients"
     read: TargetOutput = "logit"  # The differentiated output: logit | probability
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError unless `baseline` is a pixel masking."""
         super().__post_init__()
         if not isinstance(self.baseline, PixelMasking):
             raise UsageError(

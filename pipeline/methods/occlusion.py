@@ -56,6 +56,11 @@ class Occlusion(HeatMap, place="occlusion"):
     forwards: int = setting(2048, at_least(1))
 
     def __post_init__(self):
+        """Validate the settings.
+
+        Raises:
+            UsageError: If `stride` exceeds `patch`, or if `fill` is not a pixel masking.
+        """
         super().__post_init__()
         if self.stride > self.patch:
             raise UsageError(

@@ -47,6 +47,7 @@ class OwnPlayers(Component):
     searches = False
 
     def __post_init__(self):
+        """Raise UsageError if `smooth` is set and the players are not a `PatchGrid`."""
         if self.smooth and not isinstance(self.players, PatchGrid):
             raise UsageError(
                 "smooth=true: Scores can be interpolated only between the patches of a grid. Set "
@@ -126,7 +127,10 @@ class OwnPlayers(Component):
         return explanation, recorded_regions[-1]
 
     def _build_heatmap(self, attribution: Attribution, regions_HW: Tensor) -> Tensor:
-        """Give each pixel the score of its player, or interpolate the scores if `smooth` is set."""
+        """Give each pixel the score of its player, or interpolate the scores if `smooth` is set.
+
+        If the attribution has no scores, they are derived from the ranks in its order.
+        """
         n_players = int(regions_HW.max()) + 1
         scores_N = attribution.scores_N
         if scores_N is None:

@@ -69,7 +69,11 @@ class ScoreCam(HeatMap, place="scorecam"):
     def _compute_heatmap(
         self, image_CHW: Tensor, target: int
     ) -> Generator[Request, Any, tuple[Tensor, int]]:
-        """Return the heatmap (H, W) and the number of forward passes that it cost."""
+        """Return the heatmap (H, W) and the number of forward passes that it cost.
+
+        Raises:
+            ValueError: If every channel of the feature map is constant.
+        """
         (maps_Dhw,) = yield Request(FeatureMapProgram(), ObjectRows([image_CHW]))
         maps_Khw = maps_Dhw[_select_varying_channels(maps_Dhw, self.forwards)]
         if not len(maps_Khw):

@@ -100,6 +100,7 @@ class ShapleyPermutation(ScoringMethod):
     permutations: int | None = setting(None, at_least(1), later=True)
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError if `antithetic` has odd `permutations`."""
         super().__post_init__()
         if self.antithetic and (self.permutations or 0) % 2:
             raise UsageError(

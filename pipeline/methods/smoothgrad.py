@@ -48,6 +48,7 @@ class SmoothGrad(MultiPointGradientMethod, place="smoothgrad"):
     seed: int = 0
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError if a variance has only one noisy copy."""
         super().__post_init__()
         if self.reduce == "variance" and self.forwards < 2:
             raise UsageError(
@@ -56,7 +57,10 @@ class SmoothGrad(MultiPointGradientMethod, place="smoothgrad"):
             )
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Return the heatmap (H, W): the gradients' statistic `reduce`, in the largest channel."""
+        """Return the heatmap (H, W): the gradients' statistic `reduce`, maximised over channels.
+
+        With `reduce=mean`, the statistic is the absolute value of the mean.
+        """
         moments = yield from self.mean(image_CHW, target)
         if self.reduce == "mean":
             statistic_CHW = moments[0].abs()

@@ -54,6 +54,7 @@ class Subset(Component):
     reach: float | None = setting(None, later=True)  # Stop when the score reaches this value.
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError if `stop=budget` has no positive `budget`."""
         super().__post_init__()
         if self.stop == "budget" and not self.budget:
             raise UsageError(

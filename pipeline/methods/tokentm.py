@@ -101,7 +101,11 @@ def record_tokens(blocks: Any) -> Iterator[list[Tensor]]:
 
 
 def _find_mlp_entry(block: nn.Module) -> nn.Module:
-    """Return the submodule that receives the tokens between the block's attention and its MLP."""
+    """Return the submodule that receives the tokens between the block's attention and its MLP.
+
+    Raises:
+        UsageError: If the block has no submodule with a known name for that position.
+    """
     class_name = type(block).__name__
     names = POST_NORM_MLP_ENTRY_NAMES.get(class_name, PRE_NORM_MLP_ENTRY_NAMES)
     entry = next((getattr(block, name) for name in names if hasattr(block, name)), None)

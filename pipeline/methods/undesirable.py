@@ -98,6 +98,11 @@ class Undesirable(HeatMap):
     seed: int = 0
 
     def __post_init__(self):
+        """Validate the settings.
+
+        Raises:
+            UsageError: If an integer setting is not an `int`, or a float setting is not finite.
+        """
         for field in fields(self):
             value = getattr(self, field.name)
             if field.type is int and not isinstance(value, int):
@@ -321,7 +326,11 @@ def _run_adam(
 
 
 def _initialise_masks(variant: Undesirable, generators: list[torch.Generator]) -> Tensor:
-    """Build the initial masks (B, cells, cells), with one random generator for each row."""
+    """Build the initial masks (B, cells, cells), where `cells` is the side of the mask's grid.
+
+    The masks are all 1 with `start=ones`. Otherwise each row's generator draws values between 0.9
+    and 1.
+    """
     shape = (variant.cells, variant.cells)
     device = generators[0].device
     if variant.start == "ones":

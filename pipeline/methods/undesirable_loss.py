@@ -77,7 +77,10 @@ class MaskLoss:
         return loss_B + self._others_weight_B * others_penalty_B
 
     def _compute_regulariser(self, mask_Bcc: Tensor) -> Tensor:
-        """Compute R(M), the weighted sum of the total variation and the blurred area (B,)."""
+        """Compute R(M), the weighted sum of the total variation and the blurred area (B,).
+
+        With `reduction=mean`, the result is the mean over the mask's elements instead of their sum.
+        """
         beta = self._shared.beta
         # These are forward differences, which are 0 beyond the last row and column.
         dx_Bcc = pad(mask_Bcc.diff(dim=2), (0, 1)).abs() ** beta

@@ -86,7 +86,11 @@ def build_attention_collector(layers_BhLL: list[Tensor]) -> Callable[[Tensor], N
     """
 
     def collect(attention_BhLL: Tensor) -> None:
-        """Store one layer's attention, so that its gradient can be read after the backward pass."""
+        """Store one layer's attention, so that its gradient can be read after the backward pass.
+
+        Raises:
+            UsageError: If the attention is not part of the autograd graph.
+        """
         if not attention_BhLL.requires_grad:
             raise UsageError(
                 "This method reads the gradients of the attention, but the attention is not "

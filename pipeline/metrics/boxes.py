@@ -54,6 +54,10 @@ class Boxes(Component, place="judge"):
         """Return a `value` of 0 or 1 (pointing), or the heatmap's fraction in the boxes (energy).
 
         A sample without boxes raises an error. The blank image of a dry run gets the value 0.
+
+        Raises:
+            UsageError: If the image was passed without a dataset's sample.
+            ValueError: If the energy is requested and no pixel has a positive heatmap value.
         """
         yield from ()
         view = game.view
@@ -76,7 +80,11 @@ class Boxes(Component, place="judge"):
 
 
 def _compute_energy_inside(heatmap_HW: Tensor, inside_HW: Tensor) -> float:
-    """Return the fraction of the positive heatmap values that lies inside the boxes."""
+    """Return the fraction of the positive heatmap values that lies inside the boxes.
+
+    Raises:
+        ValueError: If no pixel has a positive value.
+    """
     positive_HW = heatmap_HW.double().clamp_min(0)
     if not positive_HW.sum():
         raise ValueError(

@@ -41,7 +41,11 @@ class Monotonicity(Component):
         return n_players - 1
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Evaluate the curve, and return its columns with the monotonicity as `value`."""
+        """Evaluate the curve, and return its columns with the monotonicity as `value`.
+
+        The value is the fraction of steps at which the log-odds do not fall (insertion) or do not
+        rise (deletion). Insertion shows the least important player first.
+        """
         order = attribution.order
         path = attribution.path
         if objective == "insertion":

@@ -48,6 +48,9 @@ class MuFidelity(Component, place="judge"):
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Return as `value` the correlation between importance and the effect of hiding cells.
 
+        The cells are the patches of a grid with `grid` patches per side, or the players if `grid`
+        is None.
+
         The objective has no effect. ValueError is raised if either quantity is the same for all
         sets.
         """
@@ -61,7 +64,11 @@ class MuFidelity(Component, place="judge"):
         return (yield VariantGameQuery(play, cut=lambda view: cells_HW))
 
     def _correlate(self, importance_N: Tensor, game: Game) -> Verdict:
-        """Hide random sets of the game's players, and correlate their importance with the drop."""
+        """Hide random sets of the game's players, and correlate their importance with the drop.
+
+        Raises:
+            ValueError: If all sets have the same importance, or the same drop of the probability.
+        """
         n_hidden = max(1, round(self.subset * game.n_players))
         indices_CN = np.tile(np.arange(game.n_players), (self.samples, 1))
         positions_CN = game.rng(self.seed).permuted(indices_CN, axis=1)

@@ -52,6 +52,12 @@ class PixelSteps(Component):
     deletion_masking: Masking | None = None
 
     def __post_init__(self):
+        """Validate the settings.
+
+        Raises:
+            UsageError: Unless either both numbers of steps or only `pixels` are set, or if one of
+                these values is below 1.
+        """
         steps = (self.insertion_steps, self.deletion_steps)
         uses_steps = None not in steps and self.pixels is None
         uses_pixels = steps == (None, None) and self.pixels is not None
@@ -79,7 +85,11 @@ class PixelSteps(Component):
         return max(self.insertion_steps or 0, self.deletion_steps or 0) - 1
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Evaluate the curve in a game whose players are the steps, with its AUC as `value`."""
+        """Evaluate the curve in a game whose players are the steps, with its AUC as `value`.
+
+        A step is a group of pixels that are shown or hidden together. The AUC is that of the
+        probability (`auc_probability`), or of the raw output for a scalar output (`auc_output`).
+        """
         is_insertion = objective == "insertion"
         n_steps = self.insertion_steps if is_insertion else self.deletion_steps
         masking = self.insertion_masking if is_insertion else self.deletion_masking

@@ -55,7 +55,11 @@ class Regions(Component, place="judge"):
         return n_players - 1
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Evaluate the curve, and return its columns with the AUC of `read` as `value`."""
+        """Evaluate the curve, and return its columns with the AUC of `read` as `value`.
+
+        For a scalar output, the raw output replaces `read`, also in the name in `measure`. With
+        `area=mean`, the value is the mean of the curve's points after the first.
+        """
         order = attribution.order
         path = attribution.path
         if self.first == "least":

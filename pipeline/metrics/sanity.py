@@ -58,6 +58,9 @@ class Sanity(Component):
 
         The value is 0 if either explanation is constant, or if the method raises ValueError on the
         shuffled model.
+
+        Raises:
+            UsageError: If the attribution has no method or the game has no image.
         """
         if attribution.method is None or game.view is None:
             raise UsageError(

@@ -96,7 +96,15 @@ class Stability(Component, place="judge"):
             )
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
-        """Explain the perturbed images, and return the largest change as `value`."""
+        """Explain the perturbed images, and return the largest change as `value`.
+
+        The change is relative to the norm of the original importance. `relative_stability` divides
+        it by the relative change of the image, and skips images whose prediction has changed.
+
+        Raises:
+            UsageError: If the method or the image is missing, or the method costs more than `most`.
+            ValueError: If every player's importance is 0, or if all perturbed images are skipped.
+        """
         if attribution.method is None or game.view is None:
             raise UsageError(
                 "judge: The stability metric explains the image again, so it needs the method and "

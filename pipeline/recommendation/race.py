@@ -86,7 +86,12 @@ class Race:
     def _compare_pair(
         self, method: str, against: str, qualities: Mapping[str, np.ndarray]
     ) -> Comparison:
-        """Test one pair of methods, with a Bonferroni correction for the number of rounds."""
+        """Test one pair of methods, with a Bonferroni correction for the number of rounds.
+
+        The verdict is "better" if the interval of the gain over `against` lies above 0 and its mean
+        exceeds `margin`. Otherwise it is "no better" if the interval lies below `margin`. It is
+        "open" in the remaining cases, and whenever there are too few images.
+        """
         confidence = 1 - self.alpha / self.rounds
         gain = estimate_gain(qualities[method], qualities[against], confidence)
         verdict: Verdict = "open"

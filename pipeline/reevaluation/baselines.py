@@ -88,7 +88,14 @@ def load_baseline(directory: str, name: str, kind: RowKind, where: Mapping[str, 
 
 
 def _follow_pointer(pointers: Storage, path: str, name: str, kind: RowKind) -> Baseline:
-    """Read a pointer file and describe the rows that it refers to."""
+    """Read a pointer file and describe the rows that it refers to.
+
+    If the run no longer has all of the pointer's fingerprints, the rows are selected by method and
+    weights instead.
+
+    Raises:
+        UsageError: If the file is not a valid pointer to a baseline.
+    """
     content: Any = pointers.fs.cat_file(path)
     try:
         pointer = Baseline(**json.loads(content))

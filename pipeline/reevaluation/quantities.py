@@ -41,7 +41,11 @@ def collect_quantities(drift: pa.Table, tolerance: Mapping[str, float | None]) -
 def _iter_method_quantities(
     group: Mapping[str, Any], rows: pa.Table, tolerance: Mapping[str, float | None]
 ) -> Iterator[Quantity]:
-    """Yield the metric, order and box quantities of one method and objective."""
+    """Yield the metric, order and box quantities of one method and objective.
+
+    A quantity whose tolerance is None is left out. So is the box quantity, `moved`, if no row has a
+    finite value for it.
+    """
     subject = f"{group['method']}, {group['objective']}"
     has_same_rows = _has_same_fingerprints(rows)
     if tolerance["auc"] is not None:

@@ -186,7 +186,10 @@ def _format_cells(verdict: QuantityVerdict) -> list[str]:
 
 
 def _build_test_case(verdict: QuantityVerdict, *, has_failed: bool) -> ElementTree.Element:
-    """Build the JUnit `<testcase>` element of one quantity."""
+    """Build the JUnit `<testcase>` element of one quantity.
+
+    The case is a failure if `has_failed` is set. Otherwise an inconclusive quantity is skipped.
+    """
     case = ElementTree.Element(
         "testcase", classname=verdict.kind, name=verdict.subject or verdict.kind
     )

@@ -209,7 +209,11 @@ class RunImageReader:
         }
 
     def _load_class_names(self, provenance: Mapping[str, Any]) -> list[str] | None:
-        """Return the stored class names, else those of the dataset or the model, else None."""
+        """Return the stored class names, else those of the dataset or the model, else None.
+
+        If the run explains boxes or regions (the setting `answer`), the model's names come before
+        the dataset's.
+        """
         stored_names = provenance.get("class_names")
         if stored_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]

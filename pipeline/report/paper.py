@@ -82,7 +82,11 @@ def load_mean_curves(run: Storage) -> list[MeanCurve]:
 
 
 def _read_points(run: Storage) -> pa.Table:
-    """Read the file of mean curves, which has one row for each point."""
+    """Read the file of mean curves, which has one row for each point.
+
+    Raises:
+        UsageError: If the file is missing, is not valid Parquet, or lacks a column of the curves.
+    """
     try:
         content: Any = run.fs.cat_file(run.path(CURVES_FILE))
     except FileNotFoundError:

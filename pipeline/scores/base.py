@@ -64,7 +64,7 @@ class SetValues:
 
 
 def _concatenate_outputs(parts: list[Any]) -> Outputs | None:
-    """Concatenate model outputs, or return None if the parts are None."""
+    """Concatenate a list of model outputs, or return None if its first item is None."""
     return None if parts[0] is None else Outputs.cat(parts)
 
 

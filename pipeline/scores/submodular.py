@@ -56,6 +56,7 @@ class Submodular(Component):
     terms: Mapping[str, Term] = field(default_factory=build_iclr_terms)
 
     def __post_init__(self):
+        """Raise UsageError if every term has the weight 0."""
         if not self.active_terms:
             raise UsageError(
                 "score.terms: Every weight is 0. Give at least one term a weight other than 0, as "

@@ -64,6 +64,11 @@ class Backward(Component, place="search"):
     moved: float | None = setting(None, at_least(0), later=True)
 
     def __post_init__(self):
+        """Validate the settings.
+
+        Raises:
+            UsageError: If a probe is set that is not a `KvFrozen` (or a subclass) with `whole=0`.
+        """
         super().__post_init__()
         if not isinstance(self.probe, KvFrozen | None):
             raise UsageError(
@@ -141,7 +146,12 @@ class Backward(Component, place="search"):
     def _run_exact_round(
         self, state: "_Elimination", remaining: np.ndarray
     ) -> Generator[Query, Any, None]:
-        """Rank the removals exactly, and apply the best and any other acceptable one to `state`."""
+        """Rank the removals exactly, and remove the best player and maybe others from `state`.
+
+        Only the shortlist, which is the best fraction `share`, is considered. After the best
+        player, each shortlisted player is evaluated again. It is removed only if it now costs
+        nothing, no more than the last shortlisted player cost in the ranking, or less than `risk`.
+        """
         values = yield from state.set_function(state.build_removal_sets(remaining))
         shortlist = self._shortlist_removals(values)
         min_gain = min(state.compute_gain(values[shortlist[-1:]]), 0.0)
@@ -154,7 +164,12 @@ class Backward(Component, place="search"):
     def _run_probe_round(
         self, state: "_Elimination", remaining: np.ndarray, probe: KvFrozen
     ) -> Generator[Query, Any, None]:
-        """Rank the removals with the probe, check the best, and apply one or more to `state`."""
+        """Rank the removals with the probe, and remove one or more players from `state`.
+
+        Each shortlisted player is evaluated exactly, and is removed if it costs nothing or less
+        than `risk`. If none qualifies, the cheapest is removed. The round ends early once the curve
+        has changed by more than `moved` since the ranking.
+        """
         evaluation = state.set_function(state.build_removal_sets(remaining))
         estimates = yield from run_with_probe(evaluation, probe)
         shortlist = self._shortlist_removals(estimates)

@@ -68,7 +68,11 @@ class Beam(Component, place="search"):
     def _select_extensions(
         self, beam: list[_BeamEntry], values: SetValues, tie: float
     ) -> list[_BeamEntry]:
-        """Return the best `width` extensions with distinct sets, given the scores of all."""
+        """Return the best extensions with distinct sets, at most `width` of them.
+
+        `values` scores each entry of the beam with each of its remaining players added. Extensions
+        are ranked by the sum of the scores along their whole order.
+        """
         candidates = [entry.walk.rest for entry in beam]
         player_C = np.concatenate(candidates)
         parent_C = np.repeat(np.arange(len(beam)), [len(players) for players in candidates])

@@ -55,6 +55,7 @@ class BothEnds(Component, place="search"):
     pace: float | None = setting(None, at_least(0), later=True)
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError unless `behind` is a `Backward` search."""
         super().__post_init__()
         if not isinstance(self.behind, Backward):
             raise UsageError(
@@ -71,7 +72,11 @@ class BothEnds(Component, place="search"):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Run the forward search, and then the elimination unless a stopping condition holds."""
+        """Run the forward search, and then the elimination unless a stopping condition holds.
+
+        If the forward search rises too slowly for `pace`, its picks are discarded, and the
+        elimination orders all players.
+        """
         pace = yield from self._compute_required_pace(value, game.n_players)
         front_stop = self._build_front_stop(stop, game.n_players, pace)
         front = yield from self.front(value, game, front_stop)
@@ -87,7 +92,10 @@ class BothEnds(Component, place="search"):
     def _compute_required_pace(
         self, set_function: SetFunction, n_players: int
     ) -> Generator[Query, Any, float | None]:
-        """Return the probability that each forward pick must add, or None if there is no limit."""
+        """Return the probability that each forward pick must add, or None if there is no limit.
+
+        There is no limit if `pace` is None or if the score is not a log-odds value.
+        """
         if self.pace is None:
             return None
         full = yield from set_function(torch.ones((1, n_players), dtype=torch.bool))

@@ -50,6 +50,7 @@ class Core(Component, place="search"):
     exchange: float | None = setting(0.003, at_least(0))
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError unless `behind` is a `Backward` search."""
         super().__post_init__()
         if not isinstance(self.behind, Backward):
             raise UsageError(
@@ -70,7 +71,11 @@ class Core(Component, place="search"):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Eliminate, reorder the core, swap neighbours, and then apply the stopping conditions."""
+        """Eliminate, reorder the core, swap neighbours, and then apply the stopping conditions.
+
+        The core is the start of the elimination's order. Its greedy order is used only if that
+        raises the curve. No neighbours are swapped if `exchange` is None.
+        """
         all_players_N = np.ones(game.n_players, dtype=bool)
         order, path = yield from self.behind.order_players(all_players_N, ~all_players_N, value)
         core_size = self._get_core_size(game.n_players)
@@ -89,7 +94,10 @@ class Core(Component, place="search"):
     def _swap_until_stable(
         self, order: list[int], path: list[SetValues], n_players: int, set_function: SetFunction
     ) -> Generator[Query, Any, None]:
-        """Run rounds of neighbour swaps on `order` and `path` in place, until nothing changes."""
+        """Run rounds of neighbour swaps on `order` and `path` in place, until nothing changes.
+
+        At most `MAX_EXCHANGE_ROUNDS` rounds run, and none if `exchange` is None.
+        """
         if self.exchange is None:
             return
         for _ in range(MAX_EXCHANGE_ROUNDS):

@@ -40,6 +40,7 @@ class Joint(Component, place="search"):
     share: float = setting(1.0, between(0, 1))
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError if `top` is less than `r`."""
         super().__post_init__()
         if self.top < self.r:
             raise UsageError(

@@ -60,6 +60,7 @@ class PhaseWindow(Component, place="search"):
     compares: Literal["gains", "values"] = setting("gains", later=True)
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError if `prune` exceeds `accept`."""
         super().__post_init__()
         if self.prune > self.accept:
             raise UsageError(
@@ -81,7 +82,10 @@ class PhaseWindow(Component, place="search"):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Run phases until no player has a gain, and then append the remaining players."""
+        """Run phases until no player has a gain, and then append the remaining players.
+
+        A stopping condition can end the order at any point, so it may be incomplete.
+        """
         walk = Walk(value, game, stop)
         pruned: set[int] = set()
         while not walk.done:
@@ -95,7 +99,11 @@ class PhaseWindow(Component, place="search"):
     def _run_phase(
         self, set_function: SetFunction, walk: Walk, pruned: set[int]
     ) -> Generator[Query, Any, bool]:
-        """Run one phase, add to `pruned`, and return whether another phase could pick a player."""
+        """Run one phase, which extends `walk` and `pruned`, and return whether to run another.
+
+        The result is False if no candidate is left or has a gain, or if the walk stops at the
+        phase's first pick. True does not promise that the next phase picks a player.
+        """
         candidates = _list_candidates(walk, pruned)
         if not len(candidates):
             return False
@@ -131,7 +139,11 @@ class PhaseWindow(Component, place="search"):
         min_gain: float,
         previous_gains: list[float],
     ) -> Generator[Query, Any, None]:
-        """Extend `walk` from `accepted` until no gain reaches `min_gain` or gains fall faster."""
+        """Extend `walk` from `accepted` until no gain reaches `min_gain` or gains fall faster.
+
+        It also ends when the walk stops or `accepted` is used up. Only the first players of
+        `accepted`, the window, are evaluated in a step. `previous_gains` is extended in place.
+        """
         n_players = len(walk.picked_N)
         while not walk.done and len(accepted):
             window = accepted[: self._get_window_size(n_players)]
@@ -158,6 +170,9 @@ class PhaseWindow(Component, place="search"):
         self, rows: np.ndarray, gain_C: np.ndarray, previous_gains: list[float]
     ) -> tuple[list[int], bool]:
         """Select rows until the gains start to fall faster, and append to `previous_gains`.
+
+        The row that ends the phase is still selected if its gain is at least `keep` times the
+        previous gain.
 
         Returns:
             The selected rows, and whether the phase ends.

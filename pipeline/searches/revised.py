@@ -54,6 +54,7 @@ class Revised(Component, place="search"):
     exchange: float | None = setting(None, at_least(0))
 
     def __post_init__(self):
+        """Validate the settings, and raise UsageError unless `again` is a `Backward` search."""
         super().__post_init__()
         if not isinstance(self.again, Backward):
             raise UsageError(
@@ -71,7 +72,11 @@ class Revised(Component, place="search"):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Run the search, revise its order, and apply the stopping conditions again."""
+        """Run the search, revise its order, and apply the stopping conditions again.
+
+        The condition `short` applies only after the revision, and `gain` only before it. An empty
+        order is returned unchanged.
+        """
         result = yield from self.search(value, game, replace(stop, short=None))
         order = list(result.order)
         if not order:
@@ -90,7 +95,11 @@ class Revised(Component, place="search"):
     def _reorder_first_players(
         self, order: list[int], path: list[SetValues], n_players: int, set_function: SetFunction
     ) -> Generator[Query, Any, None]:
-        """Replace the start of `order` and `path` in place if elimination finds a better order."""
+        """Replace the start of `order` and `path` in place if elimination finds a better order.
+
+        The start is the first `first` players. Elimination is not tried unless raising their curve
+        to its last height would add more than `rise` times `n_players` in total.
+        """
         heights = get_curve_heights(set_function, path[: self.first])
         possible_rise = np.maximum(heights[-1:] - heights, 0).sum()
         if possible_rise <= self.rise * n_players:

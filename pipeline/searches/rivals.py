@@ -43,7 +43,10 @@ class Rivals(Component):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Run both searches, and apply the stopping conditions to the better order."""
+        """Run both searches, and apply the stopping conditions to the better order.
+
+        The rival wins only if it orders all players and its curve is higher by more than a tie.
+        """
         first = yield from self.search(value, game, Stop())
         assert first.path is not None
         first_path = first.path.rows

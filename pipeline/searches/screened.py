@@ -196,7 +196,7 @@ class Screened(Component, place="search"):
 
 
 def _find_best_set(parts: list[SetValues]) -> SetValues:
-    """Return the single row with the highest value of all parts."""
+    """Return the single row with the highest value in a list of evaluated batches."""
     best_part = max(parts, key=lambda part: float(part.value_C.max()))
     row = int(best_part.value_C.argmax())
     return best_part[row : row + 1]

@@ -60,7 +60,11 @@ class VerifiedSetFunction:
         return {"delta": self.delta, "recomputed": round(fraction, 4)}
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        """Return fp32 values and outputs for the sets that may be the best, and -inf for others."""
+        """Return fp32 values and outputs for the sets that may be the best, and -inf for others.
+
+        All sets get fp32 values in the first call, which measures the error of reduced precision,
+        and once more than `MAX_RECOMPUTED_FRACTION` of the estimates had to be recomputed.
+        """
         if self._n_recomputed > MAX_RECOMPUTED_FRACTION * self._n_estimated:
             return (yield from self._set_function(picked_CN))
         estimates = yield from run_in_reduced_precision(self._set_function(picked_CN))

@@ -64,7 +64,11 @@ class Confidence(Component):
         return self._compute_evidential_confidence(_load_head(self.head), seen.shown)
 
     def _compute_evidential_confidence(self, head: "_EvidentialHead", outputs: Outputs) -> Tensor:
-        """Apply the head to the features, and return 1 minus its uncertainty (C,)."""
+        """Apply the head to the features, and return 1 minus its uncertainty (C,).
+
+        Raises:
+            UsageError: If the head expects another number of features than the model has.
+        """
         features_CD = outputs.features_CD
         assert features_CD is not None
         if features_CD.shape[1] != head.weight_KD.shape[1]:
@@ -83,7 +87,11 @@ class Confidence(Component):
 
 
 def _compute_entropy_confidence(outputs: Outputs) -> Tensor:
-    """Return 1 minus the entropy as a fraction of its maximum (C,)."""
+    """Return 1 minus the entropy as a fraction of its maximum (C,).
+
+    Raises:
+        UsageError: If the entropy is NaN, as it is unless `model.output=softmax`.
+    """
     assert outputs.entropy_C is not None
     if outputs.entropy_C.isnan().any():
         raise UsageError(

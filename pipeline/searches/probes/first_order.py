@@ -182,7 +182,7 @@ class RemovalProgram:
         return answers
 
     def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
-        """Return the only answer, because a request with a single row is never split."""
+        """Return the only partial result, because a request with a single row is never split."""
         (outputs,) = answers
         return outputs
 
