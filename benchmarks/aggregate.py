@@ -32,7 +32,7 @@ N_RANDOM_METHODS = 3
 
 
 def write_run(directory: Path, min_rows: int, n_methods: int, n_players: int) -> int:
-    """Write synthetic Parquet parts in the layout that workers use.
+    """Write synthetic Parquet files in the layout that workers use.
 
     Args:
         directory: The run directory, which must not have results yet.

@@ -109,7 +109,7 @@ class _FixedRegionAnswer:
         self.kind = kind
 
     def question(self, model: Model, image: AnswerInput) -> BoxQuestion | MaskQuestion:
-        """Return a question about class 1 in a square near the centre of the image."""
+        """Return what is to be explained: the box or mask of class 1 in a nearly central square."""
         box_4 = torch.tensor([0.2, 0.2, 0.7, 0.7]) * IMAGE_SIDE
         if self.kind == "box":
             return BoxQuestion(box_4=box_4, label=1, columns={"answer": "box"})

@@ -351,7 +351,10 @@ def _simulate_clustered_images(
 def _list_simulations(
     distribution: Distribution, method_counts: Sequence[int]
 ) -> Iterator[tuple[str, int, Simulation]]:
-    """For each table row, yield the label of its images, its method count and its simulation."""
+    """For each table row, yield the label of its images, its method count and its simulation.
+
+    Rows with 500 or more images, and rows with clustered images, exist only for two methods.
+    """
     for n_methods, n_images in product(method_counts, IMAGE_COUNTS):
         if n_methods == 2 or n_images < 500:
             simulate = partial(_simulate_independent_images, distribution, n_images, n_methods)

@@ -188,7 +188,10 @@ def _format_method_row(first: MethodSummary, second: MethodSummary) -> list[str]
 
 
 def _prepare_model_overrides(setup: ModelSetup, out: Path) -> list[str]:
-    """Return the overrides for a model and its dataset. For DINOv2, create the prototypes first."""
+    """Return the overrides for a model and its dataset. For DINOv2, create the prototypes first.
+
+    Prototypes that already exist in `out` are reused.
+    """
     overrides = [f"model.preprocessing.input_size=[3,{setup.side},{setup.side}]"]
     if "dino" not in setup.name:
         return ["dataset=imagenet", f"model={setup.name}", *overrides]

@@ -172,7 +172,10 @@ def build_table(rows: pa.Table, experiment: Experiment) -> Table:
 
 
 def _read_values(rows: pa.Table, method: str, objective: str, quantity: str) -> ValuesByImage:
-    """Return a quantity of one method and objective, for each image that has a value."""
+    """Return a quantity of one method and objective, for each image that has a value.
+
+    The process exits with an error if these rows were computed with different settings.
+    """
     rows = rows.filter((pc.field("method") == method) & (pc.field("objective") == objective))
     if not len(rows):
         return {}
@@ -192,7 +195,11 @@ def _read_values(rows: pa.Table, method: str, objective: str, quantity: str) -> 
 
 
 def _format_cell(values: ValuesByImage, reference_values: ValuesByImage, quantity: str) -> str:
-    """Format an accuracy, or a mean and its difference from the reference, with intervals."""
+    """Format an accuracy, or a mean and its difference from the reference, with intervals.
+
+    The result is `-` without values. The difference uses only the images that both have, and is
+    left out if there are none.
+    """
     if not values:
         return "-"
     if quantity.startswith("top1"):

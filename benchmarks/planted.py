@@ -130,7 +130,10 @@ class ShortcutTask:
     def _draw_position(
         self, rng: np.random.Generator, size: int, has_shortcut: bool
     ) -> tuple[int, int]:
-        """Return an object's top and left edge. The shortcut `place` is the top left corner."""
+        """Return an object's top and left edge. The shortcut `place` is the top left corner.
+
+        In a task with that shortcut, objects without it stay at least 8 pixels below the top edge.
+        """
         free_pixels = IMAGE_SIDE - size
         if self.centred:
             top, left = free_pixels // 2 + rng.integers(-1, 2, 2)
@@ -163,7 +166,10 @@ class ShortcutTask:
         return np.asarray(image.resize((size, size), Image.Resampling.BILINEAR)) / 255
 
     def _add_shortcut(self, rng: np.random.Generator, pixels_HWC: np.ndarray) -> None:
-        """Add a tint, a border or a mark to an image in place."""
+        """Add a tint, a border or a mark to an image in place.
+
+        The task's `shortcut` selects which. For any other shortcut, the image is unchanged.
+        """
         # This generator restarts for each image, so that the shortcut always looks the same.
         task_rng = np.random.default_rng([self.seed, 2])
         colour_C = task_rng.permutation([1, 0, task_rng.random()])

@@ -26,7 +26,7 @@ METHODS = ("a", "b", "c", "d")
 
 
 def build_part(images: range) -> bytes:
-    """Build a Parquet part that has only the columns that resuming reads.
+    """Build a Parquet file that has only the columns that resuming reads.
 
     Args:
         images: The indices of the images.
@@ -52,7 +52,7 @@ def build_part(images: range) -> bytes:
 
 
 def count_committed_rows(run: RunDir, n_images: int) -> int:
-    """Do the work of a resuming run: index the parts, and look up the images shard by shard.
+    """Do the work of a resuming run: index the files, and look up the images shard by shard.
 
     Args:
         run: The run directory.
@@ -88,7 +88,7 @@ def _read_peak_memory_mb() -> float:
 
 
 def main() -> None:
-    """Write the parts if there are none, and print the time and memory needed to resume."""
+    """Write the Parquet files if there are none, and print the time and memory needed to resume."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

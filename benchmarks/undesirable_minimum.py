@@ -46,6 +46,8 @@ def compute_derivatives(
 ) -> tuple[Tensor, dict[Anchor, Tensor]]:
     """Compute how the model's outputs change when each cell starts to be blurred.
 
+    A cell is one square of the method's low-resolution blur mask.
+
     Args:
         model: The model, whose prediction is the target.
         images: The normalised images.
@@ -93,7 +95,7 @@ def prove_local_minima(df_Bcc: Tensor, da_Bcc: Tensor, method: Undesirable, step
     """
 
     def compute_slack(l_B: Tensor, q_2Bcc: Tensor) -> Tensor:
-        """Return the left side of the inequality in each cell."""
+        """Return the left side of the inequality in each square of the blur mask."""
         qx_Bcc = pad(q_2Bcc[0, :, :, :-1], (1, 1))
         qy_Bcc = pad(q_2Bcc[1, :, :-1], (0, 0, 1, 1))
         divergence_Bcc = -qx_Bcc.diff(dim=2) - qy_Bcc.diff(dim=1)

@@ -128,7 +128,10 @@ def _save_study_files(
 
 
 def _save_sweep_table(run: "Storage", scored_cells: "Sequence[CellScores]") -> "Table":
-    """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/."""
+    """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/.
+
+    A cell is one run of a sweep, with one value for each swept setting.
+    """
     from pixel_quorum.sweep import comparison
 
     from pixel_quorum import statistics

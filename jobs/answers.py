@@ -46,6 +46,8 @@ class AnswersConfig(EvaluateConfig):
 def main(settings: dict[str, Any]) -> None:
     """Generate, train and evaluate whatever is missing, and print the hit rates.
 
+    An answer is the model output that is explained, such as a detected box or a mask.
+
     Args:
         settings: The resolved settings of `AnswersConfig`.
 
@@ -105,7 +107,7 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _run_evaluations(evaluations: Mapping[str, dict[str, Any]]) -> "dict[str, Outcome]":
-    """Run the evaluation of each kind of answer in turn, and return the outcomes by kind.
+    """Run one evaluation per kind of explained model output, and return the outcomes by kind.
 
     The error that ends an evaluation early is raised at once.
     """

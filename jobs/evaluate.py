@@ -158,6 +158,8 @@ def print_failed_rows(outcome: "Outcome") -> None:
 def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareSettings") -> int:
     """Run the cells of a sweep, and print a table with the result of each cell.
 
+    A cell is one run of a sweep, with one value for each swept setting.
+
     Args:
         study: The name of the study, such as `curves`.
         kind: The kind of rows that the study writes.
@@ -173,7 +175,7 @@ def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareS
     from pixel_quorum import tracking
 
     def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Verify that the cell's tracker can be used, and then prepare its settings."""
+        """Verify that the tracker of one run of the sweep is usable, and prepare its settings."""
         tracking.check_tracker_available(settings)
         return prepare(settings)
 
@@ -195,6 +197,8 @@ def complete_sweep(study: str, kind: "RowKind", sweep: Sweep, prepare: "PrepareS
 
 def run_curves_sweep(sweep: Sweep) -> int:
     """Run `evaluate -m`: compute the curves of every cell of a sweep.
+
+    A cell is one run of a sweep, with one value for each swept setting.
 
     Args:
         sweep: The sweep that the command line describes.

@@ -51,7 +51,12 @@ def main(settings: dict[str, Any]) -> None:
 
 
 def _print_results(rows: Sequence[dict[str, Any]]) -> None:
-    """Print how often the class became the prediction, and where its players lie."""
+    """Print how often the class became the prediction, and where its players lie.
+
+    Phase A hides players until the class is predicted, and phase B hides the players that support
+    it. Failed rows are only counted. The players are described only for rows whose class became the
+    prediction.
+    """
     results = [row | json.loads(row["details"]) for row in rows if row["status"] == "ok"]
     print(f"{len(results)} composites and classes ({len(rows) - len(results)} failed)")
     print(f"The class became the prediction: {_format_rate([row['reached'] for row in results])}")

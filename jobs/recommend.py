@@ -170,7 +170,10 @@ def find_recommendation(
 def _evaluate_round(
     settings: Mapping[str, Any], session: "RunSession", method_names: list[str], stride: int
 ) -> Mapping[str, str]:
-    """Run some methods on every `stride`-th image, and return the fingerprint of each method."""
+    """Run some methods on every `stride`-th image, and return the fingerprint of each method.
+
+    The run's `UsageError` or `RunError` is raised if it did not succeed.
+    """
     methods = {name: settings["methods"][name] for name in method_names}
     dataset = {**settings["dataset"], "slice": f"0/{stride}" if stride > 1 else None}
     outcome = session.complete({**settings, "dataset": dataset, "methods": methods})

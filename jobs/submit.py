@@ -143,7 +143,10 @@ def _stop(backend: "Backend", config: SubmitConfig) -> None:
 
 
 def _resolve_id(backend: "Backend", config: SubmitConfig) -> str:
-    """Return the ID of an existing submission, from `id=` or else from its command."""
+    """Return the ID of an existing submission, from `id=` or else from its command.
+
+    `UsageError` is raised if neither is given, or if the command that is needed is invalid.
+    """
     if config.id:
         return config.id
     if not config.command:
@@ -162,7 +165,7 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
     """Turn a command line into a job, and validate its settings for a backend.
 
     Args:
-        command: The words of the command. Of a sweep, the first cell is validated.
+        command: The words of the command. Of a sweep, only the first run is validated.
         backend: The backend, which may add overrides.
 
     Returns:
@@ -191,7 +194,10 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
 
 
 def _parse_command(command: Sequence[str]) -> tuple[str, list[str]]:
-    """Return the job's name and overrides from `python -m jobs.x`, `pixel-quorum x` or `x`."""
+    """Return the job's name and overrides from `python -m jobs.x`, `pixel-quorum x` or `x`.
+
+    `UsageError` is raised if the job is unknown or is `submit` itself.
+    """
     words = list(command)
     while len(words) > 1 and Path(words[0]).name.startswith(LAUNCHER_PREFIXES):
         del words[0]
@@ -205,7 +211,10 @@ def _parse_command(command: Sequence[str]) -> tuple[str, list[str]]:
 
 
 def _get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
-    """Return the overrides of a sweep's first cell, or all overrides if there is no `-m`."""
+    """Return the overrides of a sweep's first cell, or all overrides if there is no `-m`.
+
+    A cell is one run of a sweep, with one value for each swept setting.
+    """
     without_flag = [word for word in overrides if word not in ("-m", "--multirun")]
     is_sweep = len(without_flag) < len(overrides)
     return get_first_cell_overrides(without_flag) if is_sweep else without_flag

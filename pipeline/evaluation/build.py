@@ -169,7 +169,11 @@ def compute_row_fingerprints(
 
 
 def _check_paper_settings(options: _CurvesOptions) -> None:
-    """Validate the settings `published` and `table` before the run, not in its report."""
+    """Validate the settings `published` and `table` before the run, not in its report.
+
+    An invalid setting raises `UsageError`. A table whose rows name only methods that this run lacks
+    is not checked.
+    """
     if not options.published and not options.table:
         return
     # This import loads the report's libraries, which most runs and their workers do not need.

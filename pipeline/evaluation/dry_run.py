@@ -87,6 +87,9 @@ def run_dry_run(
 ) -> None:
     """Try each component of an evaluation on a synthetic image.
 
+    The metric is tried only with the first method and its first objective. `maskings` and `methods`
+    must not be empty.
+
     Args:
         model: The loaded model.
         regions_HW: The players of the synthetic image.

@@ -138,7 +138,11 @@ def resolve_stored_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _parse_selector(orders: Any) -> dict[str, Any]:
-    """Validate the setting `orders`, and return it as a mapping with at least the key `run`."""
+    """Validate the setting `orders`, and return it as a mapping with at least the key `run`.
+
+    A string is taken as the run directory. `UsageError` is raised if `run` is missing or empty, or
+    if a key is unknown.
+    """
     selector = {"run": orders} if isinstance(orders, str) else dict(orders)
     if not selector.get("run") or set(selector) - set(RESOLVED_KEYS):
         raise UsageError(
@@ -177,7 +181,10 @@ def _describe_if_buildable(component_settings: Any, plugins: Sequence[str]) -> A
 
 
 def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> list[RunVariant]:
-    """Read the footer of every Parquet file of a run, and group the files by their metadata."""
+    """Read the footer of every Parquet file of a run, and group the files by their metadata.
+
+    Files without settings or fingerprints are skipped. `UsageError` is raised if no file remains.
+    """
     part_names = run.list_parts()
     all_metadata = run.map_part_paths(run.read_part_metadata, part_names)
     variants: dict[str, RunVariant] = {}
@@ -302,7 +309,10 @@ def _get_only_fingerprint(run: RunDir, method_name: str, orders: Sequence[Stored
 def _read_stored_order(
     run: RunDir, variants: Sequence[RunVariant], fingerprint: str
 ) -> StoredOrder | None:
-    """Identify the orders behind a row fingerprint, or return None if no row identifies them."""
+    """Identify the orders behind a row fingerprint, or return None if no row identifies them.
+
+    Only the first row that is found with this fingerprint is used.
+    """
     for variant, part_name in _interleave_parts(variants):
         (table,) = run.map_part_tables(ORIGIN_COLUMNS, lambda _, table: table, [part_name])
         rows = table.filter(pc.equal(table["fingerprint"], fingerprint)).slice(0, 1).to_pylist()
@@ -335,7 +345,10 @@ def _get_source_model(row: Mapping[str, Any], metadata: Mapping[str, Any]) -> So
 
 
 def _iter_differences(name: str, stored: Any, wanted: Any) -> Iterator[str]:
-    """Yield a phrase for each difference between two nested descriptions, with its dotted name."""
+    """Yield a phrase for each difference between two nested descriptions, with its dotted name.
+
+    If two components have different classes, only that is reported, and not their settings.
+    """
     if not (isinstance(stored, Mapping) and isinstance(wanted, Mapping)):
         if stored != wanted:
             yield f"{name} is {stored} there, {wanted} here"

@@ -205,7 +205,7 @@ def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, floa
 
 
 def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellScore:
-    """Return the mean result of a group as a score for comparing the cells of a sweep."""
+    """Return the mean result of a group as a score for comparing the runs of a sweep."""
     summary = group.summary
     measure_name = "AUC" if summary["measure"] == DEFAULT_MEASURE else summary["measure"]
     return CellScore(

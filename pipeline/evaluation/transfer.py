@@ -98,6 +98,8 @@ class TransferWork(CurvesWork):
 
         The heatmap method from which players are derived is not tried, because it ran on the other
         model.
+
+        A metric that runs the method again is always rejected.
         """
         if self._metric_repeats:
             raise UsageError(

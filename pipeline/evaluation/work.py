@@ -176,7 +176,11 @@ class Explainer:
         objective: Objective,
         order: OrderResult,
     ) -> EngineCoroutine[OrderResult]:
-        """Run the metric on an order, and return the order with the metric's columns added."""
+        """Run the metric on an order, and return the order with the metric's columns added.
+
+        The column `interaction` is filled in too, if the values of the single players and the
+        values along the order are known.
+        """
         attribution = order.attribution
         is_fixed_heatmap = hasattr(method, "heatmap_HW")  # See pipeline/api/heatmaps.py.
         metric_input = replace(
@@ -231,7 +235,10 @@ class CurvesWork(Explainer, Work):
     # The steps for one image, in the order in which they run.
 
     def read_sample(self, ref: SampleRef) -> Sample:
-        """Read a sample with the additional files that the players, answer and metric need."""
+        """Read a sample with the additional files that the players, answer and metric need.
+
+        The answer is the model output that is explained, such as a class, a box or a mask.
+        """
         order_members = _get_members(self.players)
         if self.target == "label":
             order_members += _get_members(self.answer)
@@ -242,7 +249,11 @@ class CurvesWork(Explainer, Work):
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> PreparedImage:
-        """Decode an image, divide it into players, and let the maskings precompute their data."""
+        """Decode an image, divide it into players, and let the maskings precompute their data.
+
+        If the players need a heatmap first and no known row stores them, only the image is decoded.
+        `ValueError` is raised if the sample cannot be read or decoded.
+        """
         sample, image_CHW = self.load_image(ref)
         view = View(image_CHW, self.model.preprocessing, sample)
         needs_search = any(row_id not in known for row_id in requested)
@@ -262,6 +273,8 @@ class CurvesWork(Explainer, Work):
 
         The methods explain the target class, or the `answer` if there is one. An error gives rows
         with the status `failed`.
+
+        An `answer` is a model output other than a class, such as a detected box or a mask.
         """
         if self.answer is None:
             return (yield from self._compute_target_rows(image, requested, known))
@@ -321,6 +334,8 @@ class CurvesWork(Explainer, Work):
     ) -> EngineCoroutine[ImageSession]:
         """Run the model on the whole image, and store its prediction and the target class in `row`.
 
+        An `answer` is a model output other than a class, such as a detected box or a mask.
+
         Args:
             image: The result of `prepare_image`.
             row: The columns that all rows of the image share. They are updated in place, so that a
@@ -350,7 +365,11 @@ class CurvesWork(Explainer, Work):
     def _classify(
         self, session: ImageSession, masking: Masking, sample: Sample, row: Row
     ) -> EngineCoroutine[None]:
-        """Classify the whole image, and write `prediction`, `label` and `target` to `row`."""
+        """Classify the whole image, and write `prediction`, `label` and `target` to `row`.
+
+        `ValueError` is raised if the requested class cannot be determined, for example for lack of
+        a label. `prediction` and `label` are written even then.
+        """
         requested_class = None
         label_error = None
         try:
@@ -365,7 +384,10 @@ class CurvesWork(Explainer, Work):
         row["target"] = self.select_target(requested_class, prediction, n_classes)
 
     def _segment_without_model(self, view: View, known: KnownRows) -> Tensor | None:
-        """Return the player of each pixel, or None if the players need a heatmap first."""
+        """Return the player of each pixel, or None if the players need a heatmap first.
+
+        Players that are stored in a known row take precedence over a new segmentation.
+        """
         for row in known.values():
             if row.get("regions"):  # A stored order is only valid for the players that it ranked.
                 return decode_regions(row["regions"])
@@ -437,7 +459,10 @@ class CurvesWork(Explainer, Work):
         return int(self.blank_regions_HW.max()) + 1
 
     def check_settings(self) -> None:
-        """Try the maskings, the methods and the metric on a synthetic image."""
+        """Try the maskings, the methods and the metric on a synthetic image.
+
+        `UsageError` is raised if one of them would fail on every image.
+        """
         maskings = {"masking": self.masking}
         if not self.uses_one_masking:
             maskings["curve_masking"] = self.curve_masking
@@ -582,7 +607,10 @@ def restore_order(row: Row) -> OrderResult:
 
 
 def _encode_attribution(attribution: Attribution) -> Row:
-    """Convert an attribution to the types in which a row stores it."""
+    """Convert an attribution to the types in which a row stores it.
+
+    Missing values are None. `interaction` is always None here, because it is computed later.
+    """
     return {
         "order": np.asarray(attribution.order, dtype=np.uint16),
         "scores": _to_float32_array(attribution.scores_N),

@@ -262,6 +262,9 @@ class ActorPool:
 
         The actor is killed, unless it closed cleanly with no image in flight and `keep_alive` is
         true. It then becomes idle.
+
+        Rows are sealed, which means moved from staged files into a final Parquet file, only if the
+        actor gave no closing report or could not commit. Otherwise the result is empty.
         """
         if closing_report is None or closing_report.commit_error is not None:
             return self.kill_member(member)

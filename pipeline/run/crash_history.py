@@ -85,7 +85,11 @@ class CrashHistory:
     def _split_at_suspects(
         self, span: Span, group_numbers: Mapping[tuple[str, str], int], groups: list[list[Image]]
     ) -> Iterator[Span]:
-        """Yield the parts of a span between its suspects, and append each suspect to its group."""
+        """Yield the parts of a span between its suspects, and append each suspect to its group.
+
+        A span is a range of images in one shard. A suspect is an image that may have crashed a
+        worker.
+        """
         start = span.start
         for image in span.list_images():
             number = group_numbers.get(self.worklist.get_shard_and_key(image))

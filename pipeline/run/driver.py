@@ -212,7 +212,11 @@ class Driver:
         return status
 
     def _tick(self) -> None:
-        """Do the periodic work: check the lock and the cluster, and manage images and actors."""
+        """Do the periodic work: check the lock and the cluster, and manage images and actors.
+
+        It raises if the lock or the cluster is lost, or if no actor became ready in time. No new
+        actors are started once a stop was requested.
+        """
         now = time.monotonic()
         self._last_tick_at = now
         self.check_lock()
@@ -309,7 +313,11 @@ class Driver:
         self.pool.call_actor(member, "drain")
 
     def _send_images(self, member: PoolActor) -> None:
-        """Top up an actor's queue and request its next report, or close it if it has drained."""
+        """Top up an actor's queue and request its next report, if it then has unfinished images.
+
+        An actor without unfinished images gets no request. It is closed if it was asked to leave,
+        unless the whole run is stopping.
+        """
         spans = self.schedule.assign_images(member.name, time.monotonic())
         leases = list(self.worklist.build_leases(spans))
         state = self.schedule.states[member.name]
@@ -322,7 +330,7 @@ class Driver:
             self._close_members([member])  # Its node is being removed while the run goes on.
 
     def _handle_next_answer(self) -> None:
-        """Wait up to one tick for a call to finish, and handle it unless its actor is gone."""
+        """Wait up to one tick for an actor call to end, and handle it unless the actor is gone."""
         try:
             name, method, future = self.pool.inbox.get(timeout=TICK_INTERVAL_S)
         except queue.Empty:
@@ -331,7 +339,10 @@ class Driver:
             self._handle_answer(member, method, future)
 
     def _handle_answer(self, member: PoolActor, method: str, future: Future) -> None:
-        """Handle the result of a call to an actor: a value, an exception, or the actor's death."""
+        """Handle the result of a call to an actor: a value, an exception, or the actor's death.
+
+        `UsageError` or `RunError` is raised if the failure of the actor must end the run.
+        """
         try:
             result = future.result()
         except RayTaskError as error:
@@ -360,7 +371,10 @@ class Driver:
         self._send_images(member)
 
     def _handle_report(self, member: PoolActor, report: ActorReport) -> None:
-        """Record an actor's progress, and send it more images unless it failed to commit."""
+        """Record an actor's progress, and send it more images unless it failed to commit.
+
+        After a failed commit the actor is replaced, or an error is raised if the run must end.
+        """
         self.pool.record_report(member, report)
         self.schedule.record_report(member.name, report.done, time.monotonic())
         if report.done:
@@ -378,6 +392,8 @@ class Driver:
         Invalid settings and errors during start-up end the run. A failed commit may be a passing
         problem of the store or of one node, so the actor is replaced. The run ends only after
         `cluster.tries` such errors per slot, and only if every node with an actor has had one.
+
+        To end the run, this raises `UsageError` for invalid settings and `RunError` otherwise.
         """
         reason = end_sentence(describe_actor_error(error))
         if isinstance(error, UsageError):
@@ -402,7 +418,11 @@ class Driver:
         blame_images: bool = True,
         likely_culprits: Collection[Image] | None = None,
     ) -> None:
-        """Kill an actor if it still lives, recover its rows, and requeue its unfinished images."""
+        """Kill an actor if it still lives, recover its rows, and requeue its unfinished images.
+
+        With `blame_images`, an image that keeps crashing workers is given up instead of requeued.
+        An actor that was never ready only counts as a failed start, which may raise `RunError`.
+        """
         recovered_rows = self.pool.kill_member(member)
         if member.name not in self.schedule.states:
             self._handle_startup_death(reason)

@@ -144,7 +144,7 @@ class EarlyStopping:
         return self.decision
 
     def _read_new_rows(self) -> None:
-        """Add the rows of all parts and staged files that have not been read yet."""
+        """Add the rows of all final and staged result files that have not been read yet."""
         columns = self.results.question.columns
         new_parts = [name for name in self.run.list_parts() if name not in self._read_files]
         self.run.map_part_tables(columns, self._add_rows, new_parts)

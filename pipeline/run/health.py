@@ -105,5 +105,5 @@ class _DrainingNodesTask:
 
 
 def _list_draining_nodes() -> list[str]:
-    """Return the IDs of the draining nodes. This runs as a task on the cluster."""
+    """Return the IDs of the nodes that will be removed soon. This runs as a task on the cluster."""
     return list(state.state.get_draining_nodes())

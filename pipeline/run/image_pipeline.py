@@ -253,7 +253,11 @@ class ImagePipeline:
         self._rows.put((image, rows))
 
     def _run_committer(self) -> None:
-        """Stage rows as they arrive and seal them periodically. An error of the store ends this."""
+        """Stage rows as they arrive and seal them periodically. An error of the store ends this.
+
+        To stage rows is to save them in a temporary file, and to seal them is to write them into a
+        final Parquet file. An error is not raised, but kept for the next report.
+        """
         seal_interval_s = FIRST_SEAL_INTERVAL_S
         sealed_at = time.monotonic()
         is_last_group = False
@@ -311,13 +315,13 @@ def read_stored_orders(work: Work, lease: Lease) -> KnownRows:
 
     Args:
         work: The computation.
-        lease: The image, with the parts that hold its orders.
+        lease: The image, with the Parquet files that hold its orders.
 
     Returns:
         The stored row for each missing (method, variant) that has one.
 
     Raises:
-        ValueError: If one of the parts no longer exists.
+        ValueError: If one of these files no longer exists.
     """
     kind = work.source_kind or work.kind
     row_filter = {"shard": lease.ref.shard, "key": lease.ref.key, "status": "ok"}

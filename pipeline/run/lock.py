@@ -127,7 +127,12 @@ class Lock:
             )
 
     def _acquire(self) -> int:
-        """Wait until this process has created the highest generation, and return its number."""
+        """Wait until this process has created the highest generation, and return its number.
+
+        A generation is a numbered lock file, and the highest one holds the lock. A lock that is
+        released, expired or held by a dead process is taken over. `UsageError` is raised if another
+        process still holds it after `wait_s`.
+        """
         started_at = last_change_at = time.monotonic()
         last_seen: tuple[int, Holder] = (0, {})
         while True:
@@ -145,7 +150,10 @@ class Lock:
                 self._wait_for_holder(holder, now - started_at)
 
     def _try_to_create(self, generation: int) -> None:
-        """Create a generation's file, unless a competing process is faster."""
+        """Create the lock file with this number, unless a competing process is faster.
+
+        Losing to a competitor is not an error. Other errors of the store are raised as `OSError`.
+        """
         create = partial(self.storage.create, self._get_path(generation), self._encode_record())
         try:
             call_with_retries(create)

@@ -82,7 +82,11 @@ def plan_actor_layout(
 def _plan_with_gpus(
     cluster: ClusterSettings, total: Resources, nodes: Sequence[Resources]
 ) -> ActorLayout:
-    """Plan the GPU actors, and the `cluster.cpu_actors` that work beside them."""
+    """Plan the GPU actors, and the `cluster.cpu_actors` that work beside them.
+
+    With an embedded Ray, the number of GPU actors is limited to what fits, and `UsageError` is
+    raised if a single actor is too large for the machine.
+    """
     threads = cluster["threads"]
     n_cpu_actors = cluster["cpu_actors"]
     gpus_per_actor = cluster["gpus_per_actor"]
@@ -142,7 +146,10 @@ def _round_down(amount: float) -> float:
 
 
 def _check_one_actor_fits(group: ActorGroup, total: Resources, cluster: ClusterSettings) -> None:
-    """Report that not even one actor fits: as an error if Ray is embedded, else as a warning."""
+    """Check that the total resources are enough for one actor of a group.
+
+    If they are not, this raises `UsageError` for an embedded Ray, and only warns for a cluster.
+    """
     missing = ", ".join(
         f"{amount:g} {name}" for name, amount in group.demand.items() if total.get(name, 0) < amount
     )

@@ -221,7 +221,10 @@ def _format_image_count(status: Status) -> str:
 
 
 def _list_remarks(status: Status, estimator: RateEstimator) -> list[str]:
-    """Return phrases on the remaining time, the cells of a sweep, and anything unusual."""
+    """Return phrases on the remaining time, the finished runs of a sweep, and anything unusual.
+
+    Phrases that do not apply are left out, so the list may be empty.
+    """
     remarks = []
     if status.total_is_known and status.done < status.images:
         if estimator.remaining_s:

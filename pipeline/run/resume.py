@@ -41,7 +41,7 @@ def drop_failed_rows(run: RunDir, work: "Work") -> int:
     fingerprints = pa.array(sorted(work.fingerprints.values()))
 
     def mark_failed(table: pa.Table) -> np.ndarray:
-        """Return a mask of the rows in one part that belong to the work and have failed."""
+        """Return a mask of the rows in one Parquet file that belong to the work and have failed."""
         has_failed = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
         is_of_work = pc.is_in(table["fingerprint"], value_set=fingerprints)
         return np.asarray(pc.and_(has_failed, is_of_work))
@@ -72,7 +72,7 @@ def drop_changed_rows(
     changed_samples: set[tuple[str, str]] = set()
 
     def mark_stale(table: pa.Table) -> np.ndarray:
-        """Return a mask of the rows in one part whose sample has changed, and note the samples."""
+        """Return a mask of a Parquet file's rows whose sample has changed, and note the samples."""
         is_stale = np.zeros(len(table), bool)
         shard_names = pa.array(list(hashes), pa.string())
         indices = np.flatnonzero(np.asarray(pc.is_in(table["shard"], value_set=shard_names)))
@@ -129,7 +129,7 @@ def drop_outdated_rows(
         run: The run directory.
         settings: The complete settings of this run.
         work: The computation whose rows replace the old rows.
-        cache: Maps a part's serialised metadata to the fingerprints that its settings have today.
+        cache: Maps a file's serialised metadata to the fingerprints that its settings have today.
             It is filled here, and can be shared between calls with the same model.
 
     Returns:
@@ -157,9 +157,9 @@ def drop_outdated_rows(
 def _recompute_fingerprints(
     study: str, metadata: Mapping[str, Any], settings: Mapping[str, Any], work: "Work"
 ) -> Mapping[str, str]:
-    """Return the fingerprint that each method in a part's stored settings would get today.
+    """Return the fingerprint that each method in a Parquet file's settings would get today.
 
-    The result is empty if the part belongs to another model, or if its settings are invalid today.
+    The result is empty if the file belongs to another model, or if its settings are invalid today.
     """
     stored_model = upgrade_settings(metadata["config"].get("model") or {})
     current_model = upgrade_settings(settings.get("model") or {})

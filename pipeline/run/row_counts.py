@@ -124,7 +124,7 @@ def _read_error_messages(run: RunDir, fingerprints: Collection[str]) -> dict[Row
     value_set = pa.array(sorted(fingerprints), pa.string())
 
     def read_part_errors(name: str, table: pa.Table) -> list[tuple[RowIdentity, str]]:
-        """Return the identity and the error message of each such row in one part."""
+        """Return the identity and the error message of each such row in one Parquet file."""
         has_failed = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
         is_requested = pc.is_in(table["fingerprint"], value_set=value_set)
         failed = table.filter(pc.and_(has_failed, is_requested))

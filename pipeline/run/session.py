@@ -212,7 +212,7 @@ class RunSession(ExitStack):
 
         Args:
             settings: The complete settings of the run.
-            name: The name of the run as a cell of a sweep, for the progress display.
+            name: The name of the run within a sweep, for the progress display.
 
         Returns:
             The outcome. An early stop and too many failed rows are reported in it, not raised.
@@ -324,7 +324,11 @@ class RunSession(ExitStack):
         return self._model
 
     def _complete_work(self, run: _Run, work: "Work") -> Outcome:
-        """Lock the run directory, find the missing rows, compute them, and count the result."""
+        """Lock the run directory, find the missing rows, compute them, and count the result.
+
+        Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
+        during the computation is returned as the outcome's `error`, and other errors are raised.
+        """
         selections = select_samples(work, run.settings["dataset"])
         self.lock_run_directory(run.settings)
         stamps = ShardStamps(run.directory)
@@ -362,7 +366,11 @@ class RunSession(ExitStack):
     def _compute_missing_rows(
         self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"
     ) -> Outcome:
-        """Let the workers compute a worklist. The outcome has an error if they were stopped."""
+        """Let the workers compute a worklist. The outcome has an error if they were stopped.
+
+        `RunError` is raised instead if the stop came before the workers began. Errors of the
+        cluster and of the workers that end the run are raised too.
+        """
         from .driver import Driver
 
         started_at = time.monotonic()
@@ -405,7 +413,11 @@ class RunSession(ExitStack):
         )
 
     def _wait_for_workers(self, run: _Run) -> "ActorPool":
-        """Return the actor pool for a run once Ray is connected."""
+        """Return the actor pool for a run once Ray is connected.
+
+        An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
+        cannot be started or joined.
+        """
         is_embedded = run.options.uses_embedded_ray
         pool = self._workers.start(run.settings)
         if not pool.done():
@@ -423,7 +435,11 @@ class RunSession(ExitStack):
         computed: Outcome,
         early_stopping: "EarlyStopping | None",
     ) -> Outcome:
-        """Count the stored rows, drop the rows that they replace, and build the final outcome."""
+        """Count the stored rows, drop the rows that they replace, and build the final outcome.
+
+        Replaced rows are kept if the computation was stopped without a verdict of early stopping.
+        An incomplete run is reported in the outcome's `error`, which is not raised.
+        """
         # The rows of shards that were not scanned are not counted as expected, so equal counts
         # prove nothing unless the scan was complete.
         is_fully_scanned = worklist.is_complete

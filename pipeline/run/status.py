@@ -91,7 +91,7 @@ class Status:
 
         Args:
             previous: The combined status at the end of the previous run.
-            cell_name: The name of this run as a cell of a sweep, or "" outside a sweep.
+            cell_name: The name of this run within a sweep, or "" outside a sweep.
             pending_cells: The number of runs that will follow.
 
         Returns:

@@ -48,7 +48,10 @@ class StopSignal:
             signal.signal(number, self._handle_signal)
 
     def _handle_signal(self, number: int, frame: FrameType | None) -> None:
-        """Record the first signal, and raise `KeyboardInterrupt` on the second."""
+        """Record the first signal, and raise `KeyboardInterrupt` on the second.
+
+        A SIGTERM within `DUPLICATE_SIGTERM_S` of the previous SIGTERM is ignored as a duplicate.
+        """
         name = "Ctrl-C" if number == signal.SIGINT else signal.Signals(number).name
         if number == signal.SIGTERM:
             previous_sigterm_at = self._last_sigterm_at

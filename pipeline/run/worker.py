@@ -150,6 +150,7 @@ def _enter_working_directory(directory: str, out: str) -> None:
     """Change to the driver's directory, so that relative paths mean the same as in the driver.
 
     A host without that directory can still work if `out` is an absolute path or a URL.
+    Otherwise `UsageError` is raised.
     """
     try:
         os.chdir(directory)

@@ -197,6 +197,8 @@ def _iter_leaves(name: str, node: Any) -> Iterator[tuple[str, str]]:
     """Yield the dotted name and the shortened value of each leaf of nested settings.
 
     A `_target_` is yielded as the class name, under the name of the component itself.
+
+    Leaves whose value is None are left out.
     """
     if isinstance(node, Mapping):
         for child_name, child in node.items():

@@ -116,7 +116,11 @@ class JobServer:
         return response.json() if "json" in response.headers.get("Content-Type", "") else None
 
     def _send(self, method: str, path: str, **options: Any) -> requests.Response:
-        """Send a request with the token, and return the response unless authentication failed."""
+        """Send a request with the token, and return the response, even if it has an error status.
+
+        `UsageError` is raised if a remote server would get no token, or if the status is 401 or
+        403. `RunError` is raised if the server does not respond.
+        """
         token = read_ray_token()
         is_local = self.is_local
         if token is None and not is_local:

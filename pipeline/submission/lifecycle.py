@@ -206,7 +206,7 @@ def _should_resubmit(state: State, *, again: bool) -> bool:
 def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:
     """Check and start a job.
 
-    An error during the start is ignored if the submission exists afterwards, unless the job is
+    A `RunError` during the start is ignored if the submission exists afterwards, unless the job is
     recurring.
     """
     backend.check(job, log)
@@ -237,6 +237,8 @@ def _query_patiently(query: Callable[[], Result], id: str, log: Log) -> Result:
     """Return the result of a query to a backend, retrying on `RunError` for `MAX_OUTAGE_S`.
 
     A job survives an outage of its backend, so the wait for the job should survive it too.
+
+    After that time, `RunError` is raised. A `UsageError` is raised at once.
     """
     started_at = time.monotonic()
     has_logged_outage = False

@@ -114,6 +114,8 @@ def _find_unpackaged_path(value: str, package: Package) -> str | None:
 
     The result is None if there is no such path, and for URLs, absolute paths and values without a
     "/".
+
+    Only the first `MAX_CHECKED_SHARDS` expansions of a pattern with braces are checked.
     """
     if "/" not in value or "://" in value or os.path.isabs(value):
         return None
@@ -126,7 +128,12 @@ def _find_unpackaged_path(value: str, package: Package) -> str | None:
 
 
 def _select_files(root: Path, include: Sequence[str]) -> Iterator[str]:
-    """Yield the relative path of each file to package: the default files, then the included."""
+    """Yield the relative path of each file to package: the default files, then the included.
+
+    The default files are those that git does not ignore, or the directory's files if git cannot
+    list them, minus the excluded names. A path may be yielded twice. `UsageError` is raised if an
+    entry of `include` does not exist or is not inside `root`.
+    """
     listing = run_git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
     names = _walk_files(root, root) if listing is None else os.fsdecode(listing).split("\0")
     for name in names:

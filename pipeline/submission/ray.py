@@ -201,7 +201,10 @@ class RayJobs:
 def _describe_unplaceable_workers(
     nodes: Sequence[Mapping[str, float]], total: Mapping[str, float], cluster: ClusterSettings
 ) -> list[str]:
-    """Return a sentence for each kind of worker that is too large for every node."""
+    """Return a sentence for each kind of worker that is too large for every node.
+
+    For a cluster without any CPU, the only sentence reports that.
+    """
     from ..run.placement import plan_actor_layout  # This imports Ray, which is slow.
 
     if not total["CPU"]:

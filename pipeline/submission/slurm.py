@@ -243,7 +243,10 @@ def _find_job_number(folder: SubmissionFolder) -> str | None:
 
 
 def _read_queue_state(number: str) -> State | None:
-    """Return a job's state according to squeue, or None if the job has left the queue."""
+    """Return a job's state according to squeue, or None if the job has left the queue.
+
+    Any other failure of squeue raises `RunError`.
+    """
     job_id, cluster_options = _split_job_number(number)
     options = ["--noheader", f"--jobs={job_id}", "--states=all", "--format=%T %r"]
     try:

@@ -68,7 +68,7 @@ class Adaptive:
 
         Args:
             run: The run directory, which defines the columns.
-            methods: The names of the methods that the cells run.
+            methods: The names of the methods that the trials run.
 
         Raises:
             UsageError: If `method` is not run, or `measure` is not a floating-point column.
@@ -90,7 +90,7 @@ class Adaptive:
 
         Args:
             study: The study, which decides whether a higher value is better.
-            settings: The complete settings of any cell.
+            settings: The complete settings of any trial.
 
         Returns:
             This strategy if it has a direction, and otherwise a copy with the direction filled in.
@@ -119,6 +119,8 @@ class Adaptive:
         """Run trials until the journal holds `trials` of them.
 
         The caller must hold the lock of the run directory and must have resolved the direction.
+
+        A cell is one run of a sweep, with one value for each swept setting.
 
         Args:
             out: The run directory, which holds the journal.
@@ -159,6 +161,8 @@ class Adaptive:
     def compute_trial_value(self, run: RunDir, fingerprints: Mapping[str, str]) -> float | None:
         """Average `measure` over the successful rows of a cell that match `method` and `facet`.
 
+        A cell is one run of a sweep, with one value for each swept setting.
+
         Args:
             run: The run directory.
             fingerprints: The fingerprint of each method's rows in the cell.
@@ -183,7 +187,10 @@ class Adaptive:
     def _open_study(
         self, out: str, axes: Sequence[Axis], settings: Mapping[str, Any]
     ) -> "optuna.Study":
-        """Load or create the Optuna study whose name is the fingerprint of this search."""
+        """Load or create the Optuna study whose name is the fingerprint of this search.
+
+        `UsageError` is raised if Optuna cannot be imported, or if `out` is not a local directory.
+        """
         try:
             import optuna
             from optuna.storages import JournalStorage

@@ -30,6 +30,8 @@ class CellRecord:
 def save_cell_records(storage: "Storage", cells: Sequence[CellRecord]) -> None:
     """Add cells to those that earlier sweeps have stored, without creating duplicates.
 
+    A cell is one run of a sweep, with one value for each swept setting.
+
     Args:
         storage: The run directory.
         cells: The new cells.
@@ -42,6 +44,8 @@ def save_cell_records(storage: "Storage", cells: Sequence[CellRecord]) -> None:
 
 def load_cell_records(storage: "Storage") -> list[CellRecord]:
     """Read the cells of all sweeps in a run directory.
+
+    A cell is one run of a sweep, with one value for each swept setting.
 
     Args:
         storage: The run directory.

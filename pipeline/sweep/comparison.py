@@ -45,6 +45,9 @@ def match_scores_to_cells(
 
     A score's title is its name, preceded by the method if any cell has several methods.
 
+    A cell is one run of a sweep, with one value for each swept setting. A score is a summary
+    result, such as a mean AUC.
+
     Args:
         cells: The stored cells.
         scores: The scores of all rows in the run directory.
@@ -71,6 +74,9 @@ def match_scores_to_cells(
 
 def build_sweep_table(cells: Sequence[CellScores]) -> Table:
     """Build a table with one row per cell, in which `*` marks the best value of each column.
+
+    A cell is one run of a sweep, with one value for each swept setting. A score is a summary
+    result, such as a mean AUC.
 
     Args:
         cells: The cells with their scores.
@@ -102,6 +108,8 @@ def add_sweep_columns(
 ) -> list[dict[str, Any]]:
     """Add a column `sweep.<option>` for each swept setting to the rows of a summary.
 
+    A cell is one run of a sweep, with one value for each swept setting.
+
     Args:
         summary: The summary rows, each with a `fingerprint`.
         cells: The stored cells.
@@ -124,6 +132,9 @@ def add_sweep_columns(
 def build_sweep_section(cells: Sequence[CellScores]) -> Section:
     """Render the sweep's table and charts for the HTML report.
 
+    A cell is one run of a sweep, with one value for each swept setting. A score is a summary
+    result, such as a mean AUC.
+
     Args:
         cells: The cells with their scores.
 
@@ -139,6 +150,8 @@ def _is_superseded(cell: CellScores, cells: Sequence[CellScores]) -> bool:
     """Return whether a cell with the same options has all scores of this cell and more.
 
     That happens to an old record of a cell after some of its rows have been replaced.
+
+    A cell is one run of a sweep, with one value for each swept setting.
     """
     return any(
         other.options == cell.options and cell.scores.items() < other.scores.items()
@@ -150,6 +163,9 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
     """Draw each score over two options as an SVG, with a panel per combination of the others.
 
     Returns None unless at least two options have from 2 to `MAX_CHART_VALUES` values.
+
+    An option is a swept setting. A score is a summary result, such as a mean AUC. Only the first
+    `MAX_PANELS` panels are drawn.
     """
     axes = [Axis(option=name, values=_list_values(cells, name)) for name in _list_options(cells)]
     axes = [axis for axis in axes if 1 < len(axis.values) <= MAX_CHART_VALUES]
@@ -182,7 +198,11 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
 def _draw_panel(
     panel: Axes, cells: Sequence[CellScores], title: str, y_axis: Axis, x_axis: Axis
 ) -> None:
-    """Draw one score as a coloured grid over two options, and frame the best cell."""
+    """Draw one score as a coloured grid over two options, and frame the best cell.
+
+    A cell is one run of a sweep, with one value for each swept setting. `title` names the score.
+    Squares without that score stay empty.
+    """
     coordinates = [
         (
             y_axis.values.index(cell.options[y_axis.option]),
@@ -211,7 +231,11 @@ def _draw_panel(
 
 
 def _find_best_cell(cells: Sequence[CellScores], title: str) -> int | None:
-    """Return the index of the first cell with the best score, or None if no cell has that score."""
+    """Return the index of the first cell with the best score, or None if no cell has that score.
+
+    A cell is one run of a sweep, with one value for each swept setting. `title` names the score,
+    and its `more_is_better` decides whether the highest or the lowest value is best.
+    """
     scored = [i for i, cell in enumerate(cells) if not math.isnan(_get_score(cell, title))]
     if not scored:
         return None
@@ -220,12 +244,16 @@ def _find_best_cell(cells: Sequence[CellScores], title: str) -> int | None:
 
 
 def _get_score(cell: CellScores, title: str) -> float:
-    """Return the value of a cell's score, or NaN if the cell has no such score."""
+    """Return the value of a cell's score, or NaN if the cell has no such score.
+
+    A cell is one run of a sweep, with one value for each swept setting. A score is a summary
+    result, such as a mean AUC.
+    """
     return cell.scores[title].value if title in cell.scores else float("nan")
 
 
 def _list_options(cells: Sequence[CellScores | CellRecord]) -> list[str]:
-    """Return the swept settings of all cells, in the order of their first appearance."""
+    """Return the swept settings of all runs, in the order of their first appearance."""
     return list(dict.fromkeys(option for cell in cells for option in cell.options))
 
 

@@ -20,6 +20,8 @@ class Grid:
 def iterate_combinations(axes: Sequence[Axis]) -> Iterator[dict[str, str]]:
     """Enumerate the distinct cells of a grid. The last axis varies fastest.
 
+    A cell is one run of a sweep, with one value for each swept setting.
+
     Args:
         axes: The swept settings.
 

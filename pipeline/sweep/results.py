@@ -27,7 +27,7 @@ class CellResult:
 
     @property
     def failure(self) -> UsageError | RunError | None:
-        """The reason why the cell is not a success, or None if it is one."""
+        """The reason why this run of the sweep is not a success, or None if it is one."""
         if self.cell.error is not None:
             return self.cell.error
         if self.outcome is None:
@@ -52,6 +52,8 @@ class SweepResult:
         """The exit status of the sweep.
 
         It is 0 if every cell succeeded, 2 if every cell had a usage error, and 1 otherwise.
+
+        A cell is one run of a sweep, with one value for each swept setting.
         """
         failures = [result.failure for result in self.cells]
         if failures and all(isinstance(failure, UsageError) for failure in failures):
@@ -59,13 +61,13 @@ class SweepResult:
         return int(any(failures))
 
     def format_table(self) -> str:
-        """Return a text table with one line per cell."""
+        """Return a text table with one line per combination of the swept settings."""
         headers = ["cell", "images", "rows", "computed", "forwards", "failed", "status"]
         return format_text_table(headers, [_format_row(result) for result in self.cells])
 
 
 def _format_row(result: CellResult) -> list[str]:
-    """Return the entries of one cell's line in the table."""
+    """Return the table entries for one run of a sweep. A long error message is cut off."""
     outcome = result.outcome or Outcome()
     counts = outcome.row_counts
     status = "ok" if result.failure is None else f"error: {format_one_line(result.failure)}"

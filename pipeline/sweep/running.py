@@ -29,6 +29,8 @@ def run_sweep(
 ) -> SweepResult:
     """Run the cells of a sweep. A failing cell does not end the sweep, unless `fail_fast` is set.
 
+    A cell is one run of a sweep, with one value for each swept setting.
+
     Args:
         study: The name of the study, such as `curves`.
         kind: The kind of rows that the study writes.
@@ -109,7 +111,11 @@ class _SweepRunner:
             return SweepResult(cells=results, total=session.compute_total_outcome())
 
     def _run_trial(self, session: RunSession, out: str, options: Mapping[str, str]) -> CellResult:
-        """Run the cell of one trial. Raise its error if the search must end, and else print it."""
+        """Run one trial of a search with the values in `options`, and return its result.
+
+        A failure is printed and returned. It is raised instead with `fail_fast` or after a stop
+        request. A stop request raises `RunError` even if the trial succeeded.
+        """
         print(f"trial: {format_options(options)}", flush=True)
         cell = self._compose(options)
         if cell.error is None and cell.settings["out"] != out:
@@ -132,6 +138,9 @@ class _SweepRunner:
     def _compose_any_valid_cell(self) -> Combination:
         """Return the cell with the first value of every axis or, if it is invalid, with the last.
 
+        A cell is one run of a sweep, with one value for each swept setting. An axis is a swept
+        setting with its values.
+
         Raises:
             UsageError: If both cells are invalid.
         """
@@ -151,7 +160,7 @@ class _SweepRunner:
         return options
 
     def _compose(self, options: Mapping[str, str]) -> Combination:
-        """Build a cell with prepared settings. A usage error is stored in the cell, not raised."""
+        """Build one run of the sweep. A usage error is stored in the result, not raised."""
         cell = self.sweep.compose(options)
         if cell.error is not None:
             return cell
@@ -162,7 +171,7 @@ class _SweepRunner:
 
 
 def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combination]:
-    """Order cells so that each run directory is locked once, and loads each of its models once."""
+    """Order a sweep's runs so that each directory is locked once and loads each model once."""
     groups: dict[tuple[str, str], list[Combination]] = {}
     for cell in cells:
         groups.setdefault((cell.settings["out"], build_model_key(cell.settings)), []).append(cell)
@@ -174,6 +183,8 @@ def _run_cell(session: RunSession, cell: Combination) -> Outcome:
     """Run one cell and return its outcome, which holds any `UsageError` or `RunError`.
 
     `ClusterLostError` and unexpected exceptions are raised.
+
+    A cell is one run of a sweep, with one value for each swept setting.
     """
     try:
         return session.complete(cell.settings, cell.name)
@@ -184,7 +195,7 @@ def _run_cell(session: RunSession, cell: Combination) -> Outcome:
 
 
 def _save_records(results: Sequence[CellResult]) -> None:
-    """Record each cell that has rows in the sweep.json of its run directory."""
+    """Record each run of a sweep that has rows in the sweep.json of its run directory."""
     records_by_out: dict[str, list[CellRecord]] = {}
     for result in results:
         if result.outcome is not None and result.outcome.fingerprints:

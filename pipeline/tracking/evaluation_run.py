@@ -115,7 +115,10 @@ class EvaluationTracker:
         self._watcher = None
 
     def _try_logging(self, log: Callable[[Tracker], None]) -> None:
-        """Call `log` with the tracker, opening it if needed. An error ends all further tracking."""
+        """Call `log` with the tracker, opening it if needed. An error ends all further tracking.
+
+        The error is logged as a warning and not raised. Later calls then do nothing.
+        """
         if self._has_given_up:
             return
         try:
@@ -131,6 +134,8 @@ class EvaluationTracker:
 
         Online, a resumed evaluation continues its W&B run. W&B cannot merge offline runs with the
         same ID, so each repetition gets a numbered ID.
+
+        A TensorBoard run is not recorded.
         """
         out, mode = self._options.out, self._options.mode
         storage = Storage(out)

@@ -170,6 +170,8 @@ def merge_settings(configs: Sequence[Any]) -> Any:
 def flatten_settings(settings: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
     """List nested settings under dotted names, for trackers that do not support nesting.
 
+    Lists are yielded as single values, and empty mappings are left out.
+
     Args:
         settings: Nested mappings.
         prefix: The text to put in front of every name.

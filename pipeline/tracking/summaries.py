@@ -89,6 +89,8 @@ def log_sweep_cell(
     Nothing happens if tracking is disabled or W&B already has this result. An error of the tracker
     becomes a warning.
 
+    A cell is one run of a sweep, with one value for each swept setting.
+
     Args:
         settings: The settings of the command, of which `tracking` and `out` are read.
         swept_options: The cell's value of each swept setting, which become the run's config.
@@ -141,7 +143,10 @@ def _log_values(
     values: Mapping[str, Any],
     alert: tuple[str, str, str] | None = None,
 ) -> None:
-    """Log final values, and an optional (title, text, level) alert, as a run of their own."""
+    """Log final values, and an optional (title, text, level) alert, as a run of their own.
+
+    Nothing happens if tracking is disabled or the run is already logged. Errors become warnings.
+    """
     if options.mode == "disabled":
         return
     with _warn_on_error():
@@ -171,7 +176,11 @@ def _open_run(
     content_id: str,
     config: Mapping[str, Any],
 ) -> Iterator[Tracker]:
-    """Open a run for a block. If the block succeeds, record that the run contains `content_id`."""
+    """Open a run for a block. If the block succeeds, record that the run contains `content_id`.
+
+    A TensorBoard run is not recorded. If the block raises an exception, the run is closed as failed
+    and the exception is raised again.
+    """
     tracker = open_tracker(options, job, record.id, config)
     try:
         yield tracker

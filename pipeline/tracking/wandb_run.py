@@ -172,7 +172,10 @@ class WandbRun:
         )
 
     def _move_offline_runs_to_storage(self) -> None:
-        """Copy offline runs to the remote run directory, and delete the temporary directory."""
+        """Copy offline runs to the remote run directory, and delete the temporary directory.
+
+        If a copy fails, `RunError` is raised and the temporary directory is kept.
+        """
         for directory in Path(self._local_directory).glob("wandb/offline-run-*"):
             _shut_down_service()  # The service may keep writing files until it has ended.
             destination = self._storage.path("wandb", directory.name)
@@ -263,7 +266,10 @@ def _shut_down_service() -> None:
 
 
 def _build_table(rows: Sequence[Mapping[str, Any]]) -> Any:
-    """Convert rows with equal keys into a W&B table. A uint8 (H, W, 3) array becomes an image."""
+    """Convert rows with equal keys into a W&B table. A uint8 (H, W, 3) array becomes an image.
+
+    There must be at least one row, and all rows must have their keys in the same order.
+    """
     data: list[Any] = [
         [wandb.Image(value) if isinstance(value, np.ndarray) else value for value in row.values()]
         for row in rows

@@ -245,7 +245,10 @@ def _build_rival(row: Row, title: str) -> Rival:
 
 
 def _format_too_few_note(rows: Sequence[Row], confidence: float) -> str:
-    """Explain that all comparisons have too few images, or return an empty string if not."""
+    """Explain that all comparisons have too few images, or return an empty string if not.
+
+    The note counts clusters instead of images if the images are grouped into clusters.
+    """
     if any(row["verdict"] != TOO_FEW_IMAGES for row in rows):
         return ""
     n_images = max(row["n"] for row in rows)

@@ -154,7 +154,10 @@ def _get_differences(
 def _test_all_pairs(
     group: ComparisonGroup, best: int | None, options: AggregationOptions
 ) -> dict[tuple[int, int], Conclusion]:
-    """Test method i minus method j, for every pair (i, j) with enough images in common."""
+    """Test method i minus method j, for every pair (i, j) with enough images in common.
+
+    The result has both (i, j) and (j, i). `best` is the index of the leading method, or None.
+    """
     value_range = get_value_range(str(group.labels["measure"]), options.quantity)
     within = get_difference_range(value_range)
     differences = {}
@@ -254,7 +257,11 @@ def _estimate_images_to_decide(
 
 
 def _format_verdict(conclusion: Conclusion, more_is_better: bool) -> str:
-    """Return the value of the column `verdict` for a method minus its reference."""
+    """Return the value of the column `verdict` for a method minus its reference.
+
+    It is `better` or `worse` for a significant difference, and otherwise `TOO_FEW_IMAGES` or
+    `NOT_TOLD_APART`.
+    """
     if not conclusion.is_significant:
         return TOO_FEW_IMAGES if conclusion.outcome == "few" else NOT_TOLD_APART
     return "better" if (conclusion.outcome == "above") == more_is_better else "worse"

@@ -125,6 +125,8 @@ def compute_least_removed(
 ) -> tuple[np.ndarray, np.ndarray]:
     """Find the smallest deleted fraction of each image at which the answer no longer holds.
 
+    The answer is the model output that is explained, such as a class, a box or a mask.
+
     Args:
         rows: Rows with the columns `fraction` and `probability`.
         is_deletion_n: True for the rows with a deletion curve.

@@ -49,7 +49,7 @@ def check_published(published: Mapping[str, Any]) -> None:
         published: The published results, by method name.
 
     Raises:
-        UsageError: If an entry has an unknown key or an invalid number.
+        UsageError: If an entry is not a mapping, or has an unknown key or an invalid number.
     """
     allowed_keys = (*PUBLISHED_VALUE_COUNTS, "source", "cells")
     for method, entry in published.items():
@@ -202,7 +202,7 @@ class _TableBuilder:
         groups: Mapping[tuple[str, str], Any],
         heading_prefix: str,
     ) -> None:
-        """Add the cells of the methods that one file's metadata lists."""
+        """Add the table cells of the methods that one file's metadata lists."""
         table = metadata["config"]["table"]
         self.source = self.source or table.get("source", "")
         methods = set(metadata["fingerprints"])
@@ -254,6 +254,9 @@ def _read_result(read: str, group: Any) -> Cell:
     """Read a summary column or a point of a mean curve from a group, with its interval.
 
     The result is empty if the group is None, has no images, or lacks the column.
+
+    `read` is a column name or `<curve>@<fraction>`. The result has the key `value`, and the keys
+    `low` and `high` only if there is an interval.
     """
     if group is None or not group.summary["n"]:
         return {}
@@ -273,7 +276,10 @@ def _read_result(read: str, group: Any) -> Cell:
 
 
 def _format_cell(cell: Cell) -> str:
-    """Format a cell as `value [low, high] (published)`, without the parts that are missing."""
+    """Format a table cell as `value [low, high] (published)`.
+
+    A missing value is shown as `-`. A missing interval or published number is left out.
+    """
     text = f"{cell['value']:.4f}" if "value" in cell else "-"
     if "low" in cell:
         text += f" [{cell['low']:.3f}, {cell['high']:.3f}]"

@@ -155,6 +155,9 @@ def _measure_group(
     """Find the method of a group that needs the fewest players, and its median number.
 
     The group's values must be the numbers of players that restore the model's prediction.
+
+    A control, such as a random order, is chosen only if the group has no other method. A tie goes
+    to the method with fewer forward passes.
     """
     labels = {label: str(group.labels[label]) for label in varying_labels}
     methods = _build_method_costs(group, mean_forwards, list(labels.values()))

@@ -96,7 +96,10 @@ def collect_mean_curves(aggregate: CurvesAggregate) -> list[MeanCurve]:
 
 
 def _iter_group_curves(group: GroupSummary) -> Iterator[MeanCurve]:
-    """Yield a group's mean curves, except those without images or with undefined values."""
+    """Yield a group's mean curves, except those without images or with undefined values.
+
+    The curves of the group's subsets are included only if there are at least two subsets.
+    """
     summary = group.summary
     n_by_subset = {summary["subset"]: summary["n"], **group.counts}
     curves_by_subset = {summary["subset"]: group.curves}
@@ -206,7 +209,11 @@ def _format_constant_labels(summaries: Sequence[Mapping[str, Any]]) -> list[str]
 
 
 def _format_accuracies(groups: Sequence[GroupSummary]) -> list[str]:
-    """Return the top-1 accuracy of each model on each labelled dataset, as a percentage."""
+    """Return the top-1 accuracy of each model on each labelled dataset, as a percentage.
+
+    The model and the dataset are named only if there are several such pairs. If several groups
+    share a pair, the first accuracy is used.
+    """
     needs_prefix = len({(group.name.model, group.summary["dataset"]) for group in groups}) > 1
     accuracy_by_prefix: dict[str, float] = {}
     for group in groups:

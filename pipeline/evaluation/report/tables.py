@@ -179,6 +179,8 @@ def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:
 def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
     """Build the table of how far insertion restores an answer, and how soon deletion changes it.
 
+    The answer is the model output that is explained, such as a class, a box or a mask.
+
     Args:
         aggregate: The statistics of a run.
 
@@ -307,7 +309,7 @@ def _pair_objectives(summaries: Sequence[Summary]) -> list[dict[str, Summary]]:
 
 
 def _format_comparison(comparison: Mapping[str, Any], labels: Sequence[str]) -> list[str]:
-    """Return the cells for one row of comparisons.parquet, with the cells of its group's labels."""
+    """Return the table cells for one row of comparisons.parquet, including its group's labels."""
     more_images = comparison["more_images"]
     return [
         comparison["method"] + (" (own masking)" if comparison["own_masking"] else ""),

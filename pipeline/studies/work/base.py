@@ -95,7 +95,7 @@ class Work(ABC):
 
         Args:
             requested: The rows to compute.
-            known: The (method name, facet) of the requested rows that have a reusable part.
+            known: The (method name, facet) of the requested rows that can reuse stored values.
 
         Returns:
             The expected number of forward passes.
@@ -118,7 +118,7 @@ class Work(ABC):
         Args:
             ref: The location of the sample.
             requested: The rows to compute.
-            known: The stored rows whose parts can be reused.
+            known: The stored rows from which values, such as an order, can be reused.
 
         Returns:
             The input of `compute_rows`, typically the decoded image with its players.
@@ -134,7 +134,7 @@ class Work(ABC):
         Args:
             image: The result of `prepare_image`.
             requested: The rows to compute.
-            known: The stored rows whose parts can be reused.
+            known: The stored rows from which values, such as an order, can be reused.
 
         Returns:
             A coroutine for the engine. It returns one row for each entry of `requested`, with the

@@ -55,7 +55,7 @@ def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) 
     Args:
         data: The dataset.
         model: The loaded model.
-        explains_classes: False if the run explains another kind of answer, such as a box. The
+        explains_classes: False if the run explains another model output, such as a box. The
             labels are then left as they are.
 
     Returns:
@@ -143,7 +143,11 @@ def _match_by_number(
     model_names: Sequence[str],
     n_model_classes: int,
 ) -> ClassMatch:
-    """Read numeric class names as the model's indices, unless the dataset has all the classes."""
+    """Read numeric class names as the model's indices, unless the dataset has all the classes.
+
+    If the dataset has as many classes as the model, every class keeps its index. Otherwise a number
+    beyond the model's classes gets no match.
+    """
     if len(dataset_names) == n_model_classes:
         return ClassMatch(names=model_names or dataset_names)
     model_indices = {
