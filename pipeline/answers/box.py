@@ -83,7 +83,12 @@ class Box:
             )
 
     def question(self, model: Model, source: AnswerInput) -> BoxQuestion:
-        """Run the detector and select the box. Raises ValueError if there is no such box."""
+        """Run the detector, and return the box and class to explain in this image.
+
+        The box is `at` if that is set, a labelled box for `target=label`, and otherwise the
+        detection at `rank`. Raises ValueError if there is no such box or its label is invalid, and
+        UsageError if a labelled box is needed but the image is not from a dataset.
+        """
         detector: Any = model.module
         (detections,) = detector.detect(source.image_CHW[None], self.least, self.prompt)
         if self.at is not None:
@@ -126,7 +131,10 @@ class Box:
     def _select_detected_box(
         self, detections: Proposals, target: AnswerTarget
     ) -> tuple[Tensor, int]:
-        """Return the box and class of the detection at `rank`, among those that `target` allows."""
+        """Return the box and class of the detection at `rank`, among those that `target` allows.
+
+        Raises ValueError if there are too few such detections.
+        """
         labels = detections.label_P.tolist()
         indices = [index for index, label in enumerate(labels) if target in ("prediction", label)]
         if self.rank >= len(indices):
@@ -141,7 +149,11 @@ class Box:
         return detections.box_P4[index].float(), labels[index]
 
     def _select_labelled_box(self, model: Model, source: AnswerInput) -> tuple[Tensor, int]:
-        """Return the sample's labelled box at `rank`, in pixels of the input, and its class."""
+        """Return the sample's labelled box at `rank`, in pixels of the input, and its class.
+
+        Raises UsageError if the image is not from a dataset, and ValueError if the sample has too
+        few boxes or does not list one class per box.
+        """
         sample = source.sample
         if sample is None:
             raise UsageError(
@@ -167,7 +179,10 @@ class Box:
         return torch.stack(corners).float(), int(labels[self.rank])
 
     def _check_label(self, label: int, detector: Any) -> None:
-        """Raise ValueError if a labelled box has a class that the detector does not have."""
+        """Raise ValueError if a labelled box has a class that the detector does not have.
+
+        If the number of classes is unknown, only a negative label is rejected.
+        """
         n_classes = len(split_prompt(self.prompt)) if self.prompt else detector.n_classes
         if label < 0 or (n_classes and label >= n_classes):
             raise ValueError(

@@ -54,7 +54,11 @@ class Mask:
         return (self.member.lower(),)
 
     def question(self, model: Model, source: AnswerInput) -> MaskQuestion:
-        """Run the segmenter and select the region. Raises ValueError if there is no such region."""
+        """Run the segmenter, and return the region and class to explain in this image.
+
+        Raises ValueError if there is no such region or the labels are invalid, and UsageError for
+        `target=label` if the image is not from a dataset.
+        """
         segmenter: Any = model.module
         (logits_Khw,) = segmenter.compute_logit_maps(source.image_CHW[None])
         predicted_HW = predict_pixel_classes(logits_Khw, source.image_CHW.shape[1:])
@@ -110,7 +114,11 @@ class Mask:
         return None
 
     def _read_labels(self, model: Model, source: AnswerInput, n_classes: int) -> Tensor:
-        """Return the labelled class of each input pixel (H, W), with -1 for ignored pixels."""
+        """Return the labelled class of each input pixel (H, W), with -1 for ignored pixels.
+
+        Raises UsageError if the image is not from a dataset, and ValueError if a pixel's label
+        exceeds the model's highest class.
+        """
         if source.sample is None:
             raise UsageError(
                 "target: Labelled masks exist only for the samples of a dataset. Use the "

@@ -92,7 +92,11 @@ class _BuildQuestionProgram(PerRowProgram):
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> list[Question | Exception]:
-        """Return each row's question, or the error that prevents it."""
+        """Return each row's question, or the error that prevents it.
+
+        A question specifies what to explain in one image, such as a box. Only a ValueError is
+        returned. Other exceptions are raised.
+        """
         sources = [source for piece in pieces for source in piece]
         count_forwards(len(sources))
         # Inference mode is not an option, because gradient methods use the question's tensors.
@@ -154,7 +158,7 @@ class _ProgramWithQuestions(ProgramWrapper):
     def answer(
         self, launches: list[tuple[Any, list]], pieces: list[_RowsWithQuestion]
     ) -> list[Any]:
-        """Concatenate the inner program's answers for all launches."""
+        """Return the inner program's results for the requests of all launches, as one list."""
         answers = []
         for result, inner_pieces in launches:
             answers += self.program.answer(result, inner_pieces)

@@ -19,5 +19,9 @@ class Score:
     members: ClassVar[tuple[str, ...]] = ()
 
     def question(self, model: Model, source: AnswerInput) -> Question:
-        """Return an empty question, which is the same for every image."""
+        """Return an empty question, which is the same for every image.
+
+        A question selects what to explain in an image. The model returns only one number, so there
+        is nothing to select.
+        """
         return Question(columns={"answer": self.kind})

@@ -76,7 +76,10 @@ class Similarity:
         return SimilarityQuestion(reference_D=reference_D, columns=columns)
 
     def _load_reference_image(self, model: Model) -> Tensor:
-        """Return the reference image (C, H, W), preprocessed for the model."""
+        """Return the reference image (C, H, W), preprocessed for the model.
+
+        Raises UsageError if the file cannot be read or decoded.
+        """
         channels = model.preprocessing["input_size"][0]
         image_bytes = self._image_bytes
         try:
@@ -86,7 +89,7 @@ class Similarity:
 
     @cached_property
     def _image_bytes(self) -> bytes:
-        """The content of the reference image's file."""
+        """The content of the reference image's file. Raises UsageError if it is unreadable."""
         try:
             with fsspec.open(self.image, "rb") as file:
                 return file.read()  # type: ignore[union-attr]

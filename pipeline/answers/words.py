@@ -129,7 +129,12 @@ class Words:
         return replace(question, chosen=tuple(chosen))
 
     def _resolve_dialogue(self, source: AnswerInput) -> Dialogue:
-        """Combine the settings with the sample's JSON. The settings take precedence."""
+        """Return the prompt, the reply and the phrase to explain. The settings take precedence.
+
+        The sample's JSON is read only for `target=label` without the setting `reply`. In that case,
+        a missing sample raises UsageError, and a missing text field `answer` raises ValueError. A
+        target other than `prediction` or `label` raises UsageError.
+        """
         if source.target not in ("prediction", "label"):
             raise UsageError(
                 f"target={source.target}: A language model has no classes. Use target=prediction "

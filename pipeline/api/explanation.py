@@ -240,7 +240,10 @@ evaluate_heatmaps = judge
 
 
 def _choose_metric(metric: str | Judge | None, by: str | Judge) -> str | Judge:
-    """Return the metric that the caller chose under either name of the argument."""
+    """Return the metric that the caller chose under either name of the argument.
+
+    Raises UsageError if `metric` is given and `by` differs from its default.
+    """
     if metric is None:
         return by
     if by != DEFAULT_METRIC:

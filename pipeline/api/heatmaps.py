@@ -34,8 +34,9 @@ def parse_heatmaps(attributions: Any, n_images: int | None) -> list[Tensor]:
     """Convert a caller's attributions into one float heatmap (H, W) on the CPU for each image.
 
     Args:
-        attributions: A tensor, array or list of shape (B, H, W) or (B, C, H, W). For one image, the
-            shapes (H, W) and (C, H, W) also work. Channels are summed.
+        attributions: A tensor, array or list of shape (B, H, W) or (B, C, H, W). The shape (H, W)
+            is one heatmap. So is (C, H, W), but only if `n_images` is 1 and C is 3 or 4. Channels
+            are summed.
         n_images: The number of images, or None if they come from a generator.
 
     Returns:
@@ -80,7 +81,7 @@ class _FixedHeatmap(HeatMap):
         self.heatmap_HW = heatmap_HW
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Return the stored heatmap, after checking that it has the size of the image."""
+        """Return the stored heatmap, or raise UsageError if its size is not the image's."""
         yield from ()
         if self.heatmap_HW.shape != image_CHW.shape[1:]:
             raise UsageError(

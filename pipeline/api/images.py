@@ -105,11 +105,14 @@ def extract_batch_images(value: Any) -> Any:
     """Take the images out of a batch from a `DataLoader` or an image processor.
 
     Args:
-        value: A dictionary with one of `BATCH_IMAGE_KEYS`, a sequence of an image tensor and label
-            tensors, or any other object.
+        value: Any object. Two forms count as a batch: a mapping with one of `BATCH_IMAGE_KEYS`, and
+            a list or tuple of a 4-D tensor (B, C, H, W) followed by one or more label tensors that
+            all have the shape (B,).
 
     Returns:
-        The images of the batch without the labels. Any other object is returned unchanged.
+        The images of the batch without the labels. Any other object is returned unchanged,
+        including a single image (C, H, W) with its label, and a batch with labels of another shape
+        or type.
     """
     if isinstance(value, Mapping):
         return next((value[key] for key in BATCH_IMAGE_KEYS if key in value), value)
@@ -125,7 +128,10 @@ def extract_batch_images(value: Any) -> Any:
 
 
 def _expand_directory_or_pattern(images: Any) -> Any:
-    """Return the image paths of a directory or glob pattern, and any other object unchanged."""
+    """Return the image paths of a directory or glob pattern, and any other object unchanged.
+
+    Raises UsageError if the images cannot be listed, for example because there are none.
+    """
     if not isinstance(images, str | Path):
         return images
     path = os.path.expanduser(images)
@@ -139,7 +145,11 @@ def _expand_directory_or_pattern(images: Any) -> Any:
 
 
 def _count_images(value: Any, name: str) -> int | None:
-    """Return the number of images in a value, or None if it is unknown. Reject other types."""
+    """Return the number of images in a value, or None if only iterating could count them.
+
+    A 4-D tensor or numeric array is a batch, and any other is one image. Raises UsageError for a
+    type that cannot hold images, and for a path that is not an image file.
+    """
     value = extract_batch_images(value)
     if isinstance(value, str | Path):
         with translate_errors(f"{name}={str(value)!r}"):
@@ -161,7 +171,10 @@ def _count_images(value: Any, name: str) -> int | None:
 
 
 def _read_images(value: Any, name: str, channels: int) -> Iterator[InputImage]:
-    """Yield every image in a value, and descend into lists and other iterables."""
+    """Yield every image in a value, and descend into lists and other iterables.
+
+    Raises UsageError for an unsupported type, an invalid tensor or array, or an unreadable path.
+    """
     value = extract_batch_images(value)
     if isinstance(value, Image.Image):
         yield read_opened_image(value, channels)
@@ -189,7 +202,12 @@ def _is_numeric_array(value: Any) -> bool:
 
 
 def _read_tensor(tensor: Tensor, name: str, channels: int) -> Iterator[InputImage]:
-    """Yield the images of a tensor. Floats count as normalised, and integers as raw pixels."""
+    """Yield the images of a tensor. Floats count as normalised, and integers as raw pixels.
+
+    A float tensor must have the shape (H, W), (C, H, W) or (B, C, H, W), and yields float32 copies
+    (C, H, W) on the CPU. Raises UsageError for other shapes and for complex or non-finite values.
+    Integer and boolean tensors are read by `_read_array`.
+    """
     if tensor.is_complex():
         raise UsageError(
             f"{name}: A complex tensor is not an image. Pass a float or integer tensor."
@@ -216,7 +234,12 @@ def _read_tensor(tensor: Tensor, name: str, channels: int) -> Iterator[InputImag
 def _read_array(
     pixels: np.ndarray, name: str, channels: int, *, prefer_channels_first: bool
 ) -> Iterator[InputImage]:
-    """Yield the images of a pixel array (H, W), (H, W, C) or (C, H, W), or of a colour batch."""
+    """Yield the images of a pixel array (H, W), (H, W, C) or (C, H, W), or of a colour batch.
+
+    A batch must have four axes. The images are RGB PIL images, except that a model with neither 1
+    nor 3 `channels` gets matching arrays as floats (H, W, C) from 0 to 1. Raises UsageError if the
+    shape or the range of the values is not that of an image.
+    """
     channel_axis = _find_channel_axis(pixels.shape, channels, prefer_channels_first)
     if pixels.ndim != 2 and channel_axis is None:
         raise UsageError(
@@ -237,7 +260,10 @@ def _read_array(
 def _find_channel_axis(
     shape: tuple[int, ...], channels: int, prefer_channels_first: bool
 ) -> int | None:
-    """Return the axis (-3 or -1) that most likely holds the channels, or None if neither fits."""
+    """Return the axis (-3 or -1) that most likely holds the channels, or None if neither fits.
+
+    A shape with neither three nor four axes also gives None.
+    """
     if len(shape) not in (3, 4):
         return None
     axes = (-3, -1) if prefer_channels_first else (-1, -3)
@@ -249,7 +275,12 @@ def _find_channel_axis(
 
 
 def _detect_white_level(pixels: np.ndarray, name: str) -> int:
-    """Return the value of a white pixel, 1 or 255, from an array's dtype and range."""
+    """Return the value of a white pixel, 1 or 255, from an array's dtype and range.
+
+    Booleans and floats from about 0 to 1 give 1. Integers from 0 to 255 give 255, as do floats in
+    that range that reach `MIN_PEAK_FOR_BYTE_RANGE`. Other values raise UsageError, as does an empty
+    array that is neither boolean nor uint8.
+    """
     if pixels.dtype == bool:
         return 1
     if pixels.dtype == np.uint8:

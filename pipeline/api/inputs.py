@@ -232,7 +232,10 @@ def _unwrap_caller_module(wrapped: nn.Module) -> nn.Module:
 
 
 def _load_model(name_or_component: Any) -> Model:
-    """Load a model from its name or component, onto the GPU if one is available."""
+    """Load a model from its name or component, onto the GPU if one is available.
+
+    Raises UsageError if the name is unknown, or if the object has no `load` method.
+    """
     device = "cuda" if torch.cuda.is_available() else "cpu"
     component = name_or_component
     if isinstance(component, str):
@@ -254,7 +257,11 @@ def _build_model_from_module(
     transform: Transform | None,
     output: OutputKind | None,
 ) -> tuple[Model, list[Tensor]]:
-    """Infer the preprocessing and output of a bare module. Return its `Model` and input tensors."""
+    """Infer the preprocessing and output of a bare module. Return its `Model` and input tensors.
+
+    Raises UsageError if the tensors differ in shape, are clearly not normalised, or cannot be read
+    by the module.
+    """
     if transform is None:
         transform = find_default_transform(module, _has_pil_image(images))
     uses_timm_config = transform is None and _has_timm_config(module)
@@ -323,7 +330,12 @@ def _check_input_size(tensors: Sequence[Tensor], input_size: Sequence[int]) -> N
 def _check_tensor_range(
     images: Sequence[InputImage], preprocessing: Mapping[str, Any], is_normalisation_known: bool
 ) -> None:
-    """Raise or warn if the caller's float tensors do not look normalised as the model expects."""
+    """Raise or warn if the caller's float tensors do not look normalised as the model expects.
+
+    If the normalisation is known, far too large values raise UsageError, and values that span 0 to
+    1 cause a warning if the model subtracts a mean. If it is unknown, values outside 0 to 1 cause a
+    warning. Images that are not tensors are ignored.
+    """
     tensors = [image for image in images if isinstance(image, Tensor)]
     if not tensors:
         return

@@ -28,7 +28,7 @@ def adapt_module(
     output: OutputKind | None,
     image_CHW: Tensor | None = None,
 ) -> tuple[nn.Module, OutputKind]:
-    """Wrap a module so that it returns logits, or so that it answers questions about an image.
+    """Wrap a module so that it returns logits, or the value of a box, region or other output.
 
     Detectors, segmenters and similar models become a `QuestionNetwork`. All other modules are run
     on an image to find their logits; see `examine_network`.
@@ -40,7 +40,8 @@ def adapt_module(
         image_CHW: An image to run the module on. None uses an example image of `input_size`.
 
     Returns:
-        The module to put into a `Model`, and the meaning of its output.
+        The module to put into a `Model`, and the meaning of its output. For a `QuestionNetwork`,
+        the meaning is always "softmax", whatever `output` is.
     """
     if image_CHW is None:
         image_CHW = make_example_image(input_size)[0]
@@ -112,7 +113,11 @@ def find_default_transform(module: nn.Module, has_pil_images: bool) -> Transform
 
 
 def _find_transformers_transform(module: nn.Module, has_pil_images: bool) -> Transform | None:
-    """Return the module's saved image processor, or else a default preprocessing with a warning."""
+    """Return the module's saved image processor, or else a default preprocessing with a warning.
+
+    For a task other than classification, the result is a transform that reproduces the processor.
+    Without a processor and without PIL images, the result is None and there is no warning.
+    """
     processor = transformers_utils.load_image_processor(module)
     if processor is not None:
         task = find_network_task(module)

@@ -238,7 +238,10 @@ class Explained:
         return [self.describe(i) for i in range(min(len(self.target), MAX_DESCRIBED_IMAGES))]
 
     def _describe_target(self, i: int) -> str:
-        """Return the explained phrase in quotes, or else the name or index of the target class."""
+        """Return the explained phrase in quotes, or else the name or index of the target class.
+
+        A class name is cut at its first comma. An index has the form "class 3".
+        """
         if phrase := self._get_answer_detail(i, "phrase"):
             return f'"{shorten(phrase, 40)}"'
         target = self.target[i]
@@ -266,7 +269,7 @@ class Explained:
         return curve.flip
 
     def _explains_classes(self) -> bool:
-        """Return whether classes are explained, instead of answers such as boxes or words."""
+        """Return whether a classifier's classes are explained, and not boxes, words or the like."""
         return not any(self.answer_details)
 
     def _get_answer_detail(self, i: int, name: str) -> Any:

@@ -169,7 +169,10 @@ class _TaskBuilder:
     def explain_item(
         self, index: int, image_CHW: Tensor, target: int | None, method: Any
     ) -> EngineCoroutine[_ImageResult]:
-        """Explain the target class of one image, or its answer if the model is no classifier."""
+        """Explain one image's target class, or the box, words or other output of `answer`.
+
+        A `target` of None stands for the model's prediction.
+        """
         if self.answer is None:
             return (yield from self._explain_class(index, image_CHW, target, method, {}))
         answer_target = "prediction" if target is None else target
@@ -186,7 +189,10 @@ class _TaskBuilder:
         method: Any,
         answer_details: Mapping[str, Any],
     ) -> EngineCoroutine[_ImageResult]:
-        """Run the method and the metric for one class of one image."""
+        """Run the method and the metric for one class of one image.
+
+        If any objective fails, its exception is raised and there is no result.
+        """
         explainer = self.explainer
         session, game, prediction = yield from open_image_game(
             explainer.model, explainer.players, explainer.masking, image_CHW, target, str(index)

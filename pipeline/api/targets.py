@@ -91,7 +91,10 @@ def resolve_target_names(
 
 
 def _parse_target(value: Any) -> int | str | None:
-    """Convert a Python, NumPy or torch number to an index. Return a name or None unchanged."""
+    """Convert a Python, NumPy or torch number to an index. Return a name or None unchanged.
+
+    Raises UsageError for any other value, including a negative or fractional number.
+    """
     if value is None or isinstance(value, str):
         return value
     with suppress(TypeError, ValueError, RuntimeError):
@@ -105,7 +108,10 @@ def _parse_target(value: Any) -> int | str | None:
 
 
 def _find_class_index(name: str, class_names: Sequence[str]) -> int:
-    """Look up a class name as the setting `target` does, but word the error for Python callers."""
+    """Look up a class name as the setting `target` does, but word the error for Python callers.
+
+    Raises UsageError if the name is unknown or ambiguous.
+    """
     try:
         return resolve_target(name, class_names)
     except UsageError:

@@ -51,8 +51,10 @@ def convert_transform_output(output: Any) -> Tensor:
     """Convert the result of a transform for one image into a float tensor (C, H, W) on the CPU.
 
     Args:
-        output: A tensor, an array with its channels first or last, or the dictionary that an image
-            processor of transformers returns. A batch of one image is also accepted.
+        output: A tensor (C, H, W), an array with its channels first or last, or the dictionary that
+            an image processor of transformers returns. A batch of one image is also accepted. An
+            array counts as channels-last only if it has three axes and its last axis, but not its
+            first, has a length in `USUAL_CHANNEL_COUNTS`.
 
     Returns:
         The tensor, without gradients. It may share its memory with `output`.
@@ -137,7 +139,11 @@ def measure_normalisation(
 
 
 def _apply_transform(transform: Any, image: Image.Image | np.ndarray) -> Tensor:
-    """Run a transform on one image, and turn any failure into an `UnreadableInputError`."""
+    """Run a transform on one image, and return a float tensor (C, H, W) on the CPU.
+
+    A UsageError of the transform is re-raised, and any other exception becomes an
+    UnreadableInputError. An output that is not an image raises UsageError.
+    """
     try:
         output = transform(image)
     except UsageError:

@@ -33,6 +33,8 @@ class CensusWork(EvidenceWork):
         """Return the image's finding, the region of its cue, and the prediction without the cue.
 
         If the image has the cue of no finding, the only column is `evaluations`.
+
+        Only findings for the image's predicted class are tried, and the first match is used.
         """
         evidence = yield from self._find_evidence(image, order_row)
         evidence_cc = torch.tensor(decode_cells(pool_to_cells(build_player_mask(image, evidence))))

@@ -27,6 +27,9 @@ class CureWork(EvidenceWork):
 
         It is an empty list if the search fails, or if the label is not a class of the model. The
         other columns hold the cost.
+
+        The cells are the squares of a fixed, coarse grid over the image, and the column holds the
+        fraction of each cell to hide.
         """
         session = yield from self._open_target_session(image, order_row)
         label = order_row["label"]

@@ -70,7 +70,10 @@ class EvidenceWork(CurvesWork):
     def compute_rows(
         self, image: PreparedImage, requested: RequestedRows, known: KnownRows
     ) -> Task:
-        """Compute this step's row from each stored order. A missing order gives a failed row."""
+        """Compute this step's row from each stored order. A missing order gives a failed row.
+
+        Any exception while a row is computed also gives a failed row, and is not raised.
+        """
         sample = image.sample
         rows: list[Row] = []
         for row_id in requested:
@@ -132,7 +135,11 @@ class EvidenceWork(CurvesWork):
         return select_evidence_players(order_row | new_curve)
 
     def _describe_region(self, image: PreparedImage, region_HW: Tensor) -> Row:
-        """Return the columns `cells`, `share` and `outside` for a region of the image."""
+        """Return the columns `cells`, `share` and `outside` for a region of the image.
+
+        They hold the region pooled to a coarse grid, its fraction of the image, and the result of
+        `_measure_outside_boxes`.
+        """
         return {
             "cells": pool_to_cells(region_HW),
             "share": float(region_HW.float().mean()),

@@ -82,6 +82,9 @@ def _find_clusters(rows: pa.Table, feature_scale: float) -> Iterator[list[int]]:
     """Yield the indices of all rows, then of each large enough cluster among them.
 
     The clusters are those of Ward's method (J. Am. Stat. Assoc. 1963).
+
+    A cluster is skipped if it holds more than `MAX_SUBGROUP_FRACTION` of the nearest yielded
+    cluster around it. Nothing is yielded for fewer than `MIN_GROUP_SIZE` rows.
     """
     features_nD = _read_unit_vectors(rows, "features") / feature_scale
     positions_nD = _read_unit_vectors(rows, "cells") * math.sqrt(POSITION_WEIGHT / 2)

@@ -141,7 +141,11 @@ def is_larger_better(
 def _decide_findings(
     run: RunDir, manifest: Mapping[str, Any], confidence: float
 ) -> tuple[str, list[Finding]]:
-    """Return a summary for the user, and the findings (possibly none) with their images."""
+    """Return a summary for the user, and the findings (possibly none) with their images.
+
+    If the trials are missing or outdated, or if no group was tested, the summary reports that and
+    there are no findings.
+    """
     # An interrupted command leaves no manifest, and therefore no version.
     if manifest.get("version", 0) < MIN_TRUSTED_VERSION:
         return f"The trials are missing or outdated. Run {EVIDENCE.job} again.", []

@@ -136,7 +136,10 @@ class TrialImageLoader:
         return self._read_images(self.test_pool)
 
     def _read_images(self, records: Iterable[ImageRecord]) -> tuple[ImageBatch, Tensor]:
-        """Return the images and their predictions, and skip unreadable images with a warning."""
+        """Return the images and their predictions, and skip unreadable images with a warning.
+
+        Raises ValueError if no image can be read.
+        """
         images: list[Tensor] = []
         evidence: list[Tensor] = []
         predictions: list[int] = []

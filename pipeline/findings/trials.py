@@ -203,7 +203,11 @@ def run_trial(
 def _run_follow_up_tests(
     probe: ClassProbe, cue: Cue, control: Cue, group: ImageBatch, test_images: ImageBatch
 ) -> EngineCoroutine[Row]:
-    """Test removing the cue, moving it, and whether the model sees anything else in the group."""
+    """Test removing the cue, moving it, and whether the model sees anything else in the group.
+
+    The columns `covered` and `covered_control` are always returned. `moved` is missing if the cue
+    cannot be moved, and `beside` is missing if it cannot be erased.
+    """
     columns: Row = {}
     columns["covered"], _ = yield from probe.classify(cue.remove_from(group))
     control_removed_ICHW = cue.remove_control_from(group, control)

@@ -295,6 +295,8 @@ def _compute_baseline(
 
     They are those of its control. A kind of cue that ordinary objects have too must also beat the
     median of the other classes' strongest cues of that kind.
+
+    The effect is never below 0.
     """
     effect = max(0, row["way_control"])
     flip_rate = float(np.mean(row["put_control"]))
@@ -337,7 +339,11 @@ def _estimate_rate(outcomes: Sequence[bool], confidence: float) -> tuple[float, 
 
 
 def _describe_location(cells_cc: np.ndarray) -> str:
-    """Return words for where a region lies in the image, such as "in the upper left"."""
+    """Return words for where a region lies in the image, such as "in the upper left".
+
+    `cells_cc` holds the region's weight in each square of a coarse grid, and must not be all zero.
+    A widely spread region gives "along the border" or "across the picture".
+    """
     weight_cc = cells_cc / cells_cc.sum()
     coordinate_c = (np.arange(CELLS_PER_SIDE) + 0.5) / CELLS_PER_SIDE
     marginals_2c = np.stack([weight_cc.sum(1), weight_cc.sum(0)])

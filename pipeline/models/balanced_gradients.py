@@ -53,7 +53,11 @@ def balance_gradients(module: nn.Module, rule: BalanceRule = "libragrad") -> Ite
 
 
 def _find_gated_mlp_output_layers(module: nn.Module) -> Iterator[nn.Module]:
-    """Yield each layer whose input is the product of the two branches of a gated MLP."""
+    """Yield each layer whose input is the product of the two branches of a gated MLP.
+
+    Only blocks with all `GATED_MLP_LAYER_NAMES`, or of a class in `GATED_MLP_OUTPUT_LAYERS`, are
+    recognised.
+    """
     for block in module.modules():
         if all(hasattr(block, name) for name in GATED_MLP_LAYER_NAMES):
             yield block.get_submodule(GATED_MLP_LAYER_NAMES[-1])
@@ -145,10 +149,13 @@ def _split_attention_gradient(attention: TensorFunction) -> TensorFunction:
 
 
 def _reject_unfused_attention(softmax: TensorFunction) -> TensorFunction:
-    """Override softmax so that it raises UsageError when it computes attention weights."""
+    """Override softmax so that it raises UsageError when it computes attention weights.
+
+    Any input with more than two axes counts as attention. Other inputs get the normal softmax.
+    """
 
     def call(x: Tensor, *args: Any, **kwargs: Any) -> Tensor:
-        """Apply the softmax, unless the input has more axes than a matrix of logits."""
+        """Apply the softmax, or raise UsageError if the input has more than two axes."""
         if x.ndim > 2:
             raise UsageError(
                 "attnlrp: This network computes attention step by step, so its attention products "

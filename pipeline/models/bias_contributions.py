@@ -44,11 +44,15 @@ def record_bias_contributions(on_contribution: ContributionCallback) -> Iterator
 def _add_bias_hook(
     func: TensorFunction, get_bias: BiasGetter, on_contribution: ContributionCallback
 ) -> TensorFunction:
-    """Override a function so that the backward pass reports the contribution of its bias."""
+    """Override a function so that the backward pass reports the contribution of its bias.
+
+    A function in `LINEARISING_OVERRIDES` is also linearised. A call without a bias, or whose output
+    needs no gradient, reports nothing.
+    """
     linearised = LINEARISING_OVERRIDES[func](func) if func in LINEARISING_OVERRIDES else func
 
     def call(*args: Any, **kwargs: Any) -> Tensor:
-        """Apply the function, and register a gradient hook on its output if it adds a bias."""
+        """Apply the function, and hook its output if it adds a bias and needs a gradient."""
         output = linearised(*args, **kwargs)
         bias = get_bias(*args, **kwargs)
         if bias is None or not output.requires_grad:
@@ -56,7 +60,7 @@ def _add_bias_hook(
         is_channels_last = output.ndim == 4 and 1 < bias.numel() == bias.shape[-1]
 
         def report(gradient: Tensor) -> None:
-            """Pass bias x gradient to the callback, with the channels on the second axis."""
+            """Pass bias x gradient to the callback, moving a 4-D output's channels to axis 1."""
             contribution = gradient * bias
             on_contribution(contribution.movedim(-1, 1) if is_channels_last else contribution)
 
@@ -73,7 +77,11 @@ def _build_bias_getter(position: int, *, per_channel: bool = False) -> BiasGette
     """
 
     def get_bias(*args: Any, bias: Tensor | None = None, **_: Any) -> Tensor | None:
-        """Return the bias argument, whether it was passed by position or by keyword."""
+        """Return the bias argument, whether it was passed by position or by keyword.
+
+        The result is None without a bias. With `per_channel`, it is reshaped to broadcast to the
+        input.
+        """
         if len(args) > position:
             bias = args[position]
         if per_channel and bias is not None:
@@ -98,7 +106,10 @@ def _get_batch_norm_shift(
     momentum: float = 0,
     eps: float = 1e-5,
 ) -> Tensor | None:
-    """Return the constant that `F.batch_norm` adds, including the effect of the running mean."""
+    """Return the constant that `F.batch_norm` adds, including the effect of the running mean.
+
+    The result broadcasts to `x`. It is None if the call has no running mean or variance.
+    """
     if mean is None or variance is None:  # The call standardises weights, not activations.
         return None
     scale = torch.rsqrt(variance + eps) * (1 if weight is None else weight)

@@ -98,7 +98,11 @@ class _MappingPlaceholder:
 
 
 def _load_pickle_safely(path: str) -> Any:
-    """Load a file with PyTorch's weights-only unpickler, replacing the classes that it rejects."""
+    """Load a file with PyTorch's weights-only unpickler, replacing the classes that it rejects.
+
+    Rejected classes become placeholders, so their code never runs. The UnpicklingError is re-raised
+    if the file names no class to replace.
+    """
     try:
         return torch.load(path, map_location="cpu", weights_only=True)
     except UnpicklingError:

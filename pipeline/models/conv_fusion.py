@@ -103,7 +103,11 @@ def fold_batch_norms(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn
 
 
 def _fold_children(parent: nn.Module) -> None:
-    """Fold, in place, each batch norm among a module's direct children."""
+    """Fold, in place, each child `BatchNorm2d` into the `Conv2d` declared directly before it.
+
+    A norm without such a convolution, without running statistics or with another number of channels
+    is left unchanged.
+    """
     for (conv_name, conv), (norm_name, norm) in itertools.pairwise(list(parent.named_children())):
         if not (isinstance(conv, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d)):
             continue

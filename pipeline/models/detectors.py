@@ -188,7 +188,10 @@ class TransformersDetector(Detector):
         return self._predict(x_BCHW, "an object.").probability_BQK.mean((1, 2))
 
     def _predict(self, x_BCHW: Tensor, prompt: str) -> _QueryPredictions:
-        """Run the network, and convert its outputs to pixels and probabilities."""
+        """Run the network, and convert its outputs to pixels and probabilities.
+
+        Raises UsageError if the network's output has no `pred_boxes`.
+        """
         network: Any = self.network
         output = network(pixel_values=x_BCHW)
         if not hasattr(output, "pred_boxes"):
@@ -266,7 +269,10 @@ def split_prompt(prompt: str) -> list[str]:
 
 
 def _tokenize_prompt(network: Any, prompt: str, device: torch.device) -> TokenizedPrompt:
-    """Tokenize a prompt in the same way as the model's own processor."""
+    """Tokenize a prompt in the same way as the model's own processor.
+
+    Raises UsageError if no tokenizer can be loaded from the model's location.
+    """
     import transformers
 
     location = network.config.name_or_path

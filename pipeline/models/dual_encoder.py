@@ -111,7 +111,11 @@ class DualEncoder:
         return self._prepare(encoder, preprocessing, device, precision)
 
     def _load_encoder(self, plugins: Plugins) -> tuple[nn.Module, dict[str, Any]]:
-        """Return the encoder, without its head if `pooled` is set, and its data config."""
+        """Return the encoder, without its head if `pooled` is set, and its data config.
+
+        `pooled` has no effect on an encoder of transformers. For other encoders, it raises
+        UsageError if there is no single linear head to remove.
+        """
         if transformers_encoders.is_transformers_name(self.name, self.weights, self.kwargs):
             # These encoders have no head to remove.
             encoder, preprocessing = transformers_encoders.load_image_encoder(self.name)

@@ -60,8 +60,10 @@ def examine_network(
         output: The output kind that the user set, or None.
 
     Returns:
-        A module that maps batches to logits (B, K), and the output kind of these logits. The
-        module is the network itself, a `LogitsOf`, or a `Segmenter` if the network returns maps.
+        A module that maps batches to logits (B, K), and the output kind of these logits. The module
+        is the network itself, a `LogitsOf`, or a `Segmenter` if the network returns maps. The kind
+        is "softmax" if `output` is None, for a segmenter, and if a single logit was expanded to
+        two. Otherwise it is `output`.
 
     Raises:
         UnreadableInputError: If the network cannot read an image of this shape.
@@ -190,7 +192,11 @@ class _NetworkTrial:
         return module
 
     def _run_with_first_working_dtype(self) -> Any:
-        """Return the raw output for the first image, and remember the input dtype that worked."""
+        """Return the raw output for the first image, and remember the input dtype that worked.
+
+        If no dtype works, it raises UnreadableInputError, or UsageError if the network does read a
+        batch of two images.
+        """
         errors: list[Exception] = []
         dtypes = (self._weight_dtype, torch.float32, torch.float64, torch.float16)
         for dtype in dict.fromkeys(dtypes):
@@ -241,6 +247,8 @@ class _NetworkTrial:
         """Return whether a module reproduces `expected` in batches like those of the engine.
 
         These batches are channels-last, and the module must not change them in place.
+
+        An exception of the module gives False, except that an out-of-memory error is re-raised.
         """
         outputs = []
         for other_index in (1, 2):
@@ -258,7 +266,11 @@ class _NetworkTrial:
 
 
 def _make_trial_images(image_CHW: Tensor) -> Tensor:
-    """Stack the image, uniform noise with the same range, and the image divided by ten."""
+    """Stack the image, uniform noise with the same range, and the image divided by ten.
+
+    An image with one constant value is first replaced by noise, from that value to that value plus
+    1.
+    """
     low, high = image_CHW.aminmax()
     has_contrast = high > low
     noise_CHW = torch.rand(image_CHW.shape, generator=torch.Generator().manual_seed(0))
@@ -269,7 +281,10 @@ def _make_trial_images(image_CHW: Tensor) -> Tensor:
 
 
 def _is_close(actual: Tensor, expected: Tensor, tolerance: float = EXACT_TOLERANCE) -> bool:
-    """Return whether outputs agree up to a fraction of the largest logit, or up to rounding."""
+    """Return whether outputs agree up to a fraction of the largest logit, or up to rounding.
+
+    Different shapes give False. NaNs at the same position count as equal.
+    """
     if actual.shape != expected.shape:
         return False
     if actual.is_floating_point():

@@ -82,7 +82,11 @@ def find_feature_map(
 
 
 def _search_layers(module: nn.Module, size: Sequence[int], like: Tensor) -> FeatureMap:
-    """Find the last feature map from the output shapes, and measure layouts only if necessary."""
+    """Find the last feature map from the output shapes, and measure layouts only if necessary.
+
+    For a detector or segmenter, the backbone's last map is preferred. Raises UsageError if the
+    network exposes no layers with weights, or if no layer returns a spatial map.
+    """
     if not any(weight.ndim > 1 for weight in module.parameters()):
         raise UsageError(
             "CAM methods read the feature maps of a layer, but a function has no layers, and a "
@@ -150,6 +154,9 @@ def _find_decoder_map(
 
     They are read at `layer`, or by default at the first norm of the last block. The result is None
     if the network is not a language model, or if `layer` is outside the decoder.
+
+    The result is also None if the image's tokens form no grid, or if the decoder's blocks or the
+    default norm cannot be found.
     """
     layout = module.locate_image_tokens(torch.zeros(1, *size))
     if layout is None:
@@ -216,6 +223,8 @@ def _measure_last_map(
     """Measure the layouts of the last layers and return the last map, or raise UsageError.
 
     `last_image` is the last output with four axes, and `is_final` is its `_is_final_map`.
+
+    For a transformer whose tokens stay on one grid, the first norm of the last block is preferred.
     """
     outputs = record_layer_outputs(module, images.x_BCHW[:1], with_gradients=True)
     candidates = [output for output in outputs if not isinstance(output.module, nn.Linear)]

@@ -57,7 +57,10 @@ class FunctionOf(nn.Module):
         return torch.tensor(results, device=x_BCHW.device)[:, None]
 
     def _call_function(self, pixels_HWC: np.ndarray) -> float:
-        """Pass one 8-bit image to the function as a PIL image, and return the result as a float."""
+        """Pass one 8-bit image to the function as a PIL image, and return the result as a float.
+
+        Raises UsageError if `float` does not accept the result.
+        """
         pixels = pixels_HWC[..., 0] if pixels_HWC.shape[2] == 1 else pixels_HWC
         result: Any = self.function(Image.fromarray(np.ascontiguousarray(pixels)))
         try:
@@ -88,7 +91,7 @@ class Score(QuestionNetwork):
         return value_B
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
-        """Return the wrapped function's result for each image (B,), which needs no question."""
+        """Return the wrapped function's result for each image (B,), as `compute_values` does."""
         return self.compute_values(x_BCHW, ())
 
 
@@ -103,7 +106,9 @@ def wrap_function_module(
         output: `scalar` if the function may return any number. Otherwise it must return 0 to 1.
 
     Returns:
-        The module and its output kind. Unless `output` is `scalar`, the module is a `Score`.
+        `(module, "scalar")` if `output` is "scalar". For any other `output`, including "sigmoid"
+        and None, `(Score(module), "softmax")`. `Score` is the wrapper that treats the function's
+        result as the probability of yes in a classifier with the classes no and yes.
 
     Raises:
         UnreadableInputError: If the function raises an exception for the image.

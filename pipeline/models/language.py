@@ -70,7 +70,10 @@ class LanguageModel(QuestionNetwork):
         self._can_select_logits = "logits_to_keep" in inspect.signature(network.forward).parameters
 
     def compute_values(self, x_BCHW: Tensor, questions: Sequence[WordsQuestion]) -> Tensor:
-        """Return the mean probability of each question's chosen tokens."""
+        """Return the mean probability of each question's chosen tokens.
+
+        A question holds one image's prompt, a reply, and the tokens of the reply to explain.
+        """
         probability_BK, is_chosen_BK = self.compute_token_probabilities(x_BCHW, questions)
         return (probability_BK * is_chosen_BK).sum(1) / is_chosen_BK.sum(1)
 
@@ -81,7 +84,7 @@ class LanguageModel(QuestionNetwork):
 
         Args:
             x_BCHW: Normalised images.
-            questions: One question per image.
+            questions: For each image, the prompt, the reply and the reply's tokens to explain.
 
         Returns:
             The probabilities (B, K), in float32 whatever the network's dtype, and a mask (B, K)
@@ -230,6 +233,8 @@ def _deduplicate_questions(
     """Return the distinct questions of a batch, and each image's index (B,) among them.
 
     Most images of a batch are masked versions of the same image, and share its question.
+
+    Questions (a prompt with a reply) are compared by identity, not by content.
     """
     distinct_questions = list(dict.fromkeys(questions))  # Questions are compared by identity.
     index_by_question = {question: index for index, question in enumerate(distinct_questions)}

@@ -139,7 +139,10 @@ class LanguageInputs:
         return self.tokenizer(text, add_special_tokens=False)["input_ids"]
 
     def _tokenize_reply_in_template(self, prompt_text: str, reply: str) -> list[int] | None:
-        """Return the tokens that a reply adds to the chat, or None if they cannot be isolated."""
+        """Return the tokens that a reply adds to the chat, or None if they cannot be isolated.
+
+        The result is also None without a chat template, or if the prompt contains the image token.
+        """
         if not self._has_chat_template or self.processor.image_token in prompt_text:
             return None
         prefix = self._format_prompt(prompt_text)
@@ -175,7 +178,10 @@ class LanguageInputs:
         return Prompt(text, inputs["input_ids"][0], token_types, image_metadata)
 
     def _format_prompt(self, prompt_text: str) -> str:
-        """Put a prompt into the chat template, unless it already contains the image token."""
+        """Put a prompt into the chat template, unless it already contains the image token.
+
+        Without a chat template, the image token is put in front of the prompt instead.
+        """
         image_token = self.processor.image_token
         if image_token in prompt_text:
             return prompt_text

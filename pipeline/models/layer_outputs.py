@@ -33,7 +33,7 @@ class LayerOutput:
 
     @property
     def is_image(self) -> bool:
-        """Whether the shape could be that of feature maps (B, D, h, w) with more than one cell."""
+        """Whether the shape could be that of feature maps (B, D, h, w), with h or w above 1."""
         return len(self.shape) == 4 and max(self.shape[2:]) > 1
 
     @property
@@ -63,7 +63,8 @@ class LayerOutput:
         """Store the fraction of positions with a non-zero gradient, for both channel axes.
 
         Args:
-            gradient: The gradient of a logit with respect to this output.
+            gradient: The gradient of a logit with respect to this output. It is ignored unless it
+                has three or four axes.
         """
         if gradient.ndim in (3, 4):
             is_nonzero = gradient != 0
@@ -89,7 +90,11 @@ def record_layer_outputs(
     head_input: Any = None  # The input of the latest layer with weights. The head is the last one.
 
     def record(name: str, layer: nn.Module, inputs: Any, output: Any) -> None:
-        """Describe one call of a module, replacing the entry of any earlier call."""
+        """Describe one call of a module, replacing the entry of any earlier call.
+
+        An output that is not a tensor gets no entry. A layer with a weight matrix increases the
+        depth.
+        """
         nonlocal depth, head_input
         if name and any(weight.ndim > 1 for weight in layer.parameters(recurse=False)):
             depth += 1
@@ -109,7 +114,11 @@ def record_layer_outputs(
 
 
 def _measure_used_fractions(outputs: list[LayerOutput], logits: Tensor, head_input: Any) -> None:
-    """Run the backward pass that makes the hooks of `outputs` record their gradients."""
+    """Run the backward pass that makes the hooks of `outputs` record their gradients.
+
+    If the logits have no gradient, every position counts as used. If the first logit's gradient
+    reaches no layer, a second pass starts from the head's input.
+    """
     if not logits.requires_grad:
         # The network builds no graph, so only gradient-free methods can use it. Accept any layer.
         for output in outputs:

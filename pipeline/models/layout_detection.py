@@ -72,7 +72,11 @@ class PerturbedImages:
             yield torch.cat([self.x_BCHW[:1], perturbed_BCHW])
 
     def _compute_nearness(self, grid_hw: tuple[int, int]) -> Tensor:
-        """Return a Gaussian of the distance from each grid cell to each patch, centred."""
+        """Return a Gaussian of the distance from each grid cell to each patch, centred.
+
+        A cell is one position of a feature map of size `grid_hw`, and a patch is one of the K
+        perturbed areas of the image. The result has the shape (K, h, w).
+        """
         coordinates = [(torch.arange(length) + 0.5) / length for length in grid_hw]
         cells_P2 = torch.cartesian_prod(*coordinates).double()
         distance_KP = torch.cdist(self.centres_K2, cells_P2)
@@ -99,7 +103,8 @@ class OutputChanges:
         Args:
             batch_index: The index in `PerturbedImages.iter_batches`. If the layer is called
                 several times for a batch, the last call counts.
-            output: The layer's output for that batch.
+            output: The layer's output for that batch. Only a tensor with three or four axes yields
+                changes. An object that is not a tensor also discards the earlier batches.
         """
         if not isinstance(output, Tensor):
             self.description = f"a {type(output).__name__}"
@@ -169,6 +174,9 @@ def _score_layout(changes: Tensor, layout: MapLayout, images: PerturbedImages) -
 
     The score is the smallest of three correlations: of the cells, of the row means and of the
     column means. Tokens in a wrong order can do well in some of the three, but not in all.
+
+    A layout with a single row or column omits that correlation. The score is 0 if nothing changed,
+    or if a change is not finite.
     """
     nearness_Khw = images.get_nearness(layout.grid_hw)
     changes_KP = changes.flatten(1)[:, layout.prefix : layout.n_tokens]

@@ -239,6 +239,8 @@ def _optimise_for_device(
     """Return the network with fused layers, on its device, in its dtype and best memory format.
 
     `module` may be changed in place, so use only the result afterwards.
+
+    Batch norms are folded on every device, but activations are fused only for the CPU.
     """
     optimised = fold_batch_norms(module, x_BCHW, logits_BK)
     if torch.device(device).type == "cpu":

@@ -109,7 +109,12 @@ def build_logits_selector(container: Any) -> OutputStep:
 
 
 def _find_logits_key(container: Any) -> Any:
-    """Return the key of the logits, judging first by the names and then by the tensors."""
+    """Return the key of the logits, judging first by the names and then by the tensors.
+
+    The key "logits" wins, then the only tensor with a name like logits, then the only float matrix
+    that holds neither features nor another entry's probabilities. Raises UsageError if no single
+    entry remains.
+    """
     entries = _get_entries(container)
     tensors = {key: value for key, value in entries.items() if isinstance(value, Tensor)}
     if "logits" in tensors:
@@ -137,7 +142,7 @@ def _find_logits_key(container: Any) -> Any:
 
 
 def _contains_any(name: Any, parts: Iterable[str]) -> bool:
-    """Return whether a name contains any of the lower-case `parts`, ignoring its case."""
+    """Return whether a name contains any of the lower-case substrings, ignoring its case."""
     return any(part in str(name).lower() for part in parts)
 
 
@@ -214,6 +219,10 @@ def _choose_conversion_steps(
 
     `operation_names` are the operations after the last layer, and `rounding` is the rounding error
     of the output's dtype.
+
+    A `scalar` output gets no steps. Raises UsageError if the number of outputs does not fit
+    `output`, or if the probabilities are rounded, have an unknown range, or do not add up to 1
+    although `output` is not `sigmoid`.
     """
     n_outputs = outputs_IK.shape[1]
     if output == "scalar":
@@ -241,7 +250,7 @@ def _choose_conversion_steps(
 
 
 def _check_probabilities_sum(total: float, operation_names: set[str], rounding: float) -> None:
-    """Raise UsageError unless probabilities that add up to `total` are an unmodified softmax."""
+    """Raise UsageError if `total` is not about 1, or if a softmax's result was rounded."""
     sum_is_wrong = abs(total - 1) > max(UNIT_TOLERANCE, rounding)
     if "_softmax" in operation_names and ("round" in operation_names or sum_is_wrong):
         raise UsageError(
@@ -289,6 +298,8 @@ def _measure_probability_range(
     """Return the lowest and highest output that the probabilities 0 and 1 lead to.
 
     The result is None if the output is not a function of probabilities alone.
+
+    A log-sigmoid gives the range from minus infinity to 0.
     """
     if not operation_names & (PROBABILITY_OPERATIONS | {"log_sigmoid_forward"}):
         return None

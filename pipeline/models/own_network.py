@@ -89,7 +89,10 @@ class OwnNetwork:
         )
 
     def _create_network(self, plugins: Plugins) -> nn.Module:
-        """Call the user's class with a fixed seed, so that random weights are reproducible."""
+        """Call the user's class with a fixed seed, so that random weights are reproducible.
+
+        Raises UsageError if `name` cannot be imported, or if the call fails or returns no module.
+        """
         prefix = f"model.name={self.name!r}"
         create = import_plugin_callable("model.name", self.name, plugins)
         with (

@@ -104,7 +104,11 @@ class ImagePreprocessor(Compose):
     def _read_channel_values(
         self, preprocessing: Mapping[str, Any], key: str, default: Sequence[float]
     ) -> Tensor:
-        """Return the mean or the std of a data config as a tensor (C, 1, 1)."""
+        """Return the mean or the std of a data config as a tensor (C, 1, 1).
+
+        A missing key gives `default`, and a single value is used for all channels. Raises
+        UsageError if the config has neither one value nor one value per channel.
+        """
         if key in preprocessing and len(preprocessing[key]) not in (1, self.channels):
             raise UsageError(
                 f"model.preprocessing.{key} has {len(preprocessing[key])} values, but the model "

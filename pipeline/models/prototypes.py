@@ -93,7 +93,12 @@ def read_prototypes(path: str) -> Tensor:
 
 
 def _load_tensors(path: str) -> dict[str, Tensor]:
-    """Load all tensors of a file by name, choosing the format by the file's extension."""
+    """Load all tensors of a file by name, choosing the format by the file's extension.
+
+    A single unnamed tensor gets the name "prototypes". Raises UsageError unless the extension is
+    .safetensors, .npy, .npz, .pt or .pth, and ValueError if a PyTorch file's dictionary holds
+    anything but tensors.
+    """
     extension = Path(path).suffix
     if extension == ".safetensors":
         return load_file(path)

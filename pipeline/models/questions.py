@@ -123,7 +123,10 @@ class QuestionNetwork(nn.Module, ABC):
 
     @property
     def current_questions(self) -> Sequence[Any]:
-        """The questions that `use_questions` has set. Empty outside its block."""
+        """The questions that `use_questions` has set. Empty outside its block.
+
+        A question specifies what to explain in one image, such as a box or some words.
+        """
         return self._shared_questions.questions
 
     def use_questions(self, questions: Sequence[Any]) -> AbstractContextManager[None]:

@@ -67,7 +67,7 @@ class Segmenter(QuestionNetwork):
         return logits_BKhw
 
     def compute_values(self, x_BCHW: Tensor, questions: Sequence[MaskQuestion]) -> Tensor:
-        """Return the mean probability of each question's class over its region."""
+        """Return, for each image, the mean probability of the explained class over its region."""
         # Images are scored one at a time, because a whole batch does not fit into a CPU's cache.
         values = [
             _compute_region_probability(logits_Khw, question)
@@ -81,7 +81,7 @@ class Segmenter(QuestionNetwork):
 
 
 def _compute_region_probability(logits_Khw: Tensor, question: MaskQuestion) -> Tensor:
-    """Return the mean probability of the question's class over its region, for one image."""
+    """Return the mean probability of `question.label` over the explained region of one image."""
     top, left = question.corner
     height, width = question.weights_hw.shape
     logits_Khw = logits_Khw[:, top : top + height, left : left + width].float()

@@ -59,7 +59,11 @@ def wrap_text_model(
 
 
 def _wrap_transformers_model(network: Any, processor: Any) -> Model | None:
-    """Wrap a transformers model for its task, or return None if the task has no text input."""
+    """Wrap a transformers model for its task, or return None if the task has no text input.
+
+    A missing `processor` is loaded from the model's location. Raises UsageError if that is not
+    possible, or for a language model in float16.
+    """
     location = str(network.config.name_or_path)
     with use_transformers(location) as transformers:
         task = find_network_task(network)
@@ -90,7 +94,12 @@ def _wrap_transformers_model(network: Any, processor: Any) -> Model | None:
 
 
 def _wrap_clip_model(network: Any, about_text: bool) -> Model | Embedder | None:
-    """Wrap a CLIP model of open_clip, OpenAI or timm, or return None for any other network."""
+    """Wrap a CLIP model of open_clip, OpenAI or timm, or return None for any other network.
+
+    A timm network is wrapped only if `about_text` is set, and UsageError is raised if no text
+    encoder matches it. The result is a bare `Embedder`, not a `Model`, if the network does not
+    store its preprocessing, as with OpenAI's models.
+    """
     weight = next(network.parameters(), None)
     if weight is None:
         return None

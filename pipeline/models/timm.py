@@ -102,7 +102,11 @@ class TimmModel:
         )
 
     def _build_default_label(self, module: Any, weights_hash: str) -> str:
-        """Name the model. A hash is appended unless the name alone identifies the weights."""
+        """Name the model. A hash is appended unless the name alone identifies the weights.
+
+        The hash is omitted for weights from a package, and for a plain timm name with `weights=hub`
+        and no `kwargs`.
+        """
         scheme, _, location = self.name.rpartition(":")
         name = module.pretrained_cfg["architecture"]
         if scheme.startswith("hf") and self.weights == "hub":
@@ -242,7 +246,10 @@ def _read_input_hw(module: Any, release_hw: list[int]) -> Any:
 
 
 def _read_input_channels(module: Any, release_channels: int) -> int:
-    """Return the number of image channels that the network's first layer was built for."""
+    """Return the number of image channels that the network's first layer was built for.
+
+    The result is based on `release_channels` if the first layer cannot be found.
+    """
     first_conv_path = module.pretrained_cfg.get("first_conv")
     if isinstance(first_conv_path, tuple | list):
         first_conv_path = next(iter(first_conv_path), None)
@@ -282,7 +289,10 @@ def _is_architecture_only(name: str) -> bool:
 
 
 def _warn_if_normalisation_is_ambiguous(name: str, weights: str) -> None:
-    """Warn if the weights come from a file and the architecture's releases use different means."""
+    """Warn if the weights come from a file and the architecture's releases use different means.
+
+    There is no warning if `name` is more than a bare architecture, for example if it has a tag.
+    """
     is_file = weights not in ("hub", "random") and not weights.startswith("package:")
     if not is_file or not _is_architecture_only(name):
         return

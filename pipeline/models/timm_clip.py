@@ -93,7 +93,10 @@ def pair_with_text_encoder(image_encoder: Any, error_prefix: str) -> EncoderPair
         preprocessing |= openclip.translate_preprocess_config(pretrained_config)
 
     def load_text_encoder() -> TextEncoder:
-        """Load open_clip's model, and check that its image encoder has the same weights."""
+        """Load open_clip's model, and return its text encoder.
+
+        Raises UsageError if its image encoder gives other embeddings than `image_encoder`.
+        """
         clip = openclip.create_clip_model(
             openclip.NAME_PREFIX + model_name, tag, match="name", kwargs={}
         )
@@ -146,7 +149,10 @@ def find_open_clip_release(release: str, open_clip: Any) -> tuple[str, str] | No
 
 
 def _find_siglip_release(match: re.Match[str], open_clip: Any) -> tuple[str, str] | None:
-    """Translate a match of `SIGLIP_RELEASE_PATTERN` to open_clip's model name and tag."""
+    """Translate a match of `SIGLIP_RELEASE_PATTERN` to open_clip's model name and tag.
+
+    The tag is always "webli". The result is None if open_clip has no such model.
+    """
     size, patch_size, image_size, is_version_2, is_multilingual = match.groups()
     base_name = f"ViT-{OPEN_CLIP_SIZE_NAMES.get(size)}-{patch_size}-SigLIP"
     if is_version_2:
@@ -162,7 +168,10 @@ def _find_siglip_release(match: re.Match[str], open_clip: Any) -> tuple[str, str
 
 
 def _find_release_by_repository(release: str, open_clip: Any) -> tuple[str, str] | None:
-    """Return the open_clip weights that are in the same hub repository as a timm release."""
+    """Return the open_clip weights that are in the same hub repository as a timm release.
+
+    The result is the model name and the tag, or None if there are no such weights.
+    """
     timm_config = timm.get_pretrained_cfg(release, allow_unregistered=True)
     repository = getattr(timm_config, "hf_hub_id", None)
     if not repository:

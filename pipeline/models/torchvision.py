@@ -141,7 +141,11 @@ class TorchvisionModel:
     def _create_network(
         self, release: WeightsEnum | None, inferred_kwargs: Mapping[str, Any] | None = None
     ) -> nn.Module:
-        """Call `get_model` with a fixed seed. The user's `kwargs` override `inferred_kwargs`."""
+        """Call `get_model` with a fixed seed. The user's `kwargs` override `inferred_kwargs`.
+
+        Raises UsageError if the arguments do not fit the network, or if its weights cannot be
+        loaded.
+        """
         kwargs = {**(inferred_kwargs or {}), **self.kwargs}
         if not release and self.name not in list_models(torchvision.models):
             # Detectors and segmenters would otherwise download a pretrained backbone.
@@ -220,7 +224,11 @@ def _zero_batch_norm_epsilons(network: nn.Module) -> None:
 def _read_release_preprocessing(
     release: WeightsEnum, module: nn.Module | None = None
 ) -> dict[str, Any]:
-    """Translate the transforms of a release into a timm data config."""
+    """Translate the transforms of a release into a timm data config.
+
+    If `module` is a detector, its own transform is read instead. A segmenter's images are squashed
+    to a square, and all other images are cropped at the centre.
+    """
     if isinstance(module, TorchvisionDetector):
         return read_detector_preprocessing(module.network)
     preset: Any = release.transforms()

@@ -157,7 +157,10 @@ class _SingleClassMixin:
     selected_label_B: Tensor | None = None
 
     def postprocess_detections(self, outputs: Any, *args: Any) -> Any:
-        """Postprocess the selected class only. The resulting labels are not the original ones."""
+        """Postprocess the selected class only. The resulting labels are not the original ones.
+
+        If `selected_label_B` is None, all classes are postprocessed as usual and keep their labels.
+        """
         if self.selected_label_B is None:
             arguments = (outputs, *args)
         elif isinstance(outputs, Tensor):

@@ -65,7 +65,12 @@ class OperationTracer(TorchDispatchMode):
     def __torch_dispatch__(
         self, func: Any, types: Any, args: tuple[Any, ...] = (), kwargs: Any = None
     ) -> Any:
-        """Run one operation, and tag its results if any of its arguments is tagged."""
+        """Run one operation, and tag its results if any of its arguments is tagged.
+
+        It also records the first layer's input and whether an operation is random. If
+        `forced_probability` is set, that value replaces the result of a traced operation in
+        `PROBABILITY_OPERATIONS`.
+        """
         kwargs = kwargs or {}
         traced_inputs = [arg for arg in tree_leaves((args, kwargs)) if hasattr(arg, "_producer")]
         name = func._schema.name.partition("::")[2].rstrip("_")

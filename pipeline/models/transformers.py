@@ -140,7 +140,11 @@ class TransformersModel:
         return transformers.AutoConfig.from_pretrained(self._location, **self._hub_options)
 
     def _load_network(self, transformers: Any, plugins: Plugins) -> tuple[Task, Any]:
-        """Return the model's task, and the library's module with its weights in float32."""
+        """Return the model's task, and the library's module with its weights in float32.
+
+        With `weights=random`, the weights come from a fixed seed. Raises UsageError for a model of
+        timm, for an unsupported task, and if the configuration or the weights cannot be loaded.
+        """
         with self._translate_errors():
             saved_config = self._load_saved_config(transformers)
             if saved_config.model_type == "timm_wrapper":
@@ -164,7 +168,7 @@ class TransformersModel:
         return task, network
 
     def _load_pretrained(self, auto_class: Any, config: Any) -> Any:
-        """Load the repository's weights. Raises UsageError if any tensor would stay random."""
+        """Load the repository's weights, or raise UsageError if they lack a tensor."""
         network, loading_info = auto_class.from_pretrained(
             self._location,
             config=config,
@@ -182,7 +186,10 @@ class TransformersModel:
         return network
 
     def _apply_kwargs(self, config: Any) -> Any:
-        """Return a copy of a configuration with the user's `kwargs` applied."""
+        """Return a copy of a configuration with the user's `kwargs` applied.
+
+        Setting `num_labels` drops the class names. Raises UsageError for an unknown or private key.
+        """
         unknown = [key for key in self.kwargs if key[0] == "_" or not hasattr(config, key)]
         if unknown:
             raise UsageError(
@@ -202,6 +209,10 @@ class TransformersModel:
 
         The processor is None if a model without text input does not need or have one. The data
         config is empty if `preprocessing` already sets every key.
+
+        If no processor loads, a default config is used for random weights or if `preprocessing`
+        sets the mean and std. Otherwise, and always for a model with text input, UsageError is
+        raised.
         """
         is_fully_specified = set(PREPROCESSING_KEYS) <= set(self.preprocessing)
         if is_fully_specified and not task.reads_text:

@@ -199,6 +199,8 @@ def _find_non_default_values(
     """Return the nested values that differ from their defaults.
 
     Defaults are left out because later releases of the library may add keys.
+
+    Keys in `IRRELEVANT_CONFIG_KEYS` are always left out.
     """
     changed_values = {}
     for key, value in values.items():

@@ -185,7 +185,10 @@ def _describe_mismatch(
 def _suggest_kwargs(
     module: Any, expected: StateDict, provided: StateDict, reshaped: Sequence[str]
 ) -> list[str]:
-    """Return advice on each `model.kwargs` setting that the differing shapes point to."""
+    """Return advice on each `model.kwargs` setting that the differing shapes point to.
+
+    Only the number of classes is recognised, and for timm also `in_chans` and `img_size`.
+    """
     advice = []
     head_weight_name = f"{find_classifier_path(module)}.weight"
     first_conv_name = next((name for name, tensor in expected.items() if tensor.ndim == 4), "")
@@ -223,7 +226,10 @@ def _format_names(names: Sequence[Any]) -> str:
 
 
 def _guess_prefixes(state: StateDict) -> Iterator[str]:
-    """Yield the empty prefix, then extend it repeatedly by the most common next part of a name."""
+    """Yield the empty prefix, then extend it repeatedly by the most common next part of a name.
+
+    Each step adds one dot-separated segment. There are at most `MAX_PREFIX_ATTEMPTS` prefixes.
+    """
     prefix = ""
     for _ in range(MAX_PREFIX_ATTEMPTS):
         yield prefix

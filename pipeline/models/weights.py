@@ -96,7 +96,11 @@ def read_checkpoint(source: str) -> dict[str, Tensor]:
 
 
 def _find_package_file(package: str, plugins: Plugins) -> str:
-    """Import a package, and return the path that the `get_model_file_path` of its class gives."""
+    """Import a package, and return the path that the `get_model_file_path` of its class gives.
+
+    Raises UsageError if the package is in neither `WEIGHT_PACKAGES` nor `plugins`, cannot be
+    imported, or has no such class.
+    """
     prefix = f"model.weights='package:{package}'"
     top_level_package = package.partition(".")[0]
     if package not in WEIGHT_PACKAGES and top_level_package not in plugins:
@@ -123,7 +127,11 @@ def _find_package_file(package: str, plugins: Plugins) -> str:
 def _select_most_likely(
     state_dicts: Mapping[str, dict[str, Tensor]], path: str, source: str
 ) -> dict[str, Tensor]:
-    """Return the state dict with the most usual key, and warn if the file has other state dicts."""
+    """Return the state dict with the most usual key, and warn if the file has other state dicts.
+
+    Raises UsageError if there are several state dicts and no key starts with one of
+    `PREFERRED_KEYS`.
+    """
     key = min(state_dicts, key=_rank_key)
     other_keys = [other for other in state_dicts if other != key]
     if other_keys and _rank_key(key) == len(PREFERRED_KEYS):
@@ -153,7 +161,11 @@ def _rank_key(key: str) -> int:
 def _select_by_key(
     state_dicts: Mapping[str, dict[str, Tensor]], key: str, source: str
 ) -> dict[str, Tensor]:
-    """Return the state dict with this key, or else the tensors whose names have it as a prefix."""
+    """Return the state dict with this key, or else the tensors whose names have it as a prefix.
+
+    The prefix is removed from the names, and only the first state dict that has it is used. Raises
+    UsageError if nothing matches.
+    """
     if key in state_dicts:
         return state_dicts[key]
     prefix = f"{key}."
@@ -201,6 +213,9 @@ def _find_state_dicts(content: Any, path: str = "") -> Iterator[tuple[str, dict[
     """Yield the dotted key and the tensors of every state dict in nested mappings.
 
     Only string keys are followed. This skips the state of optimizers, which has integer keys.
+
+    Pickled modules are skipped too, as are mappings whose tensors are all scalars. Tensors beside a
+    nested state dict are not yielded.
     """
     if _is_pickled_module(content):
         return

@@ -78,7 +78,11 @@ class MeanSaliency(WholeImageProgram):
     gradients = True
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Return the weighted mean saliency of each cell's pixels, (B, c, c), on the CPU."""
+        """Return the weighted mean saliency of each cell's pixels, (B, c, c), on the CPU.
+
+        A cell is one entry of the low-resolution c x c mask. A pixel's saliency is the largest
+        absolute gradient of the target's probability over its channels.
+        """
         rows: list[tuple[Tensor, int]] = [row for piece in pieces for row in piece]
         images_BCHW = _stack_on_device(model, [image for image, _ in rows]).requires_grad_(True)
         target_B1 = to_device(torch.tensor([[target] for _, target in rows]), model.device)

@@ -129,7 +129,10 @@ def _format_summary_row(summary: Summary) -> list[str]:
 def _build_gallery_items(
     rows: list[GalleryRow], image_reader: RunImageReader
 ) -> Iterable[Mapping[str, Any]]:
-    """Yield a caption and a blur map for the first trial of each method on one image."""
+    """Yield a caption and a blur map for the first trial of each method on one image.
+
+    Each item is a dictionary for the gallery. Rows of later trials are skipped.
+    """
     for row in rows:
         if row["trial"]:
             continue

@@ -171,12 +171,19 @@ class MasksWork(Work):
 
     @property
     def _control_draws(self) -> list[str]:
-        """The names of the requested controls that are cell masks, once for each of their draws."""
+        """The names of the requested controls that are cell masks, once for each of their draws.
+
+        A cell mask is a low-resolution mask of the same form as the optimised mask.
+        """
         names = [name for name in CELL_MASK_CONTROLS if name in self.controls]
         return [name for name in names for _ in range(DRAWS_PER_CONTROL.get(name, 1))]
 
     def _check_variant(self, name: str, variant: Undesirable) -> None:
-        """Raise UsageError if a variant does not fit the number of trials or the input size."""
+        """Raise UsageError if a variant does not fit the number of trials or the input size.
+
+        A variant (a configured method) must be random if there are several trials, have at least 2
+        mask cells per side, and have a blur radius below the input's shorter side.
+        """
         is_random = variant.noise > 0 or variant.start != "ones"
         if self.trials > 1 and not is_random:
             raise UsageError(
@@ -193,7 +200,10 @@ class MasksWork(Work):
             )
 
     def _check_one_step_runs(self) -> None:
-        """Optimise a mask of a synthetic image for one step, and raise UsageError if that fails."""
+        """Optimise a mask of a synthetic image for one step, and raise UsageError if that fails.
+
+        Only the first configured method is tested.
+        """
         name, variant = next(iter(self.variants.items()))
         work = replace(
             self,
@@ -241,7 +251,10 @@ class MasksWork(Work):
         shared_variant: Undesirable,
         batch: RequestedRows,
     ) -> EngineCoroutine[list[Row]]:
-        """Optimise the masks of one batch together, evaluate their controls and build the rows."""
+        """Optimise the masks of one batch together, evaluate their controls and build the rows.
+
+        A mask whose final loss is not finite gives a failed row.
+        """
         requests = []
         for name, trial in batch:
             variant = self.variants[name]

@@ -73,6 +73,7 @@ def compute_edges(pixels_BCHW: Tensor) -> Tensor:
 
     Returns:
         A tensor (B, 2 C, H, W): the vertical differences, followed by the horizontal differences.
+        The last row of the former and the last column of the latter are zero.
     """
     vertical = pad(pixels_BCHW.diff(dim=2), (0, 0, 0, 1))
     horizontal = pad(pixels_BCHW.diff(dim=3), (0, 1))

@@ -209,11 +209,18 @@ def _keep_outlined_components(mask_HW: Tensor, shared_HW: Tensor, pixels_CHW: Te
 
 
 def _drop_isolated_pixels(mask_HW: Tensor) -> Tensor:
-    """Drop isolated pixels, which match by chance, unless they are dots next to a dense part."""
+    """Keep only the pixels of a mask that lie within two pixels of a densely masked area.
+
+    Isolated pixels match by chance, but a dot next to a dense area belongs to the mark.
+    """
     dense_1HW = mask_HW * (_average_3x3(mask_HW[None].float()) > MIN_NEIGHBOURHOOD_DENSITY)
     return mask_HW & (max_pool2d(dense_1HW.float(), 5, 1, 2)[0] > 0)
 
 
 def _average_3x3(values_CHW: Tensor) -> Tensor:
-    """Return the mean of each pixel and its eight neighbours."""
+    """Return the mean of each pixel and its eight neighbours.
+
+    The image is padded with zeros and the divisor is always 9, so means at the border shrink
+    towards 0.
+    """
     return avg_pool2d(values_CHW, 3, 1, 1)

@@ -136,7 +136,11 @@ class TimmEva(TimmNetwork):
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW))[0])
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
-        """Return the network's output for these tokens, whose grid indices are `patch_BL`."""
+        """Return the network's output for these tokens, whose grid indices are `patch_BL`.
+
+        If no patch is left and the network has no pooling layer, a zero token stands in for the
+        patches.
+        """
         vit = self.module
         rotations_by_block = self._select_rotations(x_BLD, patch_BL)
         if x_BLD.shape[1]:
@@ -148,7 +152,11 @@ class TimmEva(TimmNetwork):
         return vit.forward_head(x_BLD)
 
     def _select_rotations(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
-        """Return the `rope` argument of each block for the patches with the indices `patch_BL`."""
+        """Return the `rope` argument of each block for the patches with the indices `patch_BL`.
+
+        Each argument is None if the network has no rotary positions. Otherwise `patch_BL` is
+        required.
+        """
         if not self.has_rotary_positions:
             return [None] * len(self.blocks)
         assert patch_BL is not None

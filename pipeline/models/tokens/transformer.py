@@ -187,6 +187,8 @@ class PlainTransformer:
         """Return the gradient (L, D) of a random projection of the features by the last tokens.
 
         No gradient flows through the transformer's submodule at `detached_path`, if it is given.
+
+        The result is zero if the features have no gradient at all.
         """
         transformer = self.network.module
         last_layer = transformer.get_submodule(self.network.last_layer_path)
@@ -274,7 +276,10 @@ class _NetworkReachedError(Exception):
 
 
 def _capture_network_input(body: nn.Module, path: str, x_BCHW: Tensor) -> Tensor:
-    """Return the input that the module at `path` receives. A wrapper may have normalised it."""
+    """Return the input that the module at `path` receives. A wrapper may have normalised it.
+
+    An empty `path` gives `x_BCHW` itself. Raises ValueError if the module is never called.
+    """
     if not path:
         return x_BCHW
 
@@ -297,6 +302,8 @@ def _run_in_new_thread(measure: Callable[[], Result], fallback: Result) -> Resul
 
     A new thread has PyTorch's default gradient mode, and the caller's FLOP counter does not see its
     forward passes. Failures are expected for modified networks and for other library releases.
+
+    An out-of-memory error is re-raised instead.
     """
     with ThreadPoolExecutor(1) as executor:
         try:

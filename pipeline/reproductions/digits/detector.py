@@ -50,6 +50,8 @@ def train_detector(training: SingleLossTraining, digits: Digits, folder: Path) -
 def build_detector() -> Any:
     """Build an untrained detector whose queries point at the centres of the cells.
 
+    The cells are the squares of the image's grid, each of which can hold one digit.
+
     Returns:
         A `DeformableDetrForObjectDetection`.
     """

@@ -107,7 +107,7 @@ def build_reader(width: int) -> Any:
     """Build an untrained LLaVA from a CLIP tower with three layers and a Llama with two.
 
     Args:
-        width: The hidden size of both parts.
+        width: The hidden size of both the vision tower and the language model.
 
     Returns:
         A `LlavaForConditionalGeneration`.
@@ -236,7 +236,11 @@ def measure_reader_accuracy(reader: Any, dataset: DigitImages) -> float:
 def _compute_losses(
     reader: Any, cell_head: torch.nn.Module, x_BCHW: Tensor, batch: DigitImages, visible_BC: Tensor
 ) -> tuple[Tensor, Tensor]:
-    """Return the cross-entropy of the answer's tokens, and that of the auxiliary head."""
+    """Return the cross-entropy of the answer's tokens, and that of the auxiliary head.
+
+    The answer is the text that lists the image's digits. The auxiliary head predicts the digit in
+    each square of the image's grid, and its position in that text.
+    """
     input_BL, answer_BL = tokenise_answers(batch)
     cell_tokens: list[Tensor] = []
     hook = reader.model.vision_tower.register_forward_hook(
@@ -256,7 +260,10 @@ def _compute_losses(
 
 
 def _build_cell_targets(batch: DigitImages, visible_BC: Tensor) -> tuple[Tensor, Tensor]:
-    """Return each cell's digit and its position in the answer. A hidden cell counts as empty."""
+    """Return each cell's digit and its position in the answer. A hidden cell counts as empty.
+
+    A cell is a square of the image's grid, and the answer is the text that lists the digits.
+    """
     digit_BC = torch.full(visible_BC.shape, _NO_DIGIT)
     position_BC = torch.full(visible_BC.shape, _NO_POSITION)
     image_D, slot_D = (batch.digits >= 0).nonzero()
