@@ -147,7 +147,11 @@ def _resolve_attribute(module_name: str, name: str) -> str:
 
 
 def _get_old_attribute(module_name: str, name: str) -> Any:
-    """Return the object that was called `name` in an earlier release of the module."""
+    """Return the object that was called `name` in an earlier release of the module.
+
+    Raises:
+        AttributeError: If `name` is not one of the module's old names.
+    """
     relative_name = module_name.removeprefix(f"{PACKAGE}.")
     if name not in OLD_ATTRIBUTES[relative_name]:
         raise AttributeError(f"module {module_name!r} has no attribute {name!r}")

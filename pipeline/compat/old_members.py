@@ -12,7 +12,7 @@ _Class = TypeVar("_Class", bound=type)
 
 
 def serve_old_members(cls: _Class) -> _Class:
-    """Make a class and its subclasses answer to the old names of its members.
+    """Make a class and its subclasses accept the old names of its members.
 
     If a subclass overrides a member under either name, the override takes effect under both names.
     Apply this as the outermost decorator, so that `dataclass` does not see the old names.
@@ -66,7 +66,11 @@ def _add_alias(cls: type, alias: str, name: str, member: Any) -> None:
 
 
 def _link_override(subclass: type, old_name: str, new_name: str) -> None:
-    """Add the other name if a subclass, or one of its mixins, defines only one of the two names."""
+    """Add the other name if a subclass, or one of its mixins, defines only one of the two names.
+
+    Only the first class in the method resolution order that defines either name counts. Nothing is
+    added if that definition merely forwards to the other name.
+    """
     for base in subclass.__mro__:
         namespace = vars(base)
         defined_names = [name for name in (old_name, new_name) if name in namespace]

@@ -98,7 +98,11 @@ def _convert_permutations_to_forwards(method: dict[str, Any], grid: int | None) 
 
 
 def _build_network_placeholder(model_settings: Mapping[str, Any]) -> Any:
-    """Return an object that has only the attributes of the network that fingerprints read."""
+    """Return an object that has only the attributes of the network that fingerprints read.
+
+    Raises:
+        UsageError: If the name is a hub name, or an architecture that timm does not know.
+    """
     if "name" not in model_settings:  # Only the Set-Sum classifier has no name.
         return type("VisionTransformer", (), {})()
     name = model_settings["name"]

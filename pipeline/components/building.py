@@ -198,7 +198,14 @@ def _find_unknown_key(
 
 
 def _build_tree(node: Any, name: str, allowed: Sequence[str]) -> Any:
-    """Replace every mapping that has a `_target_` with an instance, innermost first."""
+    """Replace every mapping that has a `_target_` with an instance, innermost first.
+
+    Tuples become lists. `name` is the dotted key of `node`, and `allowed` lists the plugin
+    packages.
+
+    Raises:
+        UsageError: If a class cannot be imported, is not allowed, or rejects its arguments.
+    """
     if isinstance(node, list | tuple):
         return [
             _build_tree(value, _join_keys(name, index), allowed) for index, value in enumerate(node)
@@ -234,7 +241,12 @@ def _qualify_setting_name(message: str, arguments: Mapping[str, Any], name: str)
 
 
 def _import_class(target: str, name: str, allowed: Sequence[str]) -> type:
-    """Import a `_target_`, and check that it is a class that an allowed package defines."""
+    """Import and return the class that a `_target_` names.
+
+    Raises:
+        UsageError: If it cannot be imported, is not a class, or is defined outside Pixel Quorum and
+            the packages in `allowed`.
+    """
     full_key = _join_keys(name, "_target_")
     module_name, _, class_name = target.rpartition(".")
     try:
@@ -294,7 +306,11 @@ def _check_value(value: Any, annotation: Any, full_key: str) -> None:
 
 
 def _has_type(value: Any, annotation: Any) -> bool:
-    """Return whether a value fits a type. Only types that YAML can express are checked."""
+    """Return whether a value fits a type. Only types that YAML can express are checked.
+
+    Every other type accepts any value. An int fits `float`, a bool fits neither `int` nor `float`,
+    and the elements of containers are not checked.
+    """
     base_type = get_origin(annotation) or annotation
     if base_type is Literal:
         return value in get_args(annotation)

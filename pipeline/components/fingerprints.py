@@ -74,7 +74,10 @@ def describe_component(component: Any, model: Any = None) -> Any:
 
 
 def _describe_settings(component: Any, model: Any) -> dict[str, Any]:
-    """Return a component's `identity`, or else the descriptions of its constructor arguments."""
+    """Return a component's `identity`, or else the descriptions of its constructor arguments.
+
+    A field that is marked `ADDED_LATER` is left out while it has its default value.
+    """
     identity = getattr(component, "identity", None)
     if identity is not None:
         return dict(identity)

@@ -14,7 +14,7 @@ def read_options(options_class: type[Options], settings: Mapping[str, Any]) -> O
     is a dataclass is built in the same way from the nested settings.
 
     Args:
-        options_class: A job's schema, or a dataclass with the few settings that one part needs.
+        options_class: A job's schema, or a dataclass with the few settings that the caller needs.
         settings: Resolved settings. A command has already validated their types and limits.
 
     Returns:

@@ -129,7 +129,7 @@ def _find_long_flag(word: str, remaining: Sequence[str]) -> str:
 
 
 def _check_shell_expansion(first: str, second: str) -> None:
-    """Reject two consecutive overrides that give one setting different files of the same type.
+    """Raise UsageError if two overrides give one setting different files of the same type.
 
     They usually come from braces or a wildcard that the shell expanded, and Hydra would silently
     keep only the last file.

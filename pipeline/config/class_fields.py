@@ -149,7 +149,10 @@ def _evaluate(expression: ast.expr, fallback: Any, module_name: str = "") -> Any
 
 
 def _find_definition(path: str) -> tuple[str, ast.AST | None]:
-    """Follow imports from a dotted path, and return the defining module and the definition."""
+    """Follow imports from a dotted path, and return the defining module and the definition.
+
+    The definition is None if the name is not found in Pixel Quorum's source.
+    """
     module_name, _, name = path.rpartition(".")
     definition = _parse_module(module_name).names.get(name)
     if isinstance(definition, str):

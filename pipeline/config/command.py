@@ -126,7 +126,10 @@ class Command:
         print(format_help(self.name, description, choices, complete=complete))
 
     def _run(self, flags: Mapping[str, str], overrides: Sequence[str]) -> None:
-        """Compose the settings, and then print them (`--cfg`), run a sweep or run the job once."""
+        """Compose the settings, and then print them (`--cfg`), run a sweep or run the job once.
+
+        A sweep ends the process with its exit status instead of returning.
+        """
         is_sweep = "--multirun" in flags
         config_name = flags.get("--config-name", self.name)
         config = compose_config(
@@ -151,6 +154,11 @@ class Command:
 
         The job's `sweep` function decides the status. Without that function, the cells run in turn,
         the first error is raised, and the status is 0 if there is no error.
+
+        A cell of a sweep is one combination of the swept values.
+
+        Raises:
+            UsageError: If the job has a `sweep` function, but no setting has several values.
         """
         if self.sweep:
             if not sweep.axes:
@@ -182,7 +190,7 @@ def entry_point(
         name: The name of the command and of its file `conf/<name>.yaml`.
         schema: The dataclass with the types and limits of the settings.
         translate: Converts the job's special arguments into flags and `key=value` overrides.
-        sweep: Runs all cells of a sweep together and returns the exit status.
+        sweep: Runs all combinations of a sweep together and returns the exit status.
         positional_setting: The setting that receives the paths that are given without a key.
 
     Returns:
@@ -225,7 +233,11 @@ def _configure_logging(config: DictConfig, overrides: Sequence[str]) -> None:
 
 
 def _format_config(config: DictConfig, flags: Mapping[str, str]) -> str:
-    """Format the settings as Hydra's flags `--cfg`, `--package` and `--resolve` request."""
+    """Format the settings as Hydra's flags `--cfg`, `--package` and `--resolve` request.
+
+    Raises:
+        UsageError: If `--package` names a setting that is missing or null.
+    """
     scope = flags["--cfg"]
     package = flags.get("--package", "_global_")
     if scope != "all":

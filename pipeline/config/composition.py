@@ -236,7 +236,11 @@ def expand_home_paths(value: Any, name: str = "") -> Any:
 
 
 def _expand_path(text: str, name: str) -> str:
-    """Expand a leading `~` in one value, and reject a Windows path on other systems."""
+    """Expand a leading `~` or `~user` in one value. Other text is returned unchanged.
+
+    Raises:
+        UsageError: If `~` has no home directory, or for a Windows drive path on a POSIX system.
+    """
     if re.match(r"~[^/\s]*(/|$)", text):
         expanded = os.path.expanduser(text)
         if expanded == text and text.partition("/")[0] == "~":
@@ -251,7 +255,11 @@ def _expand_path(text: str, name: str) -> str:
 def _compose_with_overrides(
     job: str, schema: type, overrides: Sequence[str], *, use_old_defaults: bool
 ) -> DictConfig:
-    """Compose the chosen files with today's or the old defaults, and then assign the values."""
+    """Compose the chosen files with today's or the old defaults, and then assign the values.
+
+    Raises:
+        UsageError: If an override names an unknown preset or setting, or has an invalid value.
+    """
     choices, assignments = split_overrides(overrides, schema)
     if not any(choice.startswith("hydra/job_logging=") for choice in choices):
         choices.append("hydra/job_logging=stdout")
@@ -273,7 +281,11 @@ def _compose_with_overrides(
 def _assign_value(
     config: DictConfig, assignment: str, schema: type, defaults: Mapping[str, Any]
 ) -> None:
-    """Parse one `key=value` according to the setting's type, and store it in `config`."""
+    """Parse one `key=value` according to the setting's type, and store it in `config`.
+
+    Raises:
+        UsageError: If the setting is unknown and may not be added, or the value does not fit it.
+    """
     key, _, text = assignment.partition("=")
     name = key.lstrip("+")
     has_plus = key != name
@@ -330,7 +342,13 @@ def _find_shorthand(group: str, text: str, overrides: Sequence[str]) -> Shorthan
 
 
 def _format_choice(name: str, text: str, kind: SettingKind) -> str:
-    """Write the chosen preset or presets so that Hydra's grammar reads them as names."""
+    """Write the chosen preset or presets so that Hydra's grammar reads them as names.
+
+    For a group that takes several presets, the text is put in brackets.
+
+    Raises:
+        UsageError: If the text lists several values for a group that takes one preset.
+    """
     if kind.accepts_any_key and text[:1] not in ("[", "~"):  # `methods` takes a list of presets.
         return f"[{text}]"
     override = parse_with_hydra(text)

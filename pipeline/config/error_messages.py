@@ -129,7 +129,10 @@ def explain_missing_setting(key: str, settings: Mapping[str, Any]) -> UsageError
 
 
 def _list_available_presets(group: str, hydra_message: str, job: str) -> list[str]:
-    """Return a group's presets as Hydra's message lists them, without other jobs' experiments."""
+    """Return a group's presets as Hydra's message lists them, without other jobs' experiments.
+
+    If the message lists none, the presets come from the group's built-in directory.
+    """
     listing = re.search(r"Available options in .*?:\n((?:\t.+\n?)*)", hydra_message)
     directory = CONF_DIR / group
     presets = listing[1].split() if listing else [path.stem for path in directory.glob("*.yaml")]

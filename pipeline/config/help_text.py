@@ -64,7 +64,10 @@ def format_help(
 
 
 def _collect_composed_files(job: str, choices: Sequence[str]) -> _ComposedFiles:
-    """Return the files that Hydra would merge for a job, grouped by their role."""
+    """Return the files that Hydra would merge for a job, grouped by their role.
+
+    Only Pixel Quorum's own YAML files are included.
+    """
     with hydra_context() as loader:
         defaults = loader.compute_defaults_list(job, list(choices), RunMode.RUN).defaults
     files = _ComposedFiles()
@@ -148,7 +151,11 @@ def _read_preset_with_base(
 
 
 def _read_preset(config_path: str) -> tuple[list[str], list[str]]:
-    """Return a file's unindented comments, and its settings without `defaults` and `_target_`."""
+    """Return a file's unindented comments, and its settings without `defaults` and `_target_`.
+
+    Both are lists of lines, with the defaults of component classes filled in. Blank lines and the
+    `# jobs:` comment are dropped.
+    """
     comments: list[str] = []
     lines: list[str] = []
     current_key = ""

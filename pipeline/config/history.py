@@ -20,6 +20,8 @@ def record_command(cell_settings: Sequence[Mapping[str, Any]], is_repeat: bool =
 
     Credentials are redacted in both files.
 
+    A cell of a sweep is one combination of the swept values.
+
     Args:
         cell_settings: The resolved settings of each cell of a sweep, or of the single run. Each
             becomes one YAML document. The first one gives the run directory.

@@ -46,6 +46,10 @@ class SettingKind(NamedTuple):
 def parse_override_value(text: str, kind: SettingKind, key: str = "") -> Any:
     """Convert the text after `key=` into the value of a setting.
 
+    A setting that takes only text keeps numbers, booleans, commas and brackets as typed. For a
+    setting that takes a list but no text, a single value becomes a list of one element, unless it
+    is null, a mapping or an interpolation.
+
     Args:
         text: The text as the user typed it.
         kind: The forms of value that the setting accepts.

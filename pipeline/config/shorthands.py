@@ -88,7 +88,13 @@ def derive_dataset_name(path: Any) -> str:
 
 
 def _resolve_model(text: str) -> Shorthand | None:
-    """Recognise a hub name, a model directory, a checkpoint file or an architecture's name."""
+    """Recognise a hub name, a model directory, a checkpoint file or an architecture's name.
+
+    The result is None for any other text without a slash.
+
+    Raises:
+        UsageError: If the architecture of a checkpoint cannot be told from its file name.
+    """
     if text.startswith(("hf-hub:", "hf_hub:", "local-dir:")):
         return Shorthand("timm", {"name": text})
     path = os.path.expanduser(text)
@@ -115,7 +121,11 @@ def _resolve_model_directory(path: str) -> Shorthand:
 
 
 def _resolve_checkpoint(path: str) -> Shorthand:
-    """Take the architecture from the start of a file name such as `resnet50-0676ba61.pth`."""
+    """Take the architecture from the start of a file name such as `resnet50-0676ba61.pth`.
+
+    Raises:
+        UsageError: If the name does not start with a timm architecture.
+    """
     words = re.split(r"[-_.]", Path(path).name)
     for n_words in range(len(words), 0, -1):
         architecture = "_".join(words[:n_words])
@@ -129,7 +139,11 @@ def _resolve_checkpoint(path: str) -> Shorthand:
 
 
 def _resolve_dataset(text: str) -> Shorthand | None:
-    """Recognise one path or a list of paths, either to tars or to unpacked images and tables."""
+    """Recognise one path or a list of paths, either to tars or to unpacked images and tables.
+
+    The result is None for a plain word that is not an existing path. The preset is `webdataset`
+    only if all paths lead to tars, and otherwise `images`.
+    """
     if text.startswith("["):
         paths = [path.strip("'\"") for path in split_at_commas(text[1:-1])]
     elif re.search(r"[/*?]|\.\w+$", text) or os.path.exists(text):

@@ -20,6 +20,8 @@ ComposeSettings = Callable[[Sequence[str]], dict[str, Any]]
 def parse_sweep(overrides: Sequence[str], compose: ComposeSettings) -> Sweep:
     """Build the sweep that a command line describes.
 
+    A cell of a sweep is one combination of the swept values.
+
     Args:
         overrides: The `key=value` arguments. Those with several values or an interval become axes.
         compose: Composes the settings of one cell. Their key `sweep` selects the search strategy.
@@ -51,7 +53,7 @@ def parse_sweep(overrides: Sequence[str], compose: ComposeSettings) -> Sweep:
 
 
 def get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
-    """Reduce the overrides of a sweep to those of its first cell.
+    """Reduce the overrides of a sweep to those of its first combination of values.
 
     Args:
         overrides: The `key=value` arguments, some with several values or an interval.
@@ -67,7 +69,10 @@ def get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
 def _compose_strategy_settings(
     fixed_overrides: Sequence[str], axes: Sequence[Axis], compose: ComposeSettings
 ) -> dict[str, Any]:
-    """Return the `sweep` settings of the first or last cell, or compose them alone if both fail."""
+    """Return the `sweep` settings of the first or last cell, or compose them alone if both fail.
+
+    A cell of a sweep is one combination of the swept values.
+    """
     for index in (0, -1):
         with suppress(UsageError):
             values = [f"{axis.option}={_list_values_or_bounds(axis)[index]}" for axis in axes]
@@ -104,7 +109,12 @@ def _parse_axis(text: str, parser: OverridesParser) -> Axis | None:
 
 
 def _build_interval_axis(key: str, interval: IntervalSweep) -> Axis:
-    """Validate the bounds and tags of Hydra's `interval(...)`, and convert it to an axis."""
+    """Validate the bounds and tags of Hydra's `interval(...)`, and convert it to an axis.
+
+    Raises:
+        UsageError: If a tag is neither `log` nor `int`, the bounds do not ascend, or the lower
+            bound of a `log` interval is not positive.
+    """
     if unknown_tags := sorted(interval.tags - {"log", "int"}):
         raise UsageError(f"{key}: The tag {unknown_tags[0]!r} is unknown. Use log or int.")
     low, high = interval.start, interval.end

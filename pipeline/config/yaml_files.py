@@ -230,6 +230,9 @@ def _format_component(target: str, blocks: dict[str, str], indent: str) -> list[
     """Return the YAML lines of all settings of a component, given the blocks that its file sets.
 
     The entries for the class's fields are removed from `blocks`.
+
+    A field that the file does not set is shown with its default, or left out if it has no plain
+    default.
     """
     lines: list[str] = []
     for name, field in (read_dataclass_fields(target) or {}).items():

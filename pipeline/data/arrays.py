@@ -190,7 +190,11 @@ def convert_channels(image: np.ndarray, channels: int) -> np.ndarray:
 
 
 def _open_npy(encoded: bytes) -> LazyArray:
-    """View the bytes of a `.npy` file as an array, without copying or unpickling anything."""
+    """View the bytes of a `.npy` file as an array, without copying or unpickling anything.
+
+    Raises:
+        ValueError: If the file is damaged or holds Python objects.
+    """
     try:
         file = io.BytesIO(encoded)
         npy_format: Any = np.lib.format
@@ -210,7 +214,14 @@ def _open_npy(encoded: bytes) -> LazyArray:
 
 
 def _open_tiff(encoded: bytes, channels: int) -> LazyArray:
-    """Open the first image of a TIFF with `tifffile`, which keeps all channels and bits."""
+    """Open the first image of a TIFF with `tifffile`, which keeps all channels and bits.
+
+    The pages of the first series are stacked if its first or last of three axes has the length
+    `channels`. Otherwise, only the first page is used.
+
+    Raises:
+        ValueError: If `tifffile` is missing, or the file is damaged or has unsupported pixels.
+    """
     if find_spec("tifffile") is None:
         raise ValueError(
             "A TIFF needs the package tifffile if it has other than 1 or 3 channels or if "

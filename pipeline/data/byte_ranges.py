@@ -180,7 +180,14 @@ def open_range_reader(url: str) -> Iterator[RangeReader]:
 
 
 def _build_remote_reader(url: str) -> RangeReader:
-    """Look up the size and stamp of a remote file, and return a reader that retries its reads."""
+    """Look up the size and stamp of a remote file, and return a reader that retries its reads.
+
+    The stamp is a text that changes when the file changes.
+
+    Raises:
+        IsADirectoryError: If the URL names a directory.
+        UsageError: If the server does not report the size.
+    """
     fs, path = fsspec.core.url_to_fs(url)
     info = fs.info(path)
     if info.get("type") == "directory":

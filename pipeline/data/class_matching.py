@@ -106,6 +106,8 @@ def _match_name(name: str, lookups: Sequence[Mapping[str, list[int]]]) -> tuple[
     """Return the classes from the first of the four lookups that contains the name.
 
     The tuple is empty if no lookup contains the name.
+
+    If the name consists of a number and a text and is not found whole, these two are tried in turn.
     """
     numbered = _NUMBERED_NAME.fullmatch(name)
     candidates = [name, *numbered.groups()] if numbered else [name]

@@ -78,7 +78,11 @@ def parse_class_names(text: str, where: str, *, is_json: bool) -> list[str] | No
 
 
 def _parse_json_names(text: str, where: str) -> list[str]:
-    """Parse a JSON list of strings into cleaned class names."""
+    """Parse a JSON list of strings into cleaned class names.
+
+    Raises:
+        UsageError: If the text is not a JSON list of strings. The message starts with `where`.
+    """
     try:
         names = json.loads(text)
     except (ValueError, RecursionError) as error:
@@ -89,7 +93,15 @@ def _parse_json_names(text: str, where: str) -> list[str]:
 
 
 def _sort_numbered_lines(lines: list[str], where: str) -> list[str]:
-    """Sort lines such as `0,cat` by number and drop the numbers. Other lines stay as they are."""
+    """Sort lines such as `0,cat` by number and drop the numbers, if all lines are numbered.
+
+    Of three or more lines, an unnumbered first line counts as a header and is dropped. If any other
+    line has no number, all lines are returned unchanged, including the first. `lines` must not be
+    empty.
+
+    Raises:
+        UsageError: If the numbers are not consecutive from 0 or 1. The message starts with `where`.
+    """
     matches = [_NUMBERED_LINE.fullmatch(line) for line in lines]
     if len(matches) > 2 and matches[0] is None:  # The first line may name the two columns.
         matches = matches[1:]

@@ -93,7 +93,7 @@ class ImageTables:
         labels = self._read_labels(file)
 
         def get_members(position: int) -> Mapping[str, Any]:
-            """Return the locations of the members of one row."""
+            """Return a row's image location, and its label and JSON location if it has them."""
             group, row = rows[position]
             image = TableCell(url, group, row, (bytes_column,))
             members: dict[str, Any] = {extensions[position]: image}
@@ -139,7 +139,15 @@ class ImageTables:
             return TableFile(self.urls[0])
 
     def _find_image_columns(self, file: TableFile) -> tuple[str, str | None]:
-        """Return the column with the image bytes, and the column with file names or None."""
+        """Return the column with the image bytes, and the column with file names or None.
+
+        The setting `image` chooses the column. Without it, the column that the file declares as an
+        image is used, or else the likeliest column.
+
+        Raises:
+            UsageError: If no column fits, or if several are declared as images and `image` is not
+                set.
+        """
         candidates = list(filter(_may_hold_images, file.schema))
         if self.image is not None:
             candidates = [field for field in candidates if field.name == self.image]
@@ -170,7 +178,11 @@ class ImageTables:
 
     @cached_property
     def _parsed_labels(self) -> LabelColumn | None:
-        """The meaning of the labels in all files, or None if they are integer class indices."""
+        """The meaning of the labels in all files, or None if they are integer class indices.
+
+        Raises:
+            UsageError: If the values are neither clearly class indices nor clearly class names.
+        """
         if self._label_column is not None and self.labels is None:
             label_type = self._first_file.schema.field(self._label_column).type
             if types.is_integer(label_type):
@@ -205,7 +217,13 @@ class ImageTables:
         return np.array([-1 if label is None else label for label in labels], dtype=np.int64)
 
     def _align_labels(self, file: TableFile, labels: list[Any]) -> list[Any]:
-        """Renumber a file's labels if it declares its classes differently from the first file."""
+        """Renumber a file's labels if it declares its classes differently from the first file.
+
+        A renumbered label becomes None if it is not the index of one of the file's classes.
+
+        Raises:
+            UsageError: If renumbering is needed and the file has a class that the first file lacks.
+        """
         file_names = self._get_declared_class_names(file)
         first_names = self._get_declared_class_names(self._first_file)
         if file_names[: len(first_names)] == first_names[: len(file_names)]:

@@ -262,7 +262,11 @@ def orient_label_map(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
 def _read_array_image(
     array: arrays.LazyArray, channels: int, window: Sequence[float] | None
 ) -> np.ndarray:
-    """Check the size of a `.npy` or TIFF array, then decode it to (H, W, channels) from 0 to 1."""
+    """Check the size of a `.npy` or TIFF array, then decode it to (H, W, channels) from 0 to 1.
+
+    Raises:
+        ValueError: If the image is too large, or its shape or values cannot be converted.
+    """
     height, width, array_channels = arrays.infer_image_shape(array.shape, channels)
     check_image_size(width, height)
     n_values = width * height * array_channels
@@ -278,7 +282,11 @@ def _read_array_image(
 def _decode_to_unit_range(
     image: Image.Image, channels: int, exif: bool | None, window: Sequence[float] | None
 ) -> np.ndarray:
-    """Decode an opened Pillow image to (H, W, channels) from 0 to 1, keeping alpha and 16 bits."""
+    """Decode an opened Pillow image to (H, W, channels) from 0 to 1, keeping alpha and 16 bits.
+
+    Raises:
+        ValueError: If the file is damaged, or its channels or values cannot be converted.
+    """
     try:
         read_exact = choose_exact_reader(image, channels, windowed=window is not None)
         if read_exact is None:

@@ -128,7 +128,13 @@ class KeyList:
             readings.append(_PathReading(path, line_id=paths[0]))
 
     def _match_paths(self, shard: str, key: str) -> bool:
-        """Return whether a listed path matches a sample, and record which sample it matched."""
+        """Return whether a listed path matches a sample, and record which sample it matched.
+
+        A path matches if it equals the key, or if either ends with the other after a slash.
+
+        Raises:
+            UsageError: If the same line of the list has already matched another sample.
+        """
         is_listed = False
         for path, line_id in self._readings_by_file_name.get(key.rpartition("/")[2], ()):
             if key == path or key.endswith(f"/{path}") or path.endswith(f"/{key}"):

@@ -108,7 +108,7 @@ def index_class_directories(
 def _check_orders_agree(
     sorted_names: Sequence[str], numbers: Mapping[str, int], option: str
 ) -> None:
-    """Reject numbered class directories whose alphabetical order is not their numerical order."""
+    """Raise UsageError if numbered class directories sort differently as text and as numbers."""
     for name, next_name in pairwise(sorted_names):
         if numbers[name] > numbers[next_name]:
             raise UsageError(
@@ -140,7 +140,7 @@ def interpret_label_column(cells: Mapping[str, int], *, names_only: bool = False
     Other labels are class names, which are numbered in alphabetical order.
 
     Args:
-        cells: Each distinct cell, with the number of the line on which it first appears.
+        cells: Each distinct text in the column, with the number of its first line.
         names_only: Whether every non-empty cell is a class name, even `7`, `none` or `n/a`.
 
     Returns:
@@ -187,7 +187,7 @@ def _build_mixed_labels_error(
 
 
 def _number_alphabetically(cells: Sequence[str]) -> tuple[dict[str, int], list[str]]:
-    """Treat cells as class names, and return each cell's class index and the sorted names."""
+    """Treat table cells as class names, and return each cell's index and the sorted names."""
     name_by_cell = {cell: flatten_whitespace(cell) for cell in cells}
     class_names = sorted(set(name_by_cell.values()))
     label_by_name = {name: label for label, name in enumerate(class_names)}
@@ -278,7 +278,11 @@ def _look_up_class_name(text: str, where: str, names: Sequence[str]) -> int:
 
 
 def _read_json_field(raw: bytes, field: str, where: str) -> Any:
-    """Return one field of a JSON member, or raise ValueError if the member has no such field."""
+    """Return one field of a sample's JSON file.
+
+    Raises:
+        ValueError: If the content is not a JSON object, or has no such field.
+    """
     try:
         record = json.loads(raw)
     except (ValueError, RecursionError) as error:
@@ -305,7 +309,7 @@ def _build_label_error(
 
 
 def _parse_class_index(cell: str) -> int:
-    """Return the class index that a cell holds, or -1 if it holds anything else."""
+    """Return the class index that a table cell holds, or -1 if it holds anything else."""
     try:
         number = parse_integer(cell)
     except ValueError:

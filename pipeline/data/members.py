@@ -141,7 +141,11 @@ def _read_whole_file(url: str) -> bytes:
 
 
 def _read_table_cell(cell: TableCell) -> bytes:
-    """Return the bytes in a binary cell, or the values of other cells as a JSON object."""
+    """Return the bytes in a table's binary cell, or a row's other values as a JSON object.
+
+    Raises:
+        ValueError: If the binary cell is null.
+    """
     table = read_cached_group(cell.url, cell.group, cell.columns)
     if len(cell.columns) > 1 or not is_binary_type(table.schema.field(0).type):
         record = table.slice(cell.row, 1).to_pylist()[0]

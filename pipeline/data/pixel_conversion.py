@@ -120,7 +120,11 @@ def choose_exact_reader(
 
 
 def _choose_tiff_converter(image: Image.Image) -> RgbConverter | None:
-    """Choose a converter from a TIFF's tags, and reject the layouts that Pillow misreads."""
+    """Choose an RGB converter from a TIFF's tags, or return None if it needs no special one.
+
+    Raises:
+        ValueError: For signed integers, integers above 16 bits, and layouts that Pillow misreads.
+    """
     tags = image.tag_v2
     bits = max(tags.get(BITSPERSAMPLE, (1,)))
     sample_format = tags.get(SAMPLEFORMAT, (1,))[0]
@@ -155,6 +159,8 @@ def _choose_transparent_png_converter(image: Image.Image) -> RgbConverter | None
     """Choose a converter for a PNG whose transparent value does not match the decoded pixels.
 
     The file gives the transparent value in its own bit depth, but Pillow rescales only the pixels.
+
+    The result is None if the value needs no correction.
     """
     transparent = image.info["transparency"]
     raw_mode = image.tile[0][3] if image.tile else ""
@@ -172,7 +178,11 @@ def _choose_transparent_png_converter(image: Image.Image) -> RgbConverter | None
 
 
 def _check_jpeg2000_depth(image: Image.Image) -> None:
-    """Reject a JPEG 2000 with signed or deep colours, in which Pillow turns white into black."""
+    """Raise ValueError for a JPEG 2000 with signed values or with colours of more than 8 bits.
+
+    Pillow turns white into black in such files. Deep grey is accepted, and so is a file that is
+    closed or whose bit depth is not found in its first 64 KiB.
+    """
     if image.fp is None:
         return
     previous_offset = image.fp.tell()
@@ -195,7 +205,10 @@ def _check_jpeg2000_depth(image: Image.Image) -> None:
 def _convert_deep_grey(
     image: Image.Image, *, bits: int = 16, inverted: bool = False, transparent: int | None = None
 ) -> Image.Image:
-    """Convert grey integers to RGB by keeping their top 8 bits. `transparent` becomes white."""
+    """Convert grey integers to RGB by keeping their top 8 bits. `transparent` becomes white.
+
+    `bits` is the bit depth of the values, and `inverted` means that 0 is white.
+    """
     values_HW = np.asarray(image, dtype=np.uint32)
     grey_HW = (values_HW >> (bits - 8)).astype(np.uint8)
     if inverted:
@@ -206,7 +219,11 @@ def _convert_deep_grey(
 
 
 def _convert_int32_grey(image: Image.Image) -> Image.Image:
-    """Convert 32-bit integers of unknown range to RGB, provided they look like 16-bit values."""
+    """Convert 32-bit integers of unknown range to RGB, provided they look like 16-bit values.
+
+    Raises:
+        ValueError: If a value is outside 0 to 65535, or the maximum is from 1 to 255.
+    """
     values_HW = np.asarray(image)
     low, high = int(values_HW.min()), int(values_HW.max())
     if low < 0 or high > 65535 or 0 < high < 256:
@@ -218,7 +235,11 @@ def _convert_int32_grey(image: Image.Image) -> Image.Image:
 
 
 def _convert_float_grey(image: Image.Image, *, inverted: bool = False) -> Image.Image:
-    """Convert grey floats from 0 (black) to 1 (white) to RGB, and reject any other range."""
+    """Convert grey floats from 0 (black) to 1 (white) to RGB. With `inverted`, 0 is white.
+
+    Raises:
+        ValueError: If a value is NaN or outside this range.
+    """
     values_HW = np.asarray(image)
     if not ((values_HW >= 0) & (values_HW <= 1)).all():  # NaN fails both comparisons.
         low, high = np.nanmin(values_HW), np.nanmax(values_HW)

@@ -58,7 +58,7 @@ def derive_shard_names(urls: Sequence[str]) -> list[str]:
 
 
 def _shorten_paths(paths: set[str]) -> dict[str, str]:
-    """Map each path to its last parts, taking the fewest parts that keep all paths distinct."""
+    """Map each path to its last segments, taking the fewest that keep all paths distinct."""
     parts_by_path = {path: path.split("/") for path in paths}
     depth = 1
     while len({tuple(parts[-depth:]) for parts in parts_by_path.values()}) < len(paths):
@@ -128,7 +128,11 @@ def _read_declared_splits(folder: str) -> dict[str, list[str]] | None:
 
 
 def _read_json_field(url: str, field: str) -> Any:
-    """Return one field of a JSON index file, or None if the file does not exist."""
+    """Return one field of a JSON index file, or None if the file does not exist.
+
+    Raises:
+        UsageError: If the file is not a JSON object with this field.
+    """
     text = read_optional_text(url)
     if text is None:
         return None
@@ -143,7 +147,11 @@ def _read_json_field(url: str, field: str) -> Any:
 
 
 def _list_numbered_tars(folder: str) -> list[str] | None:
-    """List `0.tar`, `1.tar` and so on from the count in `nshards.txt`, or else return None."""
+    """List the paths of `0.tar`, `1.tar` and so on, or return None without an `nshards.txt`.
+
+    Raises:
+        UsageError: If `nshards.txt` does not hold the number of tars as an integer.
+    """
     text = read_optional_text(f"{folder}/nshards.txt")
     if text is None:
         return None
@@ -158,7 +166,11 @@ def _list_numbered_tars(folder: str) -> list[str] | None:
 
 
 def _find_split(declared: Mapping[str, list[str]], split: str, folder: str) -> str:
-    """Return the declared name of a split, which may be a synonym such as `val` for validation."""
+    """Return the declared name of a split, which may be a synonym such as `val` for validation.
+
+    Raises:
+        UsageError: If the split is not declared, and not exactly one synonym of it is declared.
+    """
     if split in declared:
         return split
     synonyms = [name for name in declared if is_same_split(name, split)]

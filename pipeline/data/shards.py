@@ -241,7 +241,11 @@ class Shards:
         )
 
     def _list_shards(self) -> list[ShardLocation]:
-        """Expand the setting `shards` into individual tars, keeping their order."""
+        """Expand the setting `shards` into individual tars, keeping their order.
+
+        Raises:
+            UsageError: If the setting is empty, or its tars cannot be found.
+        """
         urls: list[str] = []
         within_split_by_url: dict[str, bool] = {}
         patterns = [self.shards] if isinstance(self.shards, str) else self.shards
@@ -258,7 +262,11 @@ class Shards:
         ]
 
     def _find_tars(self, path: str) -> tuple[list[str], bool]:
-        """Return the tars of a file, glob or directory, and whether they lie within the split."""
+        """Return the tars of a file, glob or directory, and whether they lie within the split.
+
+        If the flag is False, the samples of the tars still have to be filtered by the setting
+        `split`.
+        """
         if not is_directory(path):
             return expand_glob(path), self.split is None
         directory = path.rstrip("/")
@@ -290,7 +298,13 @@ class Shards:
             pool.shutdown(wait=False, cancel_futures=True)
 
     def _select_by_split_and_keys(self) -> Iterator[ShardSelection]:
-        """Yield each relevant shard with the positions of its samples in `keys` and `split`."""
+        """Yield each relevant shard with the positions of its samples in `keys` and `split`.
+
+        At the end, a warning reports the lines of `keys` that matched no sample.
+
+        Raises:
+            UsageError: After the last shard, if `split` is set and no sample was selected.
+        """
         shards = self._list_shards()
         key_list = self._read_key_list(shards)
         n_shared_directories = 0
@@ -392,7 +406,10 @@ class Shards:
             return []
 
     def _read_packed_class_names(self) -> list[str] | None:
-        """Read the class names that packing left beside the tars, or return None without them."""
+        """Read the class names that packing left beside the tars, or return None without them.
+
+        The result is also None unless `shards` is a single directory.
+        """
         path = self.shards
         if not isinstance(path, str) or expand_braces(path) != [path] or not is_directory(path):
             return None
@@ -405,6 +422,9 @@ class Shards:
 
         When the stamp changes, existing rows are compared with the shard's samples once. Runs
         store the stamps, so the appended words must not change.
+
+        An empty stamp stays empty. Nothing is appended either if `exif` is not None, all images are
+        JPEGs, and the class names are ImageNet's or unavailable.
         """
         if self.exif is None:
             reading = "upright"
@@ -419,7 +439,11 @@ class Shards:
         return index.stamp
 
     def _choose_image_member(self, ref: SampleRef, excluded: Collection[str]) -> str:
-        """Return the extension of the member that is the image, or raise ValueError."""
+        """Return the extension of the member that is the image, or raise ValueError.
+
+        It is the setting `image` if that is set, and otherwise the first of `IMAGE_EXTENSIONS` that
+        the sample has and that is not in `excluded`.
+        """
         if self.image is not None:
             if self.image.lower() not in ref.members:
                 raise ValueError(
@@ -516,7 +540,7 @@ def _read_json_fields(index: ShardIndex, positions: np.ndarray, field: str) -> l
     """Read one field of each sample's JSON, or None if it is missing. Each sample costs a read."""
 
     def read_field(ref: SampleRef) -> Any:
-        """Read the field of one sample."""
+        """Read the field of one sample, or return None if it or a valid JSON object is missing."""
         if "json" not in ref.members:
             return None
         try:

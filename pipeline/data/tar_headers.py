@@ -191,7 +191,7 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
 
 
 def _check_uncompressed(url: str, file: RangeReader) -> None:
-    """Reject a compressed file, in which members cannot be read by offset."""
+    """Raise UsageError for a compressed file, in which members cannot be read by offset."""
     first_bytes = file.read(0, 6)
     for signature, compression in _COMPRESSION_BY_SIGNATURE.items():
         if first_bytes.startswith(signature):
@@ -207,6 +207,9 @@ def _skip_damage(
     """Handle a block that is not a header, and return the break and the offset to continue at.
 
     The break is None if the block is just the regular end of the tar.
+
+    Raises:
+        UsageError: If the file neither starts with a zero block nor has any header, so is no tar.
     """
     next_offset = _find_next_header(file, offset)
     is_end = next_offset in (None, file.size)
@@ -255,7 +258,7 @@ def _get_data_size(header: _Header, records: dict[str, bytes]) -> int:
 
 
 def _parse_header(block: bytes) -> _Header | None:
-    """Parse a header block, or return None if its checksum or size field is invalid."""
+    """Parse a header block, or return None if its length, checksum or size field is invalid."""
     if len(block) != TAR_BLOCK_BYTES or not _has_valid_checksum(block):
         return None
     size = _parse_numeric_field(block[124:136])
@@ -285,7 +288,10 @@ def _has_valid_checksum(block: bytes) -> bool:
 
 
 def _parse_numeric_field(field: bytes) -> int | None:
-    """Parse octal digits, or GNU's base 256 for sizes above 8 GiB. Return None for other bytes."""
+    """Parse octal digits, or GNU's base 256 for sizes above 8 GiB. Return None for other bytes.
+
+    A blank field gives 0.
+    """
     if field[0] == 0x80:
         return int.from_bytes(field[1:], "big")
     digits = field.partition(b"\0")[0].strip()

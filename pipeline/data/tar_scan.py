@@ -81,7 +81,13 @@ class _TarScanner:
             self._damage_by_key[self._last_key] = self._pending_damage
 
     def add_member(self, member: TarMember | TarLink) -> None:
-        """Add a file or link to its sample, unless it belongs to no sample."""
+        """Add a file or link to its sample, unless it belongs to no sample.
+
+        The first member that is added after a damaged point may mark its sample as damaged.
+
+        Raises:
+            UsageError: If the sample already has a file with this extension.
+        """
         key, extension = _split_sample_member_name(member.name)
         damage = self._pending_damage
         if self._last_key is not None:  # Only the member directly after a break is adjacent to it.
@@ -116,7 +122,13 @@ class _TarScanner:
         return 0, 0  # The target may come later in the tar.
 
     def _register_file(self, member: TarMember, key: str, extension: str) -> tuple[int, int] | None:
-        """Record a file's error or label. Return its offset and size, or None to skip the file."""
+        """Record a file's error or label. Return its offset and size, or None to skip the file.
+
+        A file is skipped if `extension` is empty.
+
+        Raises:
+            UsageError: If the sample already has a member with this extension.
+        """
         span = (member.offset, member.size)
         if not extension:
             if not key.startswith("__"):
@@ -141,7 +153,11 @@ class _TarScanner:
                 self._scan.labels[key] = parse_label(self._file.read(offset, size), "cls")
 
     def _resolve_link(self, link: TarLink, key: str, extension: str) -> None:
-        """Give a link its target's span. Drop a broken link, with an error if it is an image."""
+        """Give a link its target's offset and size, or drop the link if it is broken.
+
+        A broken image link records an error for its sample. Another broken link removes its sample
+        if no member remains.
+        """
         members = self._scan.samples[key]
         span = self._find_link_target(link)
         if span is not None:

@@ -74,6 +74,8 @@ class Images(Shards):
         """The indices in `class_names` of the data's classes.
 
         It is None if no name matches, in which case `class_names` only renames the classes.
+
+        It is also None if `class_names` is not set, or the data has no class names.
         """
         if self.class_names is None or not self._data_class_names:
             return None
@@ -121,7 +123,11 @@ class Images(Shards):
 
     @cached_property
     def _paths(self) -> list[str]:
-        """The values of `path`, with braces expanded and trailing slashes removed."""
+        """The values of `path`, with braces expanded and trailing slashes removed.
+
+        Raises:
+            UsageError: If `path` or one of its values is empty.
+        """
         patterns = [self.path] if isinstance(self.path, str) else list(self.path)
         if not patterns or not all(patterns):
             raise UsageError("dataset.path is empty. Give a directory, a glob, a list or tables.")
@@ -135,7 +141,11 @@ class Images(Shards):
 
     @cached_property
     def _reader(self) -> Reader:
-        """The reader for separate image files: a named list, lists in a directory, or globs."""
+        """The reader for separate image files: a named list, lists in a directory, or globs.
+
+        Raises:
+            UsageError: If the first path names a list of images, and there are further paths.
+        """
         path = to_local_path(self._paths[0]) or ""
         directory, _, name = path.rpartition("/")
         if name.lower().endswith((*LIST_SUFFIXES, ".parquet")) and not os.path.isdir(path):
@@ -159,7 +169,11 @@ class Images(Shards):
 
     @cached_property
     def _file_index(self) -> ShardIndex:
-        """The index of all separate image files. A missing file is a sample with an error."""
+        """The index of all separate image files. A missing file is a sample with an error.
+
+        Raises:
+            UsageError: If there are no images, or all files are missing.
+        """
         stamp = hashlib.blake2b(digest_size=16)
         entries: list[Entry] = []
         members: list[dict[str, Any]] = []
@@ -200,7 +214,11 @@ class _UnrestrictedList(CsvFile):
 
 
 def _locate_members(item: PlannedSample | Entry) -> dict[str, Any]:
-    """Return the members of an image file's sample, with the image first."""
+    """Return the members of an image file's sample, with the image first.
+
+    A bare `Entry` stands for a missing file, and has only the image. Otherwise, `json` follows,
+    after `cls` if there is a label.
+    """
     if isinstance(item, Entry):
         return {item.extension: WholeFile(str(item.image))}
     members: dict[str, Any] = {item.entry.extension: WholeFile(str(item.entry.image))}

@@ -86,7 +86,11 @@ class Corruption(PixelMasking):
         return (black_C11 + corrupted_CHW * scale_C11).to(image_CHW.device)
 
     def _corrupt(self, pixels_HWC: np.ndarray) -> np.ndarray:
-        """Corrupt 8-bit pixels reproducibly, and restore NumPy's global random state afterwards."""
+        """Corrupt 8-bit pixels reproducibly, and restore NumPy's global random state afterwards.
+
+        Raises:
+            UsageError: If the package `imagecorruptions` cannot be imported.
+        """
         try:
             from imagecorruptions import corrupt
         except ImportError as error:

@@ -74,6 +74,9 @@ def _solve(x_BCHW: Array, hidden_B1HW: Array, tolerance: float) -> Array:
 
     A channel that has converged is no longer updated, so its result does not depend on the other
     channels.
+
+    After `MAX_ITERATIONS` iterations, the result is returned even if it has not reached
+    `tolerance`.
     """
     xp = _get_array_module(x_BCHW)
     level = MultigridLevel(hidden_B1HW)

@@ -104,7 +104,10 @@ def _convert_to_corners(box: Sequence[float], form: str) -> Sequence[float]:
 def _check_boxes_fit_stored_image(
     corners: Sequence[Sequence[float]], sample: Sample, stored_hw: tuple[int, int]
 ) -> None:
-    """Raise ValueError if the image is stored on its side and a box does not fit that way round."""
+    """Raise ValueError if the image is stored on its side and a box does not fit that way round.
+
+    A box may exceed the right or bottom edge by one pixel.
+    """
     if read_image_size(sample.encoded, exif=True) == stored_hw:
         return
     height, width = stored_hw

@@ -18,6 +18,8 @@ def downsample_heatmap(heat_HW: Tensor) -> Tensor:
     Metrics only ever see this form. A row is therefore the same whether its heatmap was just
     computed or was read from a file.
 
+    A cell is a rectangle of pixels that becomes one value of the result.
+
     Args:
         heat_HW: The importance of each pixel.
 

@@ -161,6 +161,10 @@ def _align_with_input(
 ) -> Tensor:
     """Rotate, resize and crop a label map so that it matches the model's input.
 
+    With `exif=None`, a map of the stored image's size is first turned upright like the image. A map
+    of the image's size is then transformed, and a map of the input's size is used as it is. Any
+    other size raises ValueError.
+
     Args:
         name: The name of the map, for the error message.
         labels_HW: The map, at the size of the original image or of the model's input.
@@ -209,7 +213,11 @@ def _parse_label_map(name: str, content: bytes) -> Tensor:
 
 
 def _parse_png(content: bytes) -> Tensor:
-    """Return the grey level, palette index or RGB colour of each pixel as its label."""
+    """Return the grey level, palette index or RGB colour of each pixel as its label.
+
+    Raises:
+        ValueError: If the image is too large or has another mode, such as one with alpha.
+    """
     with Image.open(io.BytesIO(content), formats=["PNG"]) as image:
         check_image_size(*image.size)
         if image.mode not in ("1", "L", "P", "I", "I;16", "RGB"):
@@ -219,7 +227,13 @@ def _parse_png(content: bytes) -> Tensor:
 
 
 def _parse_npz(content: bytes) -> Tensor:
-    """Return the labels that the array `masks`, or else `regions`, of an .npz file defines."""
+    """Return the labels that the array `masks`, or else `regions`, of an .npz file defines.
+
+    `masks` must be bool (M, H, W), and `regions` must be integers (H, W). The result is (H, W).
+
+    Raises:
+        ValueError: If neither array exists, its type or shape is wrong, or the file is too large.
+    """
     with zipfile.ZipFile(io.BytesIO(content)) as archive:
         n_bytes = sum(entry.file_size for entry in archive.infolist())
     if n_bytes > MAX_UNPACKED_BYTES:

@@ -52,6 +52,8 @@ class SaliencyGroups:
 
         `heat_HW` is required. It is the heatmap of the method `prior`.
 
+        A cell is one rectangle of a grid with `cells` rectangles per side.
+
         Raises:
             ValueError: If the heatmap is constant or not finite.
             UsageError: If a cell would be smaller than a pixel.

@@ -80,6 +80,9 @@ def _load_generator(players: SegmentAnything) -> Any:
     """Load the network with its weights and return a mask generator for it.
 
     The generator is on the GPU if there is one. It is cached and shared by all threads.
+
+    Raises:
+        UsageError: If the package or checkpoint is missing, or the weights do not fit the network.
     """
     sam = _import_segment_anything()
     _check_checkpoint_exists(players)

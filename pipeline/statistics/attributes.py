@@ -100,7 +100,11 @@ def read_attribute(
 
 
 def _select_by_correctness(rows: pa.Table, subset: str) -> np.ndarray:
-    """Mark the labelled rows whose prediction is `correct` or `wrong`."""
+    """Mark the labelled rows whose prediction is `correct` or `wrong`.
+
+    Raises:
+        UsageError: If no row is selected.
+    """
     is_correct = pc.equal(rows["prediction"], rows["label"])  # This is null without a label.
     is_selected = is_correct if subset == "correct" else pc.invert(is_correct)
     selected_N = np.asarray(pc.fill_null(is_selected, False))
@@ -115,7 +119,13 @@ def _select_by_correctness(rows: pa.Table, subset: str) -> np.ndarray:
 def _read_json_attribute(
     run: RunDir, rows: pa.Table, field: str, setting: str, plugins: Sequence[str]
 ) -> list[Any]:
-    """Read a JSON field for each row from the datasets that the run's metadata names."""
+    """Read a JSON field for each row from the datasets that the run's metadata names.
+
+    A row gets None if its sample is not found or lacks the field.
+
+    Raises:
+        UsageError: If no row has a value. The message names `setting`.
+    """
     values_by_sample: dict[tuple[str, str], Any] = {}
     for dataset_settings in _list_dataset_settings(run, rows):
         refs = build_component(dataset_settings, "dataset", plugins).index()
@@ -147,7 +157,10 @@ def _list_dataset_settings(run: RunDir, rows: pa.Table) -> list[Any]:
 
 
 def _read_json_field(ref: SampleRef, field: str) -> tuple[tuple[str, str], Any]:
-    """Return a sample's (shard, key) and the value of its field, with lists and dicts as JSON."""
+    """Return a sample's (shard, key) and the value of its field, with lists and dicts as JSON.
+
+    The value is None if the sample has an error, has no valid JSON object, or lacks the field.
+    """
     sample_id = (ref.shard, ref.key)
     if ref.error or "json" not in ref.members:
         return sample_id, None

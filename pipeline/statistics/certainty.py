@@ -416,7 +416,13 @@ def apply_holm_steps(p_m: np.ndarray) -> np.ndarray:
 def _adjust_with_gatekeeping(
     p_m: np.ndarray, is_control_m: np.ndarray, confidence: float
 ) -> np.ndarray:
-    """Adjust control pairs by Bonferroni, and the other pairs by Holm behind the controls' gate."""
+    """Adjust control pairs by Bonferroni, and the other pairs by Holm behind the controls' gate.
+
+    `p_m` has one p value per pair of methods, and `is_control_m` marks the comparisons with a
+    control. The gate multiplies the other pairs' values by the number of control pairs over the
+    number of significant ones (at least 1). If none is significant, no other pair falls below the
+    smallest adjusted control value, unless its p is 0. The results may exceed 1.
+    """
     n_controls = is_control_m.sum()
     adjusted_m = np.where(is_control_m, p_m * n_controls, p_m)
     adjusted_m[~is_control_m] = apply_holm_steps(p_m[~is_control_m])
@@ -431,7 +437,12 @@ def _adjust_with_gatekeeping(
 def _build_conclusion(
     difference: Estimate, p: float, adjusted_p: float, confidence: float
 ) -> Conclusion:
-    """Turn the raw and the adjusted p value of a difference into an outcome and an interval."""
+    """Turn the raw and the adjusted p value of a difference into an outcome and an interval.
+
+    The outcome is `few`, with NaN bounds, if there are too few samples. It is `above` or `below`
+    (zero) if the adjusted p is significant, and otherwise `open`. The interval is widened if only
+    the raw p is significant.
+    """
     factor = adjusted_p / p if p else 1.0
     adjusted_p = min(1.0, adjusted_p)
     if has_too_few_samples(difference, confidence):

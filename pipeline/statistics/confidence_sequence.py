@@ -82,7 +82,10 @@ def compute_confidence_sequence(
 
 
 def _find_lower_bound(x_n: np.ndarray, total: float, alpha: float) -> float:
-    """Find by bisection the largest mean in [0, 1] that the values refute as too low."""
+    """Find by bisection the largest mean in [0, 1] that the values refute as too low.
+
+    The result is 0 if there are no values, or if they refute no mean.
+    """
     low, high = 0.0, 1.0
     if not len(x_n):
         return low

@@ -70,7 +70,10 @@ class Decision:
     once: bool = False
 
     def format_text(self) -> str:
-        """Return the verdict, the number of images and the interval as one line."""
+        """Return the verdict, the number of images and the interval as one line.
+
+        With too few images for an interval, the line gives the required number instead.
+        """
         images = f"{self.n} of {self.total} images"
         difference = f"difference {self.difference:+.4f}"
         if math.isnan(self.low):
@@ -120,14 +123,14 @@ class DecisionQuestion:
 
     @property
     def columns(self) -> list[str]:
-        """The columns that must be read to answer the question."""
+        """The columns that must be read to compare the two methods."""
         return [*IMAGE_COLUMNS, *ROW_COLUMNS, self.quantity]
 
     def is_about(self, row: Mapping[str, Any]) -> bool:
         """Check whether a row belongs to this comparison.
 
         Args:
-            row: A row with the question's columns.
+            row: A row with the columns that `columns` lists.
 
         Returns:
             True if the row has one of the two methods, and the objective, masking and metric match.
@@ -170,7 +173,7 @@ class PairedResults:
         """Record the rows that belong to the comparison, and ignore all other rows.
 
         Args:
-            rows: A table with the question's columns.
+            rows: A table with the columns that the comparison needs (`question.columns`).
 
         Raises:
             UsageError: If a method has rows with several fingerprints, or lacks the quantity.
@@ -229,7 +232,7 @@ class PairedResults:
         )
 
     def decide(self, order: Sequence[ImageName]) -> Decision:
-        """Answer the question with the rows that have been added so far.
+        """Compare the two methods on the rows that have been added so far.
 
         Args:
             order: All images of the run in random order, including unfinished images.
@@ -245,7 +248,14 @@ class PairedResults:
         return decide_from_gains(gain_n, len(order), margin=question.margin, alpha=question.alpha)
 
     def _add_row(self, row: Mapping[str, Any]) -> None:
-        """Record the value of one row of either method."""
+        """Record the value of one row of either method.
+
+        A row whose status is not `ok` is recorded as NaN.
+
+        Raises:
+            UsageError: If the method already has rows with another fingerprint, or a successful row
+                lacks the compared quantity.
+        """
         question = self.question
         method = row["method"]
         if self.fingerprints.setdefault(method, row["fingerprint"]) != row["fingerprint"]:
@@ -355,7 +365,11 @@ def build_decision_record(
 
 
 def _test_sequentially(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    """Return the first verdict that the confidence sequence reaches, or an undecided result."""
+    """Return the first verdict that the confidence sequence reaches, or an undecided result.
+
+    `gain_n` has one difference in [-1, 1] per image. The verdict is `better`, `worse`, `equivalent`
+    (only with a margin above 0) or None.
+    """
     # The bets need values in [0, 1], so the gains and the margins are rescaled.
     x_n = (1 + gain_n) / 2
     upper_margin = (1 + margin) / 2
@@ -391,7 +405,11 @@ def _test_sequentially(gain_n: np.ndarray, total: int, margin: float, alpha: flo
 
 
 def _test_once(gain_n: np.ndarray, total: int, margin: float, alpha: float) -> Decision:
-    """Return the verdict of the ordinary confidence interval over all images."""
+    """Return the verdict of the ordinary confidence interval over all images.
+
+    The verdict is None if the interval is inconclusive, or if there are too few images, in which
+    case the bounds are NaN. `equivalent` needs a margin above 0.
+    """
     gain = estimate_mean(gain_n, confidence=1 - alpha, within=(-1, 1))
     low, high = gain.low, gain.high
     if has_too_few_samples(gain, 1 - alpha):

@@ -105,7 +105,7 @@ class CommittedIndex:
         order_fingerprints: Sequence[str] = (),
         part_names: Sequence[str] | None = None,
     ) -> "CommittedIndex":
-        """Build the index by reading only the identity and status columns of the parts.
+        """Build the index by reading only the identity and status columns of the Parquet files.
 
         Args:
             run: The run directory.
@@ -118,7 +118,7 @@ class CommittedIndex:
             The index.
 
         Raises:
-            UsageError: If a part is damaged or was not written by Pixel Quorum.
+            UsageError: If a file is damaged or was not written by Pixel Quorum.
         """
         variants = [variant for _, variant in wanted]
         wanted_orders = list(zip(order_fingerprints, variants, strict=False))
@@ -129,7 +129,7 @@ class CommittedIndex:
             columns.append("order_fingerprint")
 
         def index_part(name: str, table: pa.Table) -> tuple[bool, dict[str, PartChunk]]:
-            """Return whether a part holds unwanted rows, and its relevant rows by shard."""
+            """Return whether a Parquet file holds unwanted rows, and its relevant rows by shard."""
             wanted_R = row_lookup.find_indices(table)
             order_for_R = order_lookup.find_indices(table)
             part_chunks = _split_by_shard(PartRef(run.out, name), table, wanted_R, order_for_R)
@@ -157,7 +157,7 @@ class CommittedIndex:
             A new index that covers both run directories.
 
         Raises:
-            UsageError: If a part is damaged or was not written by Pixel Quorum.
+            UsageError: If a Parquet file is damaged or was not written by Pixel Quorum.
         """
         unmatchable = [("", variant) for _, variant in wanted]  # No row has an empty fingerprint.
         other = CommittedIndex.read(run, unmatchable, order_fingerprints)
@@ -239,7 +239,10 @@ def _find_value_indices(column: pa.ChunkedArray, values: Sequence[Any]) -> np.nd
 def _split_by_shard(
     part: PartRef, table: pa.Table, wanted_R: np.ndarray, order_for_R: np.ndarray
 ) -> Iterator[tuple[str, PartChunk]]:
-    """Yield, for each shard, the rows of a part that are wanted or have a reusable order."""
+    """Yield, for each shard, the rows of a part that are wanted or have a reusable order.
+
+    A part is one finished Parquet file of rows. An order is a ranking of an image's players.
+    """
     is_legacy = MIGRATED_KEY in (table.schema.metadata or {})
     ok_R = np.asarray(pc.fill_null(pc.equal(table["status"], "ok"), False))
     order_for_R = np.where(ok_R, order_for_R, -1).astype(np.int16)

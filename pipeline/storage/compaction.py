@@ -31,7 +31,7 @@ class PartSizeLimit:
     bytes: int = 128 * 2**20
 
     def allows(self, n_rows: int, n_bytes: int) -> bool:
-        """Check whether a part of a certain size is within the limit.
+        """Check whether a part (a Parquet file of rows) of a certain size is within the limit.
 
         Args:
             n_rows: The number of rows of the part.
@@ -93,6 +93,8 @@ def find_duplicate_rows(run: RunDir) -> dict[str, np.ndarray]:
     Rows are copies if they have the same shard, key, fingerprint and variant. The first successful
     copy, or else the first copy, is not marked.
 
+    A part is one finished Parquet file of rows.
+
     Args:
         run: The run directory.
 
@@ -112,7 +114,7 @@ def find_duplicate_rows(run: RunDir) -> dict[str, np.ndarray]:
 
 
 def plan_merges(summaries: Sequence[PartSummary], limit: PartSizeLimit) -> list[list[PartSummary]]:
-    """Decide which parts are merged with each other.
+    """Decide which parts (finished Parquet files of rows) are merged with each other.
 
     Only parts of at most half the limit are merged. Merged parts have the same provenance and are
     neighbours in the order of their first samples.
@@ -143,7 +145,7 @@ def plan_merges(summaries: Sequence[PartSummary], limit: PartSizeLimit) -> list[
 
 
 def read_part_summary(run: RunDir, path: str) -> PartSummary:
-    """Summarise a part from its footer.
+    """Summarise a part (a finished Parquet file of rows) from its footer.
 
     Args:
         run: The run directory.
@@ -189,7 +191,11 @@ def _compress(table: pa.Table) -> pa.Table:
 
 
 def _read_merged_rows(run: RunDir, group: Sequence[PartSummary]) -> pa.Table:
-    """Read parts with the same provenance into one sorted table that carries this provenance."""
+    """Read parts with the same provenance into one sorted table that carries this provenance.
+
+    A part is one finished Parquet file of rows. Its provenance is the record of the settings that
+    produced its rows.
+    """
     paths = [run.get_part_path(summary.name) for summary in group]
     tables = [(path, run.read_part(path)) for path in paths]
     merged = parts.merge_tables(tables, run.kind.schema).sort_by(parts.IMAGE_SORT_KEYS)

@@ -45,7 +45,7 @@ class RunDir(Storage):
         return [name for name in names if name.endswith(".parquet") and not name.startswith(".")]
 
     def get_part_path(self, part: str) -> str:
-        """Build the path of a part.
+        """Build the path of a part, which is one finished Parquet file of rows.
 
         Args:
             part: The file name of the part.
@@ -57,6 +57,8 @@ class RunDir(Storage):
 
     def read(self, columns: list[str] | None = None, **where: Any) -> pa.Table:
         """Read the rows of all parts as one table, without duplicates.
+
+        A part is one finished Parquet file of rows.
 
         Args:
             columns: The columns to read, or None for all. A column of the kind that an older part
@@ -103,6 +105,8 @@ class RunDir(Storage):
     ) -> pa.Table:
         """Read the rows of one Parquet file, without adding the columns that it lacks.
 
+        A part is one finished Parquet file of rows.
+
         Args:
             path: The path of the part, as `get_part_path` gives it.
             columns: The columns to read, or None for all. Columns that the part lacks are skipped.
@@ -114,7 +118,7 @@ class RunDir(Storage):
         return parts.read_table(self.fs, path, columns, where, self.kind.detect_legacy_format)
 
     def read_rows(self, part: str, **where: Any) -> list[dict[str, Any]]:
-        """Read some complete rows of one part as dictionaries.
+        """Read some complete rows of one part (a Parquet file) as dictionaries.
 
         Args:
             part: The file name of the part.
@@ -128,7 +132,7 @@ class RunDir(Storage):
         return parts.merge_tables([(path, table)], self.kind.schema).to_pylist()
 
     def iter_part_batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
-        """Read one part in batches, to limit the memory in use.
+        """Read one part (a Parquet file) in batches, to limit the memory in use.
 
         Args:
             part: The file name of the part.
@@ -146,11 +150,15 @@ class RunDir(Storage):
             yield parts.merge_tables([(path, table)], schema, exact_schema=True)
 
     def read_all_metadata(self) -> list[dict[str, Any]]:
-        """Return the provenance of every part, in the order of `list_parts`."""
+        """Return the provenance of every part, in the order of `list_parts`.
+
+        A part is one finished Parquet file of rows. Its provenance is the record of the settings
+        that produced its rows.
+        """
         return self.map_part_paths(self.read_part_metadata)
 
     def read_part_metadata(self, path: str) -> dict[str, Any]:
-        """Read the provenance that is stored in one part.
+        """Read the provenance that is stored in one part (a finished Parquet file of rows).
 
         Args:
             path: The path of the part, as `get_part_path` gives it.
@@ -168,6 +176,8 @@ class RunDir(Storage):
     ) -> list[Result]:
         """Read some columns of each part, and apply a function to them in parallel threads.
 
+        A part is one finished Parquet file of rows.
+
         Args:
             columns: The columns of the kind to read. A column that an older part lacks is null.
             function: Takes the file name of a part and a table with exactly these columns.
@@ -179,7 +189,7 @@ class RunDir(Storage):
         schema = self._select_schema(columns)
 
         def read_and_apply(path: str) -> Result:
-            """Read one part, and pass its name and table to `function`."""
+            """Read one Parquet file, and pass its name and table to `function`."""
             return function(posixpath.basename(path), self._read_with_schema(path, schema))
 
         return self.map_part_paths(read_and_apply, part_names)
@@ -187,7 +197,7 @@ class RunDir(Storage):
     def map_part_paths(
         self, function: Callable[[str], Result], part_names: Sequence[str] | None = None
     ) -> list[Result]:
-        """Apply a function to the path of each part in parallel threads.
+        """Apply a function to the path of each part (a Parquet file) in parallel threads.
 
         A concurrent rewrite may move the rows of a listed part into a new part. If a part has
         vanished, all parts are therefore listed and processed again.
@@ -218,7 +228,10 @@ class RunDir(Storage):
         return pa.schema([self.kind.schema.field(name) for name in columns])
 
     def _read_with_schema(self, path: str, schema: pa.Schema) -> pa.Table:
-        """Read a part with exactly this schema, keeping the mark of a migrated legacy part."""
+        """Read a part with exactly this schema, keeping the mark of a migrated legacy part.
+
+        A part is one finished Parquet file of rows.
+        """
         table = self.read_part(path, schema.names)
         is_migrated = MIGRATED_KEY in (table.schema.metadata or {})
         table = parts.merge_tables([(path, table)], schema, exact_schema=True)

@@ -83,10 +83,10 @@ def serialize_table(table: pa.Table) -> bytes:
 
 
 def get_part_prefix(rows: pa.Table) -> str:
-    """Derive the start of a part's file name from its dataset.
+    """Derive the start of a Parquet file's name from its dataset.
 
     Args:
-        rows: The rows of the part. There must be at least one.
+        rows: The rows of the file. There must be at least one.
 
     Returns:
         The dataset's name with unsafe characters replaced, or "rows" if there is no such column.
@@ -277,7 +277,11 @@ def merge_tables(
 
 @contextmanager
 def _translate_schema_conflict(path: str) -> Iterator[None]:
-    """Turn an Arrow error in the block into a UsageError that blames the file at `path`."""
+    """Turn an Arrow error in the block into a UsageError that blames the file at `path`.
+
+    Such an error means that the file's columns conflict with those of the run's other Parquet
+    files.
+    """
     try:
         yield
     except pa.ArrowException as error:

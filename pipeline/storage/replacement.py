@@ -52,6 +52,8 @@ def replace_parts(run: RunDir, old: Sequence[str], rows: pa.Table | None) -> Non
 def remove_rows_from_part(run: RunDir, name: str, drop_R: np.ndarray) -> None:
     """Rewrite one part without some of its rows. A part that loses all its rows is removed.
 
+    A part is one finished Parquet file of rows.
+
     Args:
         run: The run directory.
         name: The file name of the part.
@@ -92,7 +94,11 @@ def _get_plan_path(run: RunDir) -> str:
 
 
 def _read_plan(run: RunDir) -> tuple[list[str], list[str]] | None:
-    """Return the names of the old and the new parts of the pending rewrite, or else None."""
+    """Return the names of the old and new Parquet files of the pending rewrite, or else None.
+
+    Raises:
+        UsageError: If the plan file exists but is not valid.
+    """
     path = _get_plan_path(run)
     try:
         raw: Any = call_with_retries(lambda: run.fs.cat_file(path))

@@ -16,7 +16,7 @@ from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 
 def discard_rows(run: RunDir, drop: Callable[[pa.Table], np.ndarray]) -> int:
-    """Remove the rows that a function selects from all parts.
+    """Remove the rows that a function selects from all parts (finished Parquet files of rows).
 
     The Parquet files are rewritten, so the caller must hold the lock of the run directory.
 
@@ -43,6 +43,8 @@ def supersede_fingerprints(run: RunDir, successors: Mapping[str, str]) -> int:
     """Remove all rows with outdated fingerprints, and update the provenance of their parts.
 
     The Parquet files are rewritten, so the caller must hold the lock of the run directory.
+
+    A part is one finished Parquet file of rows.
 
     Args:
         run: The run directory.

@@ -38,6 +38,8 @@ class RowKind:
     def detect_legacy_format(self, schema: pa.Schema) -> RowMigration | None:
         """Check whether a part has schema version 1 or 2, and so lacks the column `content`.
 
+        A part is one finished Parquet file of rows.
+
         Args:
             schema: The schema of the part, including its metadata.
 

@@ -148,6 +148,8 @@ def create_claim(
 def write_part(run: RunDir, part: str, tables: Sequence[pa.Table]) -> None:
     """Merge groups of rows, sort them by image, and write them as one part.
 
+    A part is one finished Parquet file of rows.
+
     Args:
         run: The run directory.
         part: The file name of the part.
@@ -162,7 +164,11 @@ def write_part(run: RunDir, part: str, tables: Sequence[pa.Table]) -> None:
 def _assign_groups_to_parts(
     writer: str, claim_number: int, groups: Mapping[int, pa.Table]
 ) -> dict[str, list[int]]:
-    """Name one part per provenance. Only writers of earlier releases staged more than one."""
+    """Name one part per provenance. Only writers of earlier releases staged more than one.
+
+    A part is one finished Parquet file of rows. Its provenance is the record of the settings that
+    produced its rows.
+    """
     numbers_by_provenance: dict[bytes, list[int]] = defaultdict(list)
     for number, table in groups.items():
         numbers_by_provenance[table.schema.metadata[METADATA_KEY]].append(number)
@@ -175,7 +181,13 @@ def _assign_groups_to_parts(
 
 
 def _write_claim(run: RunDir, writer: str, number: int, content: bytes) -> None:
-    """Create a claim file, or raise FencedError if another process has taken over the writer."""
+    """Create a claim, the file that assigns staged groups of rows to final Parquet files.
+
+    An existing claim with the same content counts as success.
+
+    Raises:
+        FencedError: If the writer has been closed, or another process has taken it over.
+    """
     previous_path = get_claim_path(run, writer, number - 1)
     call_with_retries(run.fs.invalidate_cache)
     if not call_with_retries(lambda: run.fs.exists(previous_path)):

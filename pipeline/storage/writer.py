@@ -153,7 +153,7 @@ def take_over_writer(run: RunDir, name: str, since: int = 0) -> set[RowIdentity]
 
 
 def remove_writer(run: RunDir, name: str) -> None:
-    """Remove the staging directory of a closed writer. Its later rows never reach a part.
+    """Remove the staging directory of a closed writer. Its later rows are never stored.
 
     Args:
         run: The run directory.
@@ -227,6 +227,9 @@ def _complete_claim(
     """Write a claim's missing parts, remove its groups, and return the identities of its rows.
 
     `group_numbers` are the groups that currently exist in the writer's directory.
+
+    A claim assigns groups (staged files of rows) to parts (finished Parquet files). If a claimed
+    group is already gone, missing parts are not written, and their rows are not in the result.
     """
     first, last = claim["groups"]
     remaining = [number for number in group_numbers if first <= number <= last]
@@ -248,7 +251,11 @@ def _complete_claim(
 
 
 def _read_sealed_identities(run: RunDir, writer: str, since: int) -> set[RowIdentity]:
-    """Return the identities in a writer's parts after claim `since`, found by the parts' names."""
+    """Return the identities in a writer's parts after claim `since`, found by the parts' names.
+
+    A part is one finished Parquet file of rows. A claim is a numbered file that assigns staged rows
+    to parts.
+    """
     identities: set[RowIdentity] = set()
     for part in run.list_parts():
         match = re.search(rf"-{writer}-(\d{{6}})", part)
@@ -258,7 +265,7 @@ def _read_sealed_identities(run: RunDir, writer: str, since: int) -> set[RowIden
 
 
 def _read_identities(run: RunDir, part: str) -> set[RowIdentity]:
-    """Return the identities of all rows of one part."""
+    """Return the identities of all rows of one finished Parquet file."""
     columns = run.kind.identity_columns
     table = parts.read_table(run.fs, run.get_part_path(part), columns)
     return set(zip(*(table[column].to_pylist() for column in columns), strict=True))

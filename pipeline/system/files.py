@@ -195,7 +195,12 @@ def _link_exclusively(source: str, destination: str) -> None:
 
 
 def _rename_exclusively(source: str, destination: str) -> None:
-    """Reserve `destination` with an empty file, and then rename `source` over it."""
+    """Reserve `destination` with an empty file, and then rename `source` over it.
+
+    Raises:
+        FileExistsError: If `destination` already exists.
+        OSError: If the renaming fails. The empty file is then removed.
+    """
     os.close(os.open(destination, os.O_CREAT | os.O_EXCL | os.O_WRONLY))
     try:
         os.replace(source, destination)

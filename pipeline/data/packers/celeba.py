@@ -111,7 +111,11 @@ class CelebA:
 def _read_counted_table(
     path: Path, expected_value: str, parse_value: FieldParser
 ) -> tuple[list[str], KeyedAnnotations]:
-    """Read a file that starts with an image count and a header, and return columns and rows."""
+    """Read a file that starts with an image count and a header, and return columns and rows.
+
+    Raises:
+        UsageError: If the count or header is missing, a line is invalid, or the count is wrong.
+    """
     first_lines = list(islice(read_numbered_lines(path), 2))
     if len(first_lines) < 2:
         raise UsageError(
@@ -130,7 +134,11 @@ def _read_counted_table(
 
 
 def _parse_sign(text: str) -> int:
-    """Parse the value of an attribute, which is 1 if the face has it and -1 otherwise."""
+    """Parse the value of an attribute, which is 1 if the face has it and -1 otherwise.
+
+    Raises:
+        ValueError: If the text is neither `1` nor `-1`.
+    """
     if text not in ("-1", "1"):
         raise ValueError(text)
     return int(text)

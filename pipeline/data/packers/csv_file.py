@@ -157,7 +157,13 @@ class CsvFile:
 
     @cached_property
     def _parsed_labels(self) -> LabelColumn:
-        """The class index of each distinct label cell, and the class names."""
+        """The class index of each distinct text in the label column, and the class names.
+
+        Without a label column, there are no indices and the names are None.
+
+        Raises:
+            UsageError: If the texts are neither clearly class indices nor clearly class names.
+        """
         column = self._table.known_columns.get(self._label_column_name)
         if column is None:
             return LabelColumn({}, None, ())
@@ -177,7 +183,7 @@ class CsvFile:
         return labels
 
     def _warn_about_doubtful_labels(self, labels: LabelColumn) -> None:
-        """Warn about cells that are taken as missing labels, and about nearly equal class names."""
+        """Warn about texts that are taken as missing labels, and about nearly equal class names."""
         if labels.unknown:
             logger.warning(
                 "%s: Rows have no label where the column %s holds %s. Set %s.labels=names to "
@@ -196,7 +202,13 @@ class CsvFile:
             )
 
     def _detect_decimal_mark(self) -> str:
-        """Return the character before the decimals of the box coordinates."""
+        """Return the character before the decimals of the box coordinates.
+
+        It is a point if the table has no box columns.
+
+        Raises:
+            UsageError: If the numbers leave the decimal mark ambiguous.
+        """
         columns = self._box_columns
         if not columns:
             return "."
@@ -219,7 +231,14 @@ class CsvFile:
             ) from None
 
     def _resolve_image_path(self, root: Path, line_number: int, cell: str) -> str:
-        """Convert a listed path into the file's real spelling, relative to `root` if possible."""
+        """Convert a listed path into the file's real spelling, relative to `root` if possible.
+
+        `cell` is the text in the table's path column.
+
+        Raises:
+            UsageError: If the path is empty, or if it is a URL or may leave `root` and `anywhere`
+                is off.
+        """
         path = cell.removeprefix("./")
         if "\\" in path and not os.path.lexists(root / path):  # The list was written on Windows.
             path = path.replace("\\", "/").removeprefix("./")
@@ -235,7 +254,11 @@ class CsvFile:
         return path
 
     def _parse_boxes(self, line_number: int, fields: list[str], mark: str) -> tuple[Box, ...]:
-        """Return a tuple with the row's box, or an empty tuple if the row has no box."""
+        """Return a tuple with the row's box, or an empty tuple if the row has no box.
+
+        Raises:
+            UsageError: If only some coordinates are missing, or a coordinate is not a number.
+        """
         cells = [fields[column] for column in self._box_columns]
         if all(map(is_missing_value, cells)):
             return ()
@@ -249,7 +272,10 @@ class CsvFile:
 
 
 def _warn_about_unknown_columns(table: SourceTable) -> None:
-    """Warn about columns without a meaning, because such a column may be a misspelled label."""
+    """Warn about columns without a meaning, because such a column may be a misspelled label.
+
+    A second warning reports a column without a name, which is left out.
+    """
     if table.other_columns:
         absent = [name for name in _KNOWN_COLUMNS if name not in table.known_columns]
         logger.warning(

@@ -77,7 +77,7 @@ class Cub:
 
 
 def _read_classes(root: Path) -> KeyedAnnotations:
-    """Read classes.txt, and check that its IDs count up from 1."""
+    """Read classes.txt, and raise UsageError unless its IDs count up from 1."""
     classes = read_keyed_annotations(root / "classes.txt", (str,), "<class id> <number>.<name>")
     for expected_id, class_id in enumerate(classes.rows, 1):
         if class_id != str(expected_id):

@@ -108,7 +108,14 @@ def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator
 
 
 def _walk_directories(root: Path, skipped: list[str]) -> Iterator[tuple[str, list[str]]]:
-    """Yield each directory with its sorted file names, and add hidden directories to `skipped`."""
+    """Yield each directory with its sorted file names, and add hidden directories to `skipped`.
+
+    Hidden and system files and directories are left out. Links are followed unless they form a
+    loop.
+
+    Raises:
+        UsageError: If a directory cannot be read.
+    """
 
     def raise_usage_error(error: OSError) -> None:
         """Stop the walk, because `os.walk` would silently skip an unreadable directory."""

@@ -68,7 +68,11 @@ class ImageFiles:
 
     @cached_property
     def _label_by_name(self) -> dict[str, int]:
-        """The class index for the name of each class directory."""
+        """The class index for the name of each class directory.
+
+        The mapping is empty if there is only one directory and no split, unless that directory is
+        named `label=<value>`. Such a directory is left out if its value means "no label".
+        """
         layout = self._splits_and_classes
         names = {class_name for _, class_name in layout.values()} - {""}
         if any(parse_label_directory(part) for path in layout for part in path.parts[:-1]):
@@ -86,7 +90,11 @@ class ImageFiles:
 
     @cached_property
     def _files(self) -> Mapping[PurePosixPath, ImageFile]:
-        """All image files, sorted by their paths below the common directory of the patterns."""
+        """All image files, sorted by their paths below the common directory of the patterns.
+
+        Raises:
+            UsageError: If a pattern matches no image, or its storage cannot be read.
+        """
         root = os.path.commonpath([_find_base_directory(pattern) for pattern in self.patterns])
         files: dict[PurePosixPath, ImageFile] = {}
         for pattern in self.patterns:
@@ -97,7 +105,10 @@ class ImageFiles:
         return dict(sorted(files.items()))
 
     def _iter_matches(self, pattern: str) -> Iterator[tuple[str, ImageFile]]:
-        """Yield the image files of one pattern, each with its path inside its file system."""
+        """Yield the image files of one pattern, each with its path inside its file system.
+
+        Hidden and system files below the pattern's directory are left out.
+        """
         local_path = to_local_path(pattern)
         if local_path is not None and os.path.isdir(local_path):
             for name in find_images_below(Path(local_path), self.left_out):

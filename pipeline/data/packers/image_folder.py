@@ -58,7 +58,11 @@ class ImageFolder:
 
     @cached_property
     def _label_by_name(self) -> dict[str, int]:
-        """The class index for each class directory of any split."""
+        """The class index for each class directory of any split.
+
+        Raises:
+            UsageError: If there are no class directories, or their numbering is ambiguous.
+        """
         names = {
             class_directory.name
             for _, split_directory in self._split_directories

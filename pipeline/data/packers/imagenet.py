@@ -81,7 +81,10 @@ class ImageNet:
             )
 
     def entries(self) -> Iterator[Entry]:
-        """Yield the training images, and then the validation images."""
+        """Yield the training images, and then the validation images.
+
+        A split whose setting (`train` or `val`) is None is left out.
+        """
         root = require_directory(self.root)
         if self.train is not None:
             train_directory = require_directory(root / self.train, "source.train")
@@ -102,7 +105,12 @@ class ImageNet:
     def _read_class_directories(
         self, directory: Path, split: str, truth: _GroundTruth
     ) -> Iterator[Entry]:
-        """Yield the images in class directories, checked against the ground truth if it exists."""
+        """Yield the images in class directories, checked against the ground truth if it exists.
+
+        Raises:
+            UsageError: If a directory is not a known class, or `truth` gives an image another
+                class.
+        """
         for class_directory in list_subdirectories(directory):
             wordnet_id = class_directory.name
             label = self._get_label(wordnet_id, str(class_directory))
@@ -124,7 +132,11 @@ class ImageNet:
                 )
 
     def _read_flat_directory(self, directory: Path, truth: _GroundTruth) -> Iterator[Entry]:
-        """Yield validation images that lie in one directory, labelled by the ground truth."""
+        """Yield validation images that lie in one directory, labelled by the ground truth.
+
+        Raises:
+            UsageError: If `truth` is empty, lacks an image, or gives an image an unknown class.
+        """
         if not truth:
             raise UsageError(
                 f"source.truth: {directory} has no class directories, so a file must give the "
@@ -148,7 +160,7 @@ class ImageNet:
             )
 
     def _get_label(self, wordnet_id: str, origin: str) -> int:
-        """Return the class index of a WordNet ID, or raise an error that names its origin."""
+        """Return a WordNet ID's class index, or raise a UsageError with `origin` if it has none."""
         labels = self._label_by_wordnet_id
         if wordnet_id not in labels:
             raise UsageError(
@@ -164,7 +176,14 @@ class ImageNet:
 
     @cached_property
     def _name_by_wordnet_id(self) -> dict[str, str]:
-        """The first name of each class, in the order of the class indices."""
+        """The first name of each class, in the order of the class indices.
+
+        The names come from the file `classes` if it is set, and otherwise from the built-in
+        ImageNet list. A class without a name is named by its ID.
+
+        Raises:
+            UsageError: If a line of the file is malformed or repeats an ID.
+        """
         if self.classes is None:
             return {wordnet_id: name for name, *_, wordnet_id, _ in load_imagenet_spellings()}
         path = require_directory(self.root) / self.classes
@@ -189,7 +208,11 @@ class ImageNet:
 
 
 def _read_ground_truth_lines(path: Path, root: Path, synsets: str | None) -> _GroundTruth:
-    """Read a file whose n-th line is the ILSVRC ID or WordNet ID of the n-th validation image."""
+    """Read a file whose n-th line is the ILSVRC ID or WordNet ID of the n-th validation image.
+
+    Raises:
+        UsageError: If a line is not one valid ID, or is an ILSVRC ID while `synsets` is None.
+    """
     truth: dict[str, _Annotation] = {}
     wordnet_ids = None  # They are read only if a line needs them.
     for line_number, line in read_numbered_lines(path):
@@ -209,7 +232,13 @@ def _read_ground_truth_lines(path: Path, root: Path, synsets: str | None) -> _Gr
 
 
 def _read_solution_csv(path: Path) -> _GroundTruth:
-    """Read the classes and boxes in Kaggle's LOC_val_solution.csv."""
+    """Read the classes and boxes in Kaggle's LOC_val_solution.csv.
+
+    The result is keyed by image name without `.JPEG`. A header line is skipped.
+
+    Raises:
+        UsageError: If a line is not an image name followed by boxes of one class.
+    """
     expected = "<image>,<WordNet id> <left> <top> <right> <bottom>, with the last five once per box"
     lines = list(read_numbered_lines(path))
     separator = detect_separator([line for _, line in lines[:3]], 2, ",")
@@ -230,7 +259,11 @@ def _read_solution_csv(path: Path) -> _GroundTruth:
 
 
 def _parse_solution(words: list[str]) -> tuple[str, tuple[Box, ...]]:
-    """Parse groups of a WordNet ID and four coordinates. All groups must have the same ID."""
+    """Parse groups of a WordNet ID and four coordinates into the common ID and the boxes.
+
+    Raises:
+        ValueError: If there is no group, a group is malformed, or the IDs differ.
+    """
     if len(set(words[::5])) != 1 or not _WORDNET_ID.match(words[0]):
         raise ValueError(words)
     boxes = []
@@ -241,7 +274,11 @@ def _parse_solution(words: list[str]) -> tuple[str, tuple[Box, ...]]:
 
 
 def _read_synsets(root: Path, name: str | None) -> list[str]:
-    """Read the WordNet IDs in the order of ILSVRC's own IDs, from meta.mat or from a text file."""
+    """Read the WordNet IDs in the order of ILSVRC's own IDs, from meta.mat or from a text file.
+
+    Raises:
+        UsageError: If `name` is None, or the file does not list WordNet IDs.
+    """
     if name is None:
         raise UsageError(
             "source.synsets is not set, but source.truth holds ILSVRC's own IDs, whose order "

@@ -124,7 +124,14 @@ def format_missing_images(missing: Sequence[Entry]) -> str:
 
 
 def _stat_image(entry: Entry) -> tuple[int, str] | None:
-    """Return the size and stamp of an entry's image, or None if its file does not exist."""
+    """Return the size and stamp of an entry's image, or None if its file does not exist.
+
+    The stamp changes with the image: it is the stamp that the entry already carries, the hash of
+    in-memory bytes, or the modification time.
+
+    Raises:
+        UsageError: If the file cannot be inspected for another reason, such as its permissions.
+    """
     if entry.stat is not None:
         return entry.stat
     if isinstance(entry.image, bytes):
@@ -154,7 +161,12 @@ def _encode_json_member(entry: Entry, class_names: Sequence[str]) -> bytes:
 
 
 def _check_member_name(entry: Entry) -> None:
-    """Reject an entry whose key and extension would not be read back unchanged from a tar."""
+    """Check that an entry's key and extension would be read back unchanged from a tar.
+
+    Raises:
+        UsageError: If they would not, if the extension is not that of an image, or if the key
+            starts with `__` or `/`.
+    """
     source = _describe_source(entry)
     if entry.extension not in IMAGE_EXTENSIONS:
         raise UsageError(
@@ -173,7 +185,7 @@ def _check_member_name(entry: Entry) -> None:
 
 
 def _register_key(entry: Entry, entry_by_key: dict[str, Entry]) -> None:
-    """Add an entry to `entry_by_key`, and reject it if another entry already has its key."""
+    """Add an entry to `entry_by_key`, or raise UsageError if another entry has its key."""
     first = entry_by_key.setdefault(entry.key, entry)
     if first is entry:
         return

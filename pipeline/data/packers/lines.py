@@ -222,7 +222,14 @@ class _SplitLines:
 def _apply_decimal_mark(
     path: Path, lines: _SplitLines, parsers: Sequence[FieldParser]
 ) -> Sequence[FieldParser]:
-    """Detect the file's decimal mark, and return the parsers with `parse_number` bound to it."""
+    """Detect the file's decimal mark, and return the parsers with `parse_number` bound to it.
+
+    The parsers are returned unchanged if none is `parse_number`, or the text cannot contain a
+    decimal comma.
+
+    Raises:
+        UsageError: If the numbers leave the decimal mark ambiguous.
+    """
     # The search spares most large files a second pass. Other separators always need the pass.
     hint = _DECIMAL_COMMA_HINTS.get(lines.separator, "")
     if parse_number not in parsers or not re.search(hint, lines.text):
@@ -287,7 +294,10 @@ def split_fields(line: str, separator: str | None, width: int = 0) -> list[str]:
 
 
 def _are_column_names(fields: Sequence[str], parsers: Sequence[FieldParser]) -> bool:
-    """Return whether a line is a header, which means that no typed field parses as a value."""
+    """Return whether a line is a header, which means that no typed field parses as a value.
+
+    A line with a different number of fields than `parsers` is not a header.
+    """
     if len(fields) != len(parsers):
         return False
     for parse, field in zip(parsers, fields, strict=True):
@@ -310,7 +320,7 @@ def build_choice_parser(*words: str) -> Callable[[str], str]:
     """
 
     def parse_choice(text: str) -> str:
-        """Return the text if it is one of the allowed words."""
+        """Return the text if it is one of the allowed words, and otherwise raise ValueError."""
         if text not in words:
             raise ValueError(text)
         return text

@@ -57,7 +57,7 @@ def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
 
 
 def _convert_json_list(path: Path, text: str) -> str:
-    """Convert a JSON list with one object per image to CSV."""
+    """Convert a JSON list with one object per image to CSV. Other text raises UsageError."""
     expected = "a list with one object per image"
     records = _parse_json(path, 1, text, list, expected)
     if not all(isinstance(record, dict) for record in records):
@@ -74,7 +74,7 @@ def _convert_path_lines(text: str) -> str:
 
 
 def _parse_json(path: Path, line_number: int, text: str, required_type: type, expected: str) -> Any:
-    """Parse JSON text, and raise an error about its line unless it has the required type."""
+    """Parse JSON text, and raise UsageError if it is invalid or not of the required type."""
     try:
         value = json.loads(text)
     except (ValueError, RecursionError):

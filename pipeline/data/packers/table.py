@@ -42,7 +42,14 @@ class SourceTable:
     other_columns: Mapping[str, int]
 
     def __iter__(self) -> Iterator[Row]:
-        """Yield the non-empty rows below the header. A row of another width raises UsageError."""
+        """Yield the line number and fields of the non-empty rows below the header.
+
+        Repetitions of the header are skipped, and surplus empty fields at the end of a row are
+        dropped.
+
+        Raises:
+            UsageError: If a row still has a different number of fields than the header.
+        """
         rows = iter_csv_rows(self.path, self.text, self.separator)
         header = next(fields for line_number, fields in rows if line_number == self.header_line)
         for line_number, fields in rows:
@@ -135,7 +142,13 @@ def parse_source_table(
 
 
 def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) -> _Header:
-    """Try every separator, and return the widest header that has the required column."""
+    """Try every separator, and return the widest header that has the required column.
+
+    Only the first `MAX_HEADER_SEARCH_ROWS` rows are searched.
+
+    Raises:
+        UsageError: If none of these rows has the column `needed` or a synonym of it.
+    """
     candidates: list[_Header] = []
     for separator in SEPARATORS:
         rows = islice(iter_csv_rows(path, text, separator), MAX_HEADER_SEARCH_ROWS)

@@ -95,7 +95,11 @@ def _read_people(root: Path) -> KeyedAnnotations:
 
 
 def _read_boxes(path: Path) -> Mapping[str, tuple[float, float, float, float]]:
-    """Read the x, y, width and height of each face box, by the key of its image."""
+    """Read the x, y, width and height of each face box, by the key of its image.
+
+    Raises:
+        UsageError: If the file does not exist, or a line is malformed.
+    """
     if not path.exists():
         raise UsageError(
             f"source.boxes: {path} does not exist. Check the path, or set source.boxes=[] to pack "

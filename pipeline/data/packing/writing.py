@@ -126,7 +126,7 @@ def compute_sha256(content: bytes) -> str:
 
 
 def _check_no_foreign_tars(out: Storage, unplanned_files: set[str]) -> None:
-    """Refuse to pack beside other tars, which a glob would later mix into the dataset."""
+    """Raise UsageError if `unplanned_files` has a tar, which a glob would mix into the dataset."""
     foreign = sorted(name for name in unplanned_files if name.endswith(".tar"))
     if foreign:
         raise UsageError(
@@ -143,7 +143,11 @@ def _ensure_shard(shard: ShardPlan, out: Storage, existing_files: set[str]) -> d
 def _read_finished_record(
     shard: ShardPlan, out: Storage, existing_files: set[str]
 ) -> dict[str, Any] | None:
-    """Return the record of an existing tar, or None unless it was made from the same plan."""
+    """Return the record of an existing tar, or None unless it was made from the same plan.
+
+    The result is also None if the tar or its index is missing, the index is damaged, or the tar's
+    size differs from the recorded size.
+    """
     index_name = shard.name + INDEX_SUFFIX
     if not {shard.name, index_name} <= existing_files:
         return None
@@ -162,7 +166,14 @@ def _read_finished_record(
 
 
 def _write_shard(shard: ShardPlan, out: Storage) -> dict[str, Any]:
-    """Build, verify and write a tar and its index file, and return the tar's record."""
+    """Build, verify and write a tar and its index file, and return the tar's record.
+
+    Images that cannot be read as images are packed too, and are listed under `unread` in the
+    record.
+
+    Raises:
+        RunError: If the tar would lose a sample, an image has changed size, or writing fails.
+    """
     content = build_tar(shard)
     reader = RangeReader(len(content), None, lambda start, end: content[start:end], len(content))
     samples, metadata = scan_index_content(shard.name, reader)
@@ -195,7 +206,7 @@ def _list_unreadable_images(shard: ShardPlan, content: bytes, index: pa.RecordBa
 
 
 def _read_image_bytes(sample: PlannedSample) -> bytes:
-    """Return a sample's encoded image, after checking that it still has the planned size."""
+    """Return a sample's encoded image, or raise RunError if it no longer has the planned size."""
     image = sample.entry.image
     if isinstance(image, str):
         with translate_errors(f"{image} cannot be read", _CHECK_PERMISSIONS):
