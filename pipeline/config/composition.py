@@ -41,6 +41,7 @@ from .override_values import (
     get_setting_kind,
     parse_override_value,
     parse_with_hydra,
+    split_at_commas,
 )
 from .shorthands import SHORTHAND_GROUPS, Shorthand, resolve_shorthand
 from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX, hydra_context
@@ -350,12 +351,19 @@ def _format_choice(name: str, text: str, kind: SettingKind) -> str:
         UsageError: If the text lists several values for a group that takes one preset.
     """
     if kind.accepts_any_key and text[:1] not in ("[", "~"):  # `methods` takes a list of presets.
-        return f"[{text}]"
+        text = f"[{text}]"
     override = parse_with_hydra(text)
     if override and override.is_sweep_override():
         raise explain_multiple_values(name, text)
-    if override and isinstance(override.value(), str | list):
-        return text
+    value = override.value() if override else None
+    if isinstance(value, list) and not all(isinstance(item, str) for item in value):
+        # Hydra crashes on a name in a list that its grammar reads as a number, boolean or list.
+        return f"[{','.join(map(_quote, split_at_commas(text[1:-1])))}]"
+    return text if isinstance(value, str | list) else _quote(text)
+
+
+def _quote(text: str) -> str:
+    """Quote text so that Hydra's grammar reads it as one string."""
     return QuotedString(text=text, quote=Quote.double).with_quotes()
 
 

@@ -77,6 +77,8 @@ def settings(*overrides: str, command: Command = evaluate.main) -> dict:
             "methods=[moxi]",
             "methods/moxi does not exist. Use one of moxi_backward, moxi_backward_vit, moxi_beam",
         ),
+        ("methods=true", "methods/true does not exist"),
+        ("methods=[gradcam,1]", "methods/1 does not exist"),
         ("model=resent", "Choose model from clip, dual_encoder"),
         ("cluster=5", "cluster/5 does not exist. Choose cluster from local, ray"),
         ("modle=timm", "modle: There is no such setting. Use one of model"),

@@ -29,7 +29,7 @@ def test_names_are_taken_as_they_are_typed():
             SettingKind(accepts_text=True),
             SettingKind(accepts_text=True, accepts_list=True),
         ):
-            several = kind.many and name.startswith("[") and name.endswith("]")
+            several = kind.accepts_list and name.startswith("[") and name.endswith("]")
             assert parse_override_value(name, kind) == ([name[1:-1]] if several else name)
             assert parse_override_value(f"/data/{name}", kind) == f"/data/{name}"
     given = [f"{key}=Anna's (1), é" for key in ("out", "target", "model.weights", "dataset.shards")]

@@ -14,4 +14,5 @@ def fuzz_settings(count: int) -> settings:
         deadline=None,
         suppress_health_check=list(HealthCheck),
         database=None,
+        derandomize=EXAMPLE_MULTIPLIER == 1,  # Only `make fuzz` draws new examples in each run.
     )
