@@ -23,18 +23,14 @@ WINDOW = 7
 
 
 @pytest.mark.parametrize(
-    ("gpus", "seconds", "copies", "min_busy", "tolerance"),
-    [(24, 0.05, 12, 0.9, 0.05), (3, 0.005, 3, 0.75, 0.2)],
+    ("gpus", "seconds", "copies"),
+    [(24, 0.05, 12), (3, 0.005, 3)],
 )
-def test_stand_ins_of_gpus_are_busy(
-    tmp_path, shards, made, gpus, seconds, copies, min_busy, tolerance
-):
+def test_stand_ins_of_gpus_are_busy(tmp_path, shards, made, gpus, seconds, copies):
     """Utilisation is measured from the moment at which every simulated GPU has started.
 
-    At 50 ms per batch the schedule is the limit, so the floor is 90% and the simulation must agree
-    within 5 points. At 5 ms per batch of 49 rows, three GPUs already saturate the two cores that
-    all hosts share. The GPUs then wait for the CPU, which the simulation does not model. That case
-    has a floor of 75% and a tolerance of 20 points.
+    The GPUs must be busy for 90% of the time, and the simulation must agree within 5 points. The
+    5 ms case has only three GPUs, because more would wait for the two cores that all hosts share.
 
     `copies` repeats the images so that the 50 ms case lasts about two minutes. At the end of any
     run the GPUs fall idle one by one for a few seconds, and in a shorter run that fixed cost would
@@ -67,5 +63,5 @@ def test_stand_ins_of_gpus_are_busy(
         many = Cluster(np.full(images, each), actors=count, window=WINDOW, start_s=0)
         simulated[count] = many.utilisation(many.run())
         print(f"| {count} simulated | {simulated[count]:.1%} |")
-    assert busy > min_busy
-    assert abs(simulated[gpus] - busy) < tolerance
+    assert busy > 0.9
+    assert abs(simulated[gpus] - busy) < 0.05
