@@ -153,7 +153,15 @@ class _MethodStatistics:
         return MaskGroup(summary=self.summary, name=self.name, fractions=self._compute_fractions())
 
     def add_comparison_with(self, base: "_MethodStatistics") -> None:
-        """Add how much more similar this method's trials are than the base's, on common images."""
+        """Compare this method's consistency with that of a base method, and store it in `summary`.
+
+        Consistency is the similarity between the masks of repeated trials on one image. For each
+        similarity measure, `<measure>_above_base` is this method's value minus the base method's,
+        averaged over the images that both methods have.
+
+        Args:
+            base: The statistics of the method to compare with.
+        """
         columns = self._create_columns()
         for name, similarity_n in self.similarities.items():
             base_similarity_n = np.full(self.n_images, np.nan)
