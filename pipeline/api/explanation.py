@@ -76,7 +76,7 @@ def explain(
             sequence with a class for each image. None explains the predicted class.
         method: The attribution method, as a name from `conf/methods` or as a method object.
         grid: The number of patches along each side of the image. None chooses 7, or the nearest
-            number that divides the model's input size.
+            number from 4 to 14 that divides the model's input size if there is such a number.
         players: Another way to divide the image, such as superpixels. It replaces `grid`.
         masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
             masking object.
@@ -191,7 +191,7 @@ def judge(
         target: The class that the heatmaps explain, as an index or a name. Pass one class for all
             images, or a sequence with a class for each image. None uses the predicted class.
         grid: The number of patches along each side of the image. None chooses 7, or the nearest
-            number that divides the model's input size.
+            number from 4 to 14 that divides the model's input size if there is such a number.
         players: Another way to divide the image, such as superpixels. It replaces `grid`.
         masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
             masking object.

@@ -100,7 +100,7 @@ def value_function(
         target: The class whose output is the value, as an index or a name. None uses the class
             that the model predicts for the unmasked image.
         grid: The number of patches along each side of the image. None chooses 7, or the nearest
-            number that divides the model's input size.
+            number from 4 to 14 that divides the model's input size if there is such a number.
         players: Another way to divide the image, such as superpixels. It replaces `grid`.
         masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
             masking object.

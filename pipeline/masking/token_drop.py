@@ -177,15 +177,19 @@ def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> T
         UsageError: If a patch contains pixels of several players.
     """
     height, width = patch_hw
-    regions_HW = regions_HW.cpu()
-    patches = regions_HW.unfold(0, height, height).unfold(1, width, width)
+    patches = regions_HW.cpu().unfold(0, height, height).unfold(1, width, width)
     players_LP = patches.reshape(-1, height * width)
     if not torch.equal(players_LP.amin(1), players_LP.amax(1)):
-        n_patch_rows = regions_HW.shape[0] // height
-        valid_grids = [grid for grid in range(1, n_patch_rows + 1) if n_patch_rows % grid == 0]
+        input_height, input_width = regions_HW.shape
+        valid_grids = [
+            grid
+            for grid in range(1, min(input_height // height, input_width // width) + 1)
+            if input_height % (grid * height) == 0 and input_width % (grid * width) == 0
+        ]
+        grid_advice = f"Set players.grid to one of {valid_grids}, or use" if valid_grids else "Use"
         raise UsageError(
-            f"token_drop: The players cut through the model's {height}x{width} patches. Set "
-            f"players.grid to one of {valid_grids}, or use masking=zero, mean, blur or black."
+            f"token_drop: The players cut through the model's {height}x{width} patches. "
+            f"{grid_advice} masking=zero, mean, blur or black."
         )
     return players_LP[:, 0]
 

@@ -1,17 +1,18 @@
-"""Cut an image into a square grid of equal patches."""
+"""Cut an image of any size into a square grid of patches."""
 
 from dataclasses import dataclass
 from typing import ClassVar
 
-import torch
 from torch import Tensor
 
 from ..components.limits import at_least, check_limits, setting
 from ..errors import UsageError
+from .regions import build_grid_regions
 from .view import View
 
 PREFERRED_GRID = 7
-MAX_SUGGESTED_GRIDS = 4
+DEFAULT_GRID_RANGE = range(4, 15)
+"""The grids that may replace `PREFERRED_GRID` because they give patches of equal size."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,7 +22,8 @@ class PatchGrid:
     component_id: ClassVar[str] = "pipeline.players.patch_grid.PatchGrid"
 
     alike: ClassVar[bool] = True
-    # The number of patches per side. It must divide the height and width of the model's input.
+    # The number of patches per side. Where it does not divide the model's input, the heights or
+    # widths of the patches differ by one pixel.
     grid: int = setting(14, at_least(1))
 
     def __str__(self) -> str:
@@ -45,18 +47,15 @@ class PatchGrid:
             The player of each pixel, (H, W).
 
         Raises:
-            UsageError: If `grid` does not divide both the height and the width.
+            UsageError: If the height or the width has fewer than `grid` pixels.
         """
-        if height % self.grid or width % self.grid:
-            nearest = list_dividing_grids(self.grid, height, width)[:MAX_SUGGESTED_GRIDS]
+        if self.grid > min(height, width):
             raise UsageError(
-                f"players.grid={self.grid} does not divide the model's {height}x{width} input. "
-                f"Use one of {sorted(nearest) or [1]}. If a method has its own players, the "
-                "setting is `grid` under methods.<name>.players."
+                f"players.grid={self.grid}: The model's {height}x{width} input is too small for so "
+                f"many patches. Use a grid of at most {min(height, width)}. If a method has its "
+                "own players, the setting is `grid` under methods.<name>.players."
             )
-        row_H = torch.arange(height) // (height // self.grid)
-        column_W = torch.arange(width) // (width // self.grid)
-        return row_H[:, None] * self.grid + column_W[None, :]
+        return build_grid_regions(self.grid, height, width)
 
 
 def list_dividing_grids(grid: int, height: int, width: int) -> list[int]:
@@ -81,8 +80,9 @@ def choose_patch_grid(input_hw: tuple[int, int], grid: int | None) -> PatchGrid:
 
     Args:
         input_hw: The height and width of the model's input.
-        grid: The number of patches per side. None chooses the divisor of the input size that is
-            nearest to 7, or 7 itself if there is no divisor.
+        grid: The number of patches per side. None chooses the divisor of the input size from 4 to
+            14 that is nearest to 7. Without such a divisor it chooses 7, or the shorter side of an
+            input that has fewer than 7 pixels.
 
     Returns:
         The players. A grid that the caller requested is not checked against the input size.
@@ -90,4 +90,5 @@ def choose_patch_grid(input_hw: tuple[int, int], grid: int | None) -> PatchGrid:
     if grid:
         return PatchGrid(grid=grid)
     divisors = list_dividing_grids(PREFERRED_GRID, *input_hw)
-    return PatchGrid(grid=divisors[0] if divisors else PREFERRED_GRID)
+    usable_divisors = (divisor for divisor in divisors if divisor in DEFAULT_GRID_RANGE)
+    return PatchGrid(grid=next(usable_divisors, min(PREFERRED_GRID, *input_hw)))

@@ -193,7 +193,7 @@ def test_a_module_without_a_word_on_its_images_needs_a_transform(pictures):
     [
         ({"method": "moxi"}, "method='moxi'.*moxi_insertion"),
         ({"masking": "grey"}, "masking='grey'.*blur"),
-        ({"grid": 7}, "grid=7 does not divide"),
+        ({"grid": 161}, "grid=161: .* at most 160"),
         ({"target": [1, 2, 3]}, "3 classes for 1 images"),
         ({"target": 10}, "Class 10 is not one of the model's 10"),
     ],

@@ -75,7 +75,7 @@ def test_what_works_passes(work):
         ({"judge": Broken()}, "judge: .* not implemented"),
         ({"masking": TokenDrop()}, "masking: token_drop: EfficientNet is not a supported plain"),
         ({"curve_masking": TokenDrop()}, "curve_masking: token_drop: EfficientNet"),
-        ({"players": PatchGrid(grid=9)}, "players.grid=9 does not divide"),
+        ({"players": PatchGrid(grid=161)}, "players.grid=161: .* too small"),
         ({"target": 10}, "target=10: The model has classes 0 to 9"),
     ],
 )

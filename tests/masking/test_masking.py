@@ -26,11 +26,6 @@ def test_patches_are_numbered_row_by_row():
     assert compute_area_fractions(regions_HW).tolist() == [1 / 16] * 16
 
 
-def test_a_grid_that_does_not_divide_names_those_that_do():
-    with pytest.raises(UsageError, match=r"players.grid=7 does not divide .*160x160.*Use one of"):
-        PatchGrid(grid=7).cut(160, 160)
-
-
 @pytest.mark.parametrize("masking", [Zero(), Black(), Mean(), Blur()])
 def test_hidden_pixels_show_the_fill_and_visible_ones_the_image(masking, tiny_model):
     seen = []

@@ -151,7 +151,7 @@ def masks_of(out: Path):
         (["controls=[none]"], ["controls", "none", "greedy"]),
         (["engine.precision=bf16"], ["engine.precision", "fp32"]),
         (["methods.f_tc.anchor=all"], ["anchor='all'", "others"]),
-        (["greedy_grid=9"], ["greedy_grid=9 does not divide"]),
+        (["greedy_grid=250"], ["greedy_grid=250", "too small"]),
         (["trials=3"], ["trials=3", "noise"]),
         (["methods.f_tc.cells=28.5"], ["cells=28.5", "whole number"]),
         (["dataset.seed=1"], ["dataset.seed=1", "dataset.limit"]),
