@@ -1,0 +1,72 @@
+"""What a source of images says about the way in which it was read. `summary` presents it."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+
+class LeftOutFile(NamedTuple):
+    """A file, directory or annotation that is not part of the dataset.
+
+    Attributes:
+        name: Its path below the dataset's root, or the `file:line` of an annotation.
+        reason: A phrase that groups it with others, such as "not an image". It contains no name.
+    """
+
+    name: str
+    reason: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class SourceDescription:
+    """The facts about a source that its index does not show. Unknown facts stay empty.
+
+    A dataset returns it from `describe_source`, and a reader may return it from `describe`.
+
+    Attributes:
+        form: What the images are read from, such as "a folder" or "the COCO file val.json".
+        n_images: The number of images, if the source declares it, as a manifest does.
+        class_source: Where the labels come from, such as "the column breed".
+        splits: The number of images of each split, or None for a split that was not counted.
+        n_boxes: The number of bounding boxes.
+        n_images_with_boxes: The number of images that have at least one box.
+        box_source: Where the boxes come from, such as "the VOC files in Annotations/".
+        left_out: Everything that was found but is not used.
+        notes: Complete sentences about decisions that the user may want to change.
+    """
+
+    form: str = ""
+    n_images: int | None = None
+    class_source: str = ""
+    splits: Mapping[str, int | None] = field(default_factory=dict)
+    n_boxes: int = 0
+    n_images_with_boxes: int = 0
+    box_source: str = ""
+    left_out: Sequence[LeftOutFile] = ()
+    notes: Sequence[str] = ()
+
+
+def describe_reader(reader: Any) -> SourceDescription:
+    """Ask a reader how it has read its source. Call this after its entries are exhausted.
+
+    Args:
+        reader: A `packers.entries.Reader`. The method `describe` is optional.
+
+    Returns:
+        The reader's description, or an empty description.
+    """
+    return reader.describe() if hasattr(reader, "describe") else SourceDescription()
+
+
+def join_examples(names: Iterable[str], limit: int = 3) -> str:
+    """Join the first few names with commas.
+
+    Args:
+        names: The names. Only one more than `limit` is consumed.
+        limit: The largest number of names to show.
+
+    Returns:
+        The text, which ends in an ellipsis if there are more names.
+    """
+    first = [name for _, name in zip(range(limit + 1), names, strict=False)]
+    return ", ".join([*first[:limit], "..."] if len(first) > limit else first)
