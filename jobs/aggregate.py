@@ -5,16 +5,26 @@ logs the results to the tracker. It also compares the methods image by image, an
 comparisons.parquet, standings.parquet and related files. For a sweep it adds sweep.parquet and
 sweep.csv with one row per cell, and heatmaps over two swept settings.
 
+It covers all models and settings in the directory, without the rows of images that have since been
+removed or changed. rows=last covers only the last command, and rows=all every stored row.
+
     pixel-quorum aggregate out=runs/pets tracking=online
     pixel-quorum aggregate out=runs/pets against=gradcam margin=0.01 cluster=label
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-from pixel_quorum.components.limits import QUANTITIES, at_least, inside, one_of, setting
+from pixel_quorum.components.limits import (
+    QUANTITIES,
+    ROW_CHOICES,
+    at_least,
+    inside,
+    one_of,
+    setting,
+)
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
 from pixel_quorum.config.schema import WRITABLE_DIRECTORY, TrackingConfig
@@ -22,7 +32,7 @@ from pixel_quorum.config.schema import WRITABLE_DIRECTORY, TrackingConfig
 if TYPE_CHECKING:
     from pixel_quorum.report import Section
     from pixel_quorum.report.tables import Table
-    from pixel_quorum.storage import Storage
+    from pixel_quorum.storage import RowScope, Storage
     from pixel_quorum.studies import StudySummary
     from pixel_quorum.sweep import CellRecord
     from pixel_quorum.sweep.comparison import CellScores
@@ -48,6 +58,7 @@ class AggregateConfig:
     gallery: int = setting(24, at_least(0))
     tracking: TrackingConfig = field(default_factory=TrackingConfig)
     plugins: list[str] = field(default_factory=list)
+    rows: str = setting("current", one_of(*ROW_CHOICES))
 
 
 @entry_point("aggregate", AggregateConfig)
@@ -61,13 +72,17 @@ def main(settings: dict[str, Any]) -> None:
     print(f"{text}\nreport: {report_path}")
 
 
-def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[StudySummary]]":
-    """Summarise every study of a run, write the result files and the report, and track them.
+def aggregate_and_report(
+    settings: dict[str, Any], scopes: "Mapping[str, RowScope | None] | None" = None
+) -> "tuple[str, str, Sequence[StudySummary]]":
+    """Summarise the studies of a run, write the result files and the report, and track them.
 
     Tracking comes last, so that all files exist even if the tracker fails.
 
     Args:
         settings: The validated settings, with the fields of `AggregateConfig`.
+        scopes: The rows to cover, as `summarize_run` takes them. By default, the setting `rows`
+            chooses among the rows of all studies.
 
     Returns:
         The text for the terminal, the path of the report, and the summary of each study.
@@ -76,7 +91,7 @@ def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[
         UsageError: If the run has no matching rows, or if the tracker cannot be used.
     """
     from pixel_quorum.report import page
-    from pixel_quorum.storage import Storage
+    from pixel_quorum.storage import RunView, Storage
     from pixel_quorum.sweep import comparison, load_cell_records
 
     from pixel_quorum import statistics, studies, tracking
@@ -84,8 +99,8 @@ def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[
     config = read_options(AggregateConfig, settings)
     tracking.check_tracker_available(settings)
     run = Storage(config.out)
-    summaries = studies.summarize_run(settings)
-    sweep_cells = load_cell_records(run)
+    summaries = studies.summarize_run(settings, scopes)
+    sweep_cells = load_cell_records(run) if scopes is None else []
     for summary in summaries:
         _save_study_files(run, summary, sweep_cells)
     paragraphs = [summary.terminal_text for summary in summaries]
@@ -97,8 +112,13 @@ def aggregate_and_report(settings: dict[str, Any]) -> "tuple[str, str, Sequence[
         paragraphs.append(_save_sweep_table(run, scored_cells).to_text())
         sections.insert(0, comparison.build_sweep_section(scored_cells))
 
+    table_names = [name for summary in summaries for name in summary.tables]
+    _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)
+
     failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
-    notes = [line for line in failure_lines if line]
+    views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
+    outdated_lines = [view.describe_outdated_rows() for view in views]
+    notes = [line for line in [*failure_lines, *outdated_lines] if line]
     report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
 
     tracking.log_aggregation(settings, summaries)
@@ -146,6 +166,22 @@ def _save_table(run: "Storage", name: str, table: "Table") -> None:
     """Write a table to `<out>/tables` in each of its file formats."""
     for extension, content in table.to_all_formats().items():
         run.write(run.path(f"tables/{name}.{extension}"), content.encode())
+
+
+def _remove_other_tables(run: "Storage", names: Sequence[str]) -> None:
+    """Delete the tables that an earlier aggregation left in `<out>/tables`, except `names`.
+
+    They describe other rows. Only a table that exists in all of our formats is taken to be ours.
+    """
+    from pixel_quorum.report.tables import Table
+
+    extensions = list(Table([], []).to_all_formats())
+    files = set(run.list_names("tables"))
+    for name in {file.rpartition(".")[0] for file in files} - set(names):
+        table_files = [f"{name}.{extension}" for extension in extensions]
+        if files.issuperset(table_files):
+            for file in table_files:
+                run.remove(run.path("tables", file))
 
 
 def _build_study_sections(

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from pixel_quorum.run.outcome import Outcome
     from pixel_quorum.run.session import Preview
     from pixel_quorum.run.worklist import Worklist
-    from pixel_quorum.storage import RowKind
+    from pixel_quorum.storage import RowKind, RowScope
     from pixel_quorum.sweep.running import PrepareSettings
 
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
@@ -94,6 +94,7 @@ def compute_missing_rows(
     settings: dict[str, Any],
     on_worklist: "Callable[[Worklist], None] | None" = None,
     preview: "Preview | None" = None,
+    on_scope: "Callable[[RowScope], None] | None" = None,
 ) -> "Outcome":
     """Compute the missing rows of a study, print a summary, and log the run to the tracker.
 
@@ -102,6 +103,8 @@ def compute_missing_rows(
         settings: The complete settings of the run.
         on_worklist: Announces the work before it starts, in place of the default message.
         preview: Some of the images to compute before all others.
+        on_scope: Called with the requested rows of the preview and of the run when each ends, even
+            if it ends with an error.
 
     Returns:
         The outcome. The caller must check its `failure`, because too many failed rows do not raise.
@@ -120,7 +123,12 @@ def compute_missing_rows(
         settings = resolve_stored_orders(settings)
     with tracking.track_evaluation(settings) as log_outcome:
         outcome = run_study(
-            study, settings, record=record_command, on_worklist=on_worklist, preview=preview
+            study,
+            settings,
+            record=record_command,
+            on_worklist=on_worklist,
+            preview=preview,
+            on_scope=on_scope,
         )
         if outcome.computed_images:
             print(outcome.format_summary())

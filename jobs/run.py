@@ -3,6 +3,7 @@
 The command checks a few images for common mistakes, compares a search, Grad-CAM and a random order
 on all images, and writes an HTML report. For long runs it first writes a preview from a few images.
 After Ctrl-C, the report covers the finished images, and the same command continues the run.
+The report covers this command's model, settings and images, whatever else the run directory holds.
 
 The images can be a folder, a pattern, a list of files or tar shards. The model can be a name from
 timm, torchvision or the Hugging Face hub, or a checkpoint.
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from pixel_quorum.data.shards import Shards
     from pixel_quorum.models import Model
     from pixel_quorum.run.worklist import ScanCounts, Worklist
+    from pixel_quorum.storage import RowScope
 
 PREVIEW_IMAGES = 8
 """The number of images that are checked for mistakes, and roughly the size of a preview."""
@@ -70,38 +72,50 @@ def main(settings: dict[str, Any]) -> None:
         is_local=config.cluster.address is None,
         total_images=n_images if preview_settings else None,
     )
+    scopes: list[RowScope] = []
 
     def write_preview_report() -> None:
         """Write a report of the preview images, without tracking, if the whole run is long."""
         if announcer.estimated_s > PREVIEW_THRESHOLD_S:
             no_tracking = {**settings["tracking"], "mode": "disabled"}
-            write_report(settings | {"tracking": no_tracking}, PARTIAL_REPORT_PREFIX)
+            write_report(settings | {"tracking": no_tracking}, PARTIAL_REPORT_PREFIX, scopes[-1])
 
     preview = (
         Preview(preview_settings, n_images, write_preview_report) if preview_settings else None
     )
     try:
-        outcome = evaluate.compute_missing_rows("curves", settings, announcer, preview)
+        outcome = evaluate.compute_missing_rows(
+            "curves", settings, announcer, preview, scopes.append
+        )
     except RunError:
-        if run.list_parts():
-            write_report(settings, PARTIAL_REPORT_PREFIX)
+        if scopes and scopes[-1].open(config.out, CURVES).count_rows():
+            write_report(settings, PARTIAL_REPORT_PREFIX, scopes[-1])
         raise
+    if outcome.failure is None:
+        evaluate.print_failed_rows(outcome)
+    # The rows that succeeded are reported even if too many others have failed.
+    counts = outcome.row_counts
+    if outcome.failure is None or counts.failures.total() < counts.present:
+        write_report(settings, scope=outcome.scope)
     if outcome.failure is not None:
         raise outcome.failure
-    evaluate.print_failed_rows(outcome)
-    write_report(settings)
 
 
-def write_report(settings: Mapping[str, Any], prefix: str = "") -> None:
-    """Aggregate the stored rows into the HTML report, and print its main result and its path.
+def write_report(
+    settings: Mapping[str, Any], prefix: str = "", scope: "RowScope | None" = None
+) -> None:
+    """Aggregate the rows of a run into the HTML report, and print its main result and its path.
 
     Args:
         settings: The settings of the run. `out`, `tracking` and `plugins` go on to `aggregate`.
         prefix: Text to print before the result.
+        scope: The rows that the run has requested. None covers all current curves.
     """
     shared_settings = {name: settings[name] for name in ("out", "tracking", "plugins")}
     defaults = aggregate.main.settings([f"out={shared_settings['out']}"])
-    tables, report_path, summaries = aggregate.aggregate_and_report(defaults | shared_settings)
+    tables, report_path, summaries = aggregate.aggregate_and_report(
+        defaults | shared_settings, {"curves": scope}
+    )
     result = summaries[0].texts.get("answer") or tables
     print(f"{prefix}{result}\nreport: {report_path}", flush=True)
 
@@ -128,7 +142,7 @@ def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str
 def check_run_directory(settings: dict[str, Any]) -> None:
     """Refuse a default run directory that holds results for another folder with the same name.
 
-    The images of that folder would otherwise appear in the report. An explicit `out=` is trusted.
+    The rows of the two folders would otherwise replace each other. An explicit `out=` is trusted.
 
     Args:
         settings: The complete settings of the run.

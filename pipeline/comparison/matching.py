@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..components import suggest_names
+from ..data.content import have_different_inputs
 from ..errors import UsageError
 from ..storage import RunDir
 
@@ -143,7 +144,9 @@ def match_rows(
     content = side.rows["content"].take(pa.array(indices_P))
     against_content = against_side.rows["content"].take(pa.array(against_indices_P))
     # A row without a content hash counts as unchanged.
-    changed_P = np.asarray(pc.fill_null(pc.not_equal(content, against_content), False)).astype(bool)
+    changed_P = np.fromiter(
+        map(have_different_inputs, content.to_pylist(), against_content.to_pylist()), bool
+    )
     if changed_P.all():
         raise UsageError(
             f"The runs {run.out} and {against_run.out} have the same keys, but the bytes or the "

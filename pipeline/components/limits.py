@@ -22,6 +22,8 @@ OBJECTIVES: tuple[Objective, ...] = ("insertion", "deletion")
 AUC_COLUMNS = ("auc_probability", "auc_top1")
 """The columns that hold an AUC between 0 and 1. Early stopping uses one of them."""
 NORMALISED_AUC = "auc_normalised"
+ROW_CHOICES = ("current", "last", "all")
+"""The values of the setting `rows`, by which a command chooses among the stored rows."""
 QUANTITIES = (*AUC_COLUMNS, "value", NORMALISED_AUC)
 """The quantities by which methods can be compared."""
 MASK_CONTROLS = ("random", "shifted", "inverse_saliency", "full_blur", "greedy")

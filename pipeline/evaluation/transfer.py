@@ -9,6 +9,7 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..engine import Task
 from ..errors import UsageError
 from ..game import Game, Objective
@@ -142,7 +143,7 @@ class TransferWork(CurvesWork):
                 f"The run {run} has no order of {method_name} for {objective} of this image. "
                 "Evaluate the image in that run first."
             )
-        if stored_row["content"] and image.sample.content not in ("", stored_row["content"]):
+        if have_different_inputs(stored_row["content"], image.sample.content, ORDER_INPUTS):
             return (
                 f"The run {run} has an order of {method_name} for another image or label with this "
                 "key. Use the same data as that run, or compute its orders again."

@@ -30,6 +30,7 @@ from torch import Tensor
 
 from ..answers import attach_question, request_question
 from ..data import Sample, SampleRef
+from ..data.content import PLAYERS_INPUT, add_inputs
 from ..engine import Engine, Task
 from ..game import Game, Objective
 from ..game.session import EngineCoroutine, ImageSession
@@ -244,7 +245,18 @@ class CurvesWork(Explainer, Work):
             order_members += _get_members(self.answer)
         # The metric's files are passed separately because an order does not depend on them. A
         # corrected bounding box thus does not make a stored order invalid.
-        return super().read_sample(ref, order_members, _get_members(self.judge))
+        sample = super().read_sample(ref, order_members, _get_members(self.judge))
+        read_external_file = getattr(self.players, "read_external_file", None)
+        external_file = read_external_file(sample) if read_external_file else None
+        if external_file is None:
+            return sample
+        return add_inputs(sample, {PLAYERS_INPUT: external_file})
+
+    @cached_property
+    def reading_stamp(self) -> str:
+        """The stamp of the class names, and of any files from which the players are read."""
+        stamp_external_files = getattr(self.players, "stamp_external_files", None)
+        return super().reading_stamp + (stamp_external_files() if stamp_external_files else "")
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows

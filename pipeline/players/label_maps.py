@@ -1,5 +1,6 @@
 """Use the label maps of any segmenter as players. The maps are in the tars or in a directory."""
 
+import hashlib
 import io
 import os
 import zipfile
@@ -49,8 +50,7 @@ class LabelMaps:
     not a player. If EXIF data rotates the image, the map is taken to describe the stored pixels and
     is rotated too, unless it has the size of the upright image or `dataset.exif=true` is set.
 
-    A tar member is part of a row's `content`, so an image is computed again if its map changes. A
-    directory is identified only by its name, so put new maps into a new directory.
+    The map is part of a row's `content`, so an image is computed again if its map changes.
     """
 
     component_id: ClassVar[str] = "pipeline.players.label_maps.LabelMaps"
@@ -93,6 +93,32 @@ class LabelMaps:
         labels_HW = _parse_label_map(name, content)
         labels_HW = _align_with_input(name, labels_HW, view, renumber_regions, transform_regions)
         return renumber_regions(labels_HW)
+
+    def read_external_file(self, sample: Sample) -> bytes | None:
+        """Read a sample's map from `folder`, so that its rows can record the map's hash.
+
+        Args:
+            sample: The sample.
+
+        Returns:
+            The content of the file, or None if the map is missing or is a member of the sample.
+        """
+        if self.folder is None:
+            return None
+        try:
+            return self._read_map_file(sample)[1]
+        except ValueError:  # The row fails with this error when the players are needed.
+            return None
+
+    def stamp_external_files(self) -> str:
+        """Return a text that changes when a file in `folder` does. It is empty without `folder`."""
+        if self.folder is None:
+            return ""
+        with translate_storage_errors("players.folder", self.folder):
+            fs, root = fsspec.core.url_to_fs(self.folder)
+            fs.invalidate_cache()
+            files = fs.find(root, detail=True)
+        return hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()[:16]
 
     def _check_folder(self) -> None:
         """Raise UsageError if `folder` is an invalid URL or a local path that is no directory."""

@@ -15,6 +15,8 @@ class Players(Protocol):
     - `prior`: A heatmap method, whose heatmap is passed to the call. The regions are then stored
       in the result rows, because computing them again would need the model.
     - `members`: The extensions of the tar members that `View.sample` must hold beside the image.
+    - `read_external_file(sample)` and `stamp_external_files()`: For players that are read from
+      files outside the dataset, as in `LabelMaps`. A row goes stale when its file changes.
     - `kept`: True if the regions must be stored in the result rows, because computing them again
       would need a model.
     - `alike`: True if the regions do not depend on the content of the image. An order then also

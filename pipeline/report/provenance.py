@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import Any
 
-from ..storage import RunDir, Storage
+from ..storage import RunDir, RunView, Storage
 
 FILE_TITLES = {
     "config.yaml": "Settings of the latest command",
@@ -37,21 +37,25 @@ def collect_provenance(directory: Storage, runs: Sequence[RunDir]) -> dict[str, 
     }
     files = [(name, title, _read_text(directory, name)) for name, title in FILE_TITLES.items()]
     aggregate_command = f"pixel-quorum aggregate {quote(f'out={directory.out}')}"
+    commands = _read_commands(directory)
+    if any(isinstance(run, RunView) and run.is_restricted for run in runs):
+        commands = commands[-1:]
+        aggregate_command += " rows=last"
     return {
-        "commands": [*_read_commands(directory), aggregate_command],
+        "commands": [*dict.fromkeys(commands), aggregate_command],
         "files": [(name, title, text) for name, title, text in files if text],
         "configurations": list(map(_describe_configuration, distinct_metadata.values())),
     }
 
 
 def _read_commands(directory: Storage) -> list[str]:
-    """Return the distinct commands of the command log, each starting with `pixel-quorum`."""
+    """Return the commands of the command log, each starting with `pixel-quorum`."""
     commands = []
-    for line in filter(None, _read_text(directory, COMMAND_LOG).splitlines()):
+    for line in filter(None, _read_text(directory, COMMAND_LOG, limit=None).splitlines()):
         # A line starts with a timestamp. Earlier releases logged `jobs.<name>` as the command.
         command = re.sub(r"^\S+ (jobs\.)?", "", line)
         commands.append(f"pixel-quorum {command.removeprefix('pixel-quorum ')}")
-    return list(dict.fromkeys(commands))
+    return commands
 
 
 def _describe_configuration(metadata: Mapping[str, Any]) -> dict[str, Any]:
@@ -73,10 +77,10 @@ def _describe_configuration(metadata: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _read_text(directory: Storage, name: str) -> str:
-    """Return the text of a file, truncated if it is long, or "" if the file does not exist."""
+def _read_text(directory: Storage, name: str, limit: int | None = MAX_FILE_CHARACTERS) -> str:
+    """Return the text of a file, truncated after `limit`, or "" if the file does not exist."""
     try:
         text = directory.fs.cat_file(directory.path(name)).decode(errors="replace")
     except (FileNotFoundError, NotADirectoryError):
         return ""
-    return text if len(text) <= MAX_FILE_CHARACTERS else f"{text[:MAX_FILE_CHARACTERS]}\n..."
+    return text if limit is None or len(text) <= limit else f"{text[:limit]}\n..."

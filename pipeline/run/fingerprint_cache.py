@@ -45,15 +45,21 @@ NOT_A_PATH_PATTERN = re.compile(r"[^./\\:~]*")
 
 
 class CachedFingerprints(NamedTuple):
-    """The two attributes of a `Work` that are needed to count its rows.
+    """The facts about a `Work` that are needed to check, count and describe its rows.
 
     Attributes:
         expected_rows: The (method, variant) of each row that every image should have.
         fingerprints: The fingerprint of each method's rows.
+        reading_stamp: The work's `reading_stamp`.
+        model_name: The name of the model in result rows.
+        class_names: The class names, as the provenance of the rows stores them.
     """
 
     expected_rows: Sequence[tuple[str, Any]]
     fingerprints: Mapping[str, str]
+    reading_stamp: str = ""
+    model_name: str = ""
+    class_names: list[str] | str | None = None
 
 
 def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
@@ -85,7 +91,7 @@ def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
         if os.path.isfile(value):
             with open(value, "rb") as file:
                 digest.update(hashlib.file_digest(file, "sha256").digest())
-        elif not NOT_A_PATH_PATTERN.fullmatch(value):
+        elif os.path.isdir(value) or not NOT_A_PATH_PATTERN.fullmatch(value):
             return None  # It may be a URL or a directory, whose content is not hashed.
     return digest.hexdigest()
 
@@ -103,7 +109,7 @@ def load_cached_fingerprints(storage: Storage, cache_key: str | None) -> CachedF
     with suppress(OSError):  # A broken directory is reported when the run first writes to it.
         if entry := storage.read_optional_json(CACHE_FILE, dict).get(cache_key):
             expected_rows = [(method, variant) for method, variant in entry[0]]
-            return CachedFingerprints(expected_rows, entry[1])
+            return CachedFingerprints(expected_rows, *entry[1:])
     return None
 
 

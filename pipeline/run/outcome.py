@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from ..counters import Counters
 from ..errors import RunError, UsageError
+from ..storage import RowScope
 from ..system.error_messages import end_sentence
 from ..system.failures import format_failure_summary
 from .row_counts import RowCounts
@@ -23,6 +24,7 @@ class Outcome:
         remarks: Further lines to print, such as the decision of `until=decided`.
         row_counts: The requested rows that are stored now, including those of earlier runs.
         fingerprints: The fingerprint of each method's rows.
+        scope: The requested rows. A summary of the run reads them through `scope.open`.
         max_failed: The largest fraction of failed rows with which the run is still a success.
         error: The error that ended the run early, if any.
     """
@@ -35,6 +37,7 @@ class Outcome:
     remarks: Sequence[str] = ()
     row_counts: RowCounts = field(default_factory=RowCounts)
     fingerprints: Mapping[str, str] = field(default_factory=dict)
+    scope: RowScope = field(default_factory=RowScope, repr=False, compare=False)
     max_failed: float = 1.0
     error: UsageError | RunError | None = None
 
@@ -72,8 +75,8 @@ def merge_outcomes(outcomes: Sequence[Outcome], row_counts: RowCounts) -> Outcom
         row_counts: The stored rows of all runs. Runs can share rows, so these are not a sum.
 
     Returns:
-        An outcome with the summed work and the remarks of the last run. It has no error and no
-        fingerprints, and tolerates any number of failed rows.
+        An outcome with the summed work and the remarks of the last run. It has no error,
+        fingerprints or scope, and tolerates any number of failed rows.
     """
     return Outcome(
         images=max((outcome.images for outcome in outcomes), default=0),

@@ -1,5 +1,6 @@
 """One run from its lock to its last row, and the state that consecutive runs share."""
 
+import json
 import sys
 import threading
 import time
@@ -14,7 +15,9 @@ from .. import studies
 from ..components.options import read_options
 from ..data import build_dataset
 from ..errors import RunError
-from ..storage import RunDir
+from ..storage import RowScope, RunDir, ScopeEntry
+from ..storage.scope import LAST_SCOPE_FILE
+from ..system.credentials import redact_secrets
 from .errors import translate_write_errors
 from .fingerprint_cache import (
     CachedFingerprints,
@@ -28,6 +31,7 @@ from .progress import Progress
 from .resume import drop_outdated_rows
 from .row_counts import RowCounts, RowRequest, count_rows
 from .settings import ClusterSettings
+from .staleness import record_removed_shards
 from .stamps import ShardStamps
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
@@ -111,6 +115,7 @@ def run_study(
     record: SettingsRecorder,
     on_worklist: "Callable[[Worklist], None] | None" = None,
     preview: Preview | None = None,
+    on_scope: Callable[[RowScope], None] | None = None,
 ) -> Outcome:
     """Compute the requested rows of a study that the run directory does not hold yet.
 
@@ -120,6 +125,8 @@ def run_study(
         record: Called with the settings once they have passed all checks.
         on_worklist: Announces the work before it starts, in place of the default message.
         preview: Some of the images to compute before all others.
+        on_scope: Called with the requested rows of the preview and of the run when each ends, even
+            if it ends with an error.
 
     Returns:
         The outcome. The caller must check its `failure`, because too many failed rows do not raise.
@@ -131,14 +138,17 @@ def run_study(
     images = preview.images if preview else 0
     with (
         listen_for_stop(settings) as stop,
-        RunSession(study, stop, record=record, on_worklist=on_worklist, images=images) as session,
+        RunSession(
+            study, stop, record=record, on_worklist=on_worklist, images=images, on_scope=on_scope
+        ) as session,
     ):
         if preview is None:
             return _complete_or_raise(session, settings)
         _complete_or_raise(session, preview.settings)
         preview.on_done()
         outcome = _complete_or_raise(session, settings)
-        return replace(session.compute_total_outcome(), max_failed=outcome.max_failed)
+        total = session.compute_total_outcome()
+        return replace(total, max_failed=outcome.max_failed, scope=outcome.scope)
 
 
 def _complete_or_raise(session: "RunSession", settings: Settings) -> Outcome:
@@ -162,9 +172,12 @@ class RunSession(ExitStack):
         cells: The expected number of runs, for the progress display.
         on_worklist: Announces the work of each run, in place of the default message.
         images: The number of images of all runs together, if the first run has only some of them.
+        on_scope: Called with the requested rows of each run when it ends, even with an error.
+        record_scope: Whether the runs become the directory's last command, which `rows=last` shows.
 
     Attributes:
         outcomes: The outcomes of the runs that computed anything or ended early.
+        scope: The rows that the runs have requested in the directory that is locked.
     """
 
     def __init__(
@@ -176,6 +189,8 @@ class RunSession(ExitStack):
         cells: int = 1,
         on_worklist: "Callable[[Worklist], None] | None" = None,
         images: int = 0,
+        on_scope: Callable[[RowScope], None] | None = None,
+        record_scope: bool = True,
     ):
         super().__init__()
         self.study = study
@@ -184,6 +199,8 @@ class RunSession(ExitStack):
         self.pending_cells = cells
         self.on_worklist = on_worklist
         self.images = images
+        self.on_scope = on_scope
+        self.record_scope = record_scope
         self.outcomes: list[Outcome] = []
         self._row_kind = studies.load_row_kind(study)
         self._requests_by_out: dict[str, list[RowRequest]] = {}
@@ -192,6 +209,7 @@ class RunSession(ExitStack):
         self._directory_stack = self.enter_context(ExitStack())
         self._locked_out = ""
         self._lock: Lock
+        self.scope = RowScope()
         self._recorded_settings: list[Settings] = []
         self._progress: Progress | None = None
         self._status_before_run = Status(images=0)
@@ -244,8 +262,7 @@ class RunSession(ExitStack):
         work.check_settings()
         outcome = self._complete_work(run, work)
         if outcome.failure is None:
-            fingerprints = CachedFingerprints(work.expected_rows, work.fingerprints)
-            save_cached_fingerprints(run.directory, cache_key, fingerprints)
+            save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome
 
     def lock_run_directory(self, settings: Settings, *, record_settings: bool = True) -> None:
@@ -259,12 +276,17 @@ class RunSession(ExitStack):
             UsageError: If another run holds the lock for too long, or the directory is read-only.
         """
         options = read_options(_RunOptions, settings)
+        directory = RunDir(options.out, self._row_kind)
         if options.out != self._locked_out:
             self._release_run_directory()
-            lock = Lock(RunDir(options.out, self._row_kind), wait_s=options.lock.wait_s, log=_log)
+            lock = Lock(directory, wait_s=options.lock.wait_s, log=_log)
             self._lock = self._directory_stack.enter_context(lock)
             self._locked_out = options.out
+            self._directory_stack.callback(self._save_scope, directory)
         if record_settings:
+            if self.record_scope and not self._recorded_settings:
+                # If this process is killed, the previous command must not pass for the last one.
+                directory.remove(directory.path(LAST_SCOPE_FILE))
             self.record([*self._recorded_settings, settings], bool(self._recorded_settings))
             self._recorded_settings.append(settings)
 
@@ -280,6 +302,7 @@ class RunSession(ExitStack):
         """End the progress display, release the lock, and reset the directory's state."""
         self._directory_stack.close()
         self._locked_out = ""
+        self.scope = RowScope()
         self._recorded_settings = []
         self._progress = None
         self._status_before_run = Status(images=0)
@@ -293,9 +316,10 @@ class RunSession(ExitStack):
         The check uses the cached fingerprints, so it needs no model. Before an outcome is returned,
         the run directory is locked and the settings are recorded.
         """
-        selections = list(build_dataset(run.settings).select_samples())
+        data = build_dataset(run.settings)
+        selections = list(data.select_samples())
         stamps = ShardStamps(run.directory)
-        if any(stamps.has_changed(index) for index, _ in selections):
+        if not all(stamps.are_rows_valid(index, cached) for index, _ in selections):
             return None
         counts = count_rows(run.directory, (cached, selections))
         needs_retry = run.options.retries_failed_rows and counts.failures
@@ -303,8 +327,10 @@ class RunSession(ExitStack):
             return None
         self.lock_run_directory(run.settings)
         self._announce_nothing_to_compute(run, counts.present)
-        self._remember_request(run, cached, selections)
+        with translate_write_errors(run.directory.out):
+            record_removed_shards(run.directory, data, run.settings["dataset"])
         return Outcome(
+            scope=self._remember_request(run, cached, selections),
             images=sum(len(positions) for _, positions in selections),
             row_counts=counts,
             fingerprints=cached.fingerprints,
@@ -334,6 +360,7 @@ class RunSession(ExitStack):
         stamps = ShardStamps(run.directory)
         early_stopping = self._build_early_stopping(run, work)
         with translate_write_errors(run.directory.out):
+            record_removed_shards(run.directory, work.data, run.settings["dataset"])
             retry = run.options.retries_failed_rows
             worklist = prepare_worklist(
                 run.directory, work, selections, stamps, retry=retry, log=_log
@@ -342,17 +369,20 @@ class RunSession(ExitStack):
         scan.start()
 
         computed = Outcome()
-        if not worklist.wait_for_missing_rows():
-            self._announce_nothing_to_compute(run, worklist.counts.rows)
-        elif early_stopping is None or early_stopping.update_decision().verdict is None:
-            scan.join(timeout=SCAN_WAIT_S)
-            computed = self._compute_missing_rows(run, worklist, early_stopping)
-
-        # The scan writes stamps, which it must not do once the next run has released this lock.
-        worklist.is_cancelled = True
+        try:
+            if not worklist.wait_for_missing_rows():
+                self._announce_nothing_to_compute(run, worklist.counts.rows)
+            elif early_stopping is None or early_stopping.update_decision().verdict is None:
+                scan.join(timeout=SCAN_WAIT_S)
+                computed = self._compute_missing_rows(run, worklist, early_stopping)
+        finally:
+            # The scan writes stamps, which it must not do once the next run has released this lock.
+            worklist.is_cancelled = True
+            scanned = [(shard.index, shard.positions) for shard in worklist.shards]
+            scope = self._remember_request(run, _describe_work(work), scanned)
         with translate_write_errors(run.directory.out):
             stamps.save()
-        return self._conclude(run, worklist, computed, early_stopping)
+        return self._conclude(run, worklist, replace(computed, scope=scope), early_stopping)
 
     def _build_early_stopping(self, run: _Run, work: "Work") -> "EarlyStopping | None":
         """Return the sequential test that the `until` settings request, or None without one."""
@@ -450,7 +480,6 @@ class RunSession(ExitStack):
             counts = count_rows(run.directory, (work, selections))
             if worklist.committed.has_other_rows and (is_decided or computed.error is None):
                 self._drop_outdated_rows(run, work)
-        self._remember_request(run, work, selections)
         is_complete = is_decided or (is_fully_scanned and counts.present == counts.expected)
         remarks = list(computed.remarks)
         if early_stopping is not None:
@@ -475,10 +504,23 @@ class RunSession(ExitStack):
             _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")
 
     def _remember_request(
-        self, run: _Run, source: "CachedFingerprints | Work", selections: list[ShardSelection]
-    ) -> None:
-        """Store which rows a run has requested, for `compute_total_outcome`."""
-        self._requests_by_out.setdefault(run.directory.out, []).append((source, selections))
+        self, run: _Run, work: CachedFingerprints, selections: list[ShardSelection]
+    ) -> RowScope:
+        """Store which rows a run has requested, and return them as its scope."""
+        self._requests_by_out.setdefault(run.directory.out, []).append((work, selections))
+        scope = _build_scope(run.settings, work, selections)
+        self.scope |= scope
+        if self.on_scope:
+            self.on_scope(scope)
+        return scope
+
+    def _save_scope(self, directory: RunDir) -> None:
+        """Record the requested rows as those of the last command, before the lock is released."""
+        if self.record_scope and self.scope.entries:
+            try:
+                self.scope.save_as_last(directory)
+            except OSError as error:  # It must not hide the error that may have ended the run.
+                _log(f"{directory.out}: {LAST_SCOPE_FILE} could not be written ({error}).")
 
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
         """Print that all rows are stored, and count the run as finished in the progress display."""
@@ -502,6 +544,33 @@ class RunSession(ExitStack):
                 f"The run was stopped by {self.stop.reason} before its work began. Run the "
                 "same command again."
             )
+
+
+def _describe_work(work: "Work") -> CachedFingerprints:
+    """Reduce a work to the facts that check, count and describe its rows."""
+    from ..studies.work.provenance import describe_class_names
+
+    return CachedFingerprints(
+        expected_rows=work.expected_rows,
+        fingerprints=work.fingerprints,
+        reading_stamp=work.reading_stamp,
+        model_name=work.model.name,
+        class_names=describe_class_names(work),
+    )
+
+
+def _build_scope(
+    settings: Settings, work: CachedFingerprints, selections: Sequence[ShardSelection]
+) -> RowScope:
+    """Return the scope of one run: the rows of its work for its selected samples."""
+    provenance = {
+        "config": redact_secrets(json.loads(json.dumps(settings))),
+        "fingerprints": dict(work.fingerprints),
+        "wanted": [list(row) for row in work.expected_rows],
+        "class_names": work.class_names,
+    }
+    keys = {index.shard: index.keys.take(positions) for index, positions in selections}
+    return RowScope((ScopeEntry(provenance=provenance, model=work.model_name, keys_by_shard=keys),))
 
 
 def _announce_work(out: str, worklist: Worklist) -> None:

@@ -1,20 +1,41 @@
 """Detect shards that have changed since their rows were computed.
 
 A stamp is a short text that changes when a shard's file changes, or when its images are decoded in
-another way. `<out>/shards.json` maps each shard's name to its stamp.
+another way. `<out>/shards.json` maps each shard's name to its latest stamp.
+
+Rows also depend on how a run reads the shard, such as on its class names, and the rows of different
+settings are compared with the shard at different times. `<out>/scope/stamps-<kind>.json` therefore
+has a *row stamp* for each fingerprint and shard, which covers both the shard and the reading.
 """
 
+import hashlib
 import json
 import time
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, Protocol
 
 from ..data.shard_index import ShardIndex
 from ..data.shards import STAMP_SEPARATOR
 from ..storage import RunDir
+from ..storage.outdated import SCOPE_FOLDER
 from ..system.retry import call_with_retries
 
 STAMPS_FILE = "shards.json"
 SAVE_INTERVAL_S = 10.0
+
+
+class SampleReading(Protocol):
+    """The attributes of a `Work` on which the stamps of its rows depend."""
+
+    @property
+    def fingerprints(self) -> Mapping[str, str]:
+        """The fingerprint of each method's rows."""
+        ...
+
+    @property
+    def reading_stamp(self) -> str:
+        """A text that changes with everything outside the shards that the samples depend on."""
+        ...
 
 
 class ShardStamps:
@@ -36,27 +57,93 @@ class ShardStamps:
         self._stamps: dict[str, Any] = dict(self._saved)
         if not self._saved and not is_curves:  # Earlier releases had one file for all kinds.
             self._stamps = run.read_optional_json(STAMPS_FILE, dict)
+        self._row_file_name = f"{SCOPE_FOLDER}/stamps-{run.kind.folder}.json"
+        self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
+        self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, index: ShardIndex) -> None:
+    def record(self, index: ShardIndex, work: SampleReading | None = None) -> None:
         """Record a shard's current stamp, and save the file if the last save is long enough ago.
 
         A stamp is a short text that changes when the shard's file or its decoding changes.
 
         Args:
             index: The shard's index.
+            work: A work whose stored rows are all valid for the shard as it is now.
         """
         self._stamps[index.shard] = index.stamp
+        if work is not None:
+            row_stamp = self.compute_row_stamp(index, work)
+            for fingerprint in work.fingerprints.values():
+                self._row_stamps[f"{fingerprint} {index.shard}"] = row_stamp
         if time.monotonic() - self._saved_at > SAVE_INTERVAL_S:
             self.save()
 
     def save(self) -> None:
         """Write the stamps to the run directory, unless it already has them."""
-        stamps = dict(sorted(self._stamps.items()))
+        row_stamps, stamps = dict(self._row_stamps), dict(self._stamps)
+        if row_stamps != self._saved_row_stamps:
+            self._write(self._row_file_name, row_stamps)
         if stamps != self._saved:
-            content = json.dumps(stamps, indent=0).encode()
-            call_with_retries(lambda: self.run.write(self.run.path(self._file_name), content))
-        self._saved = stamps
+            self._write(self._file_name, stamps)
+        self._saved_row_stamps, self._saved = row_stamps, stamps
         self._saved_at = time.monotonic()
+
+    @staticmethod
+    def compute_row_stamp(index: ShardIndex, work: SampleReading) -> str:
+        """Compute the text that changes when a work may get other samples from a shard.
+
+        Args:
+            index: The shard's current index.
+            work: The work that reads the shard.
+
+        Returns:
+            A hash of the shard's stamp, its labels, and the work's `reading_stamp`.
+        """
+        described = f"{index.stamp} {work.reading_stamp} ".encode() + index.labels.tobytes()
+        return hashlib.blake2b(described, digest_size=8).hexdigest()
+
+    def get_row_stamp(self, fingerprint: str, shard: str) -> str | None:
+        """Look up the row stamp for which some rows are known to be valid.
+
+        Args:
+            fingerprint: The fingerprint of the rows.
+            shard: The name of their shard.
+
+        Returns:
+            The stamp. It is None for the rows of an earlier release, and empty if the shard has
+            changed since the rows were last compared with it.
+        """
+        return self._row_stamps.get(f"{fingerprint} {shard}")
+
+    def mark_changed(self, fingerprint: str, shard: str) -> None:
+        """Make the next run with a fingerprint compare its rows with a shard.
+
+        Args:
+            fingerprint: The fingerprint of the rows.
+            shard: The name of their shard.
+        """
+        self._row_stamps[f"{fingerprint} {shard}"] = ""
+
+    def forget_row_stamps(self) -> None:
+        """Forget and remove all row stamps, because the directory has no rows."""
+        self._row_stamps = {}
+        self.save()
+
+    def are_rows_valid(self, index: ShardIndex, work: SampleReading) -> bool:
+        """Check whether the stamps prove that a work's stored rows of a shard are valid.
+
+        Args:
+            index: The shard's current index.
+            work: The work.
+
+        Returns:
+            False if the rows have to be compared with the samples.
+        """
+        row_stamp = self.compute_row_stamp(index, work)
+        return not self.has_changed(index) and all(
+            self.get_row_stamp(fingerprint, index.shard) == row_stamp
+            for fingerprint in work.fingerprints.values()
+        )
 
     def has_changed(self, index: ShardIndex) -> bool:
         """Check whether a shard's file or its decoding has changed since its stamp was recorded.
@@ -86,3 +173,8 @@ class ShardStamps:
         """
         recorded = str(self._stamps.get(index.shard, ""))
         return recorded.partition(STAMP_SEPARATOR)[0] == index.stamp.partition(STAMP_SEPARATOR)[0]
+
+    def _write(self, name: str, stamps: Mapping[str, Any]) -> None:
+        """Write stamps to a file of the run directory."""
+        content = json.dumps(stamps, indent=0, sort_keys=True).encode()
+        call_with_retries(lambda: self.run.write(self.run.path(name), content))

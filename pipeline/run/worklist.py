@@ -19,8 +19,9 @@ from ..data.shard_index import ShardIndex
 from ..errors import UsageError
 from ..storage import CommittedIndex, PartRef, RunDir
 from ..storage.writer import RowIdentity, recover_staging
-from .resume import drop_changed_rows, drop_failed_rows
+from .resume import drop_failed_rows
 from .schedule import Image, Lease, Span
+from .staleness import discard_stale_rows
 from .stamps import ShardStamps
 
 if TYPE_CHECKING:
@@ -112,7 +113,7 @@ class Worklist:
                 if self.is_cancelled:
                     return
                 if stamps is not None:
-                    stamps.record(index)
+                    stamps.record(index, self.work)
                 self._scan_shard(index, positions)
         except BaseException as error:
             self.scan_error = error
@@ -302,8 +303,8 @@ def prepare_worklist(
 ) -> Worklist:
     """Recover the rows of an interrupted run, drop invalid rows, and create the worklist.
 
-    The rows of samples whose bytes have changed are dropped, so that they are computed again. To
-    find these samples, every shard with a changed stamp is read.
+    The rows of samples that have changed are dropped, so that they are computed again. To find
+    these samples, every shard with a changed stamp is read.
 
     Args:
         run: The run directory. The caller must hold its lock.
@@ -327,12 +328,11 @@ def prepare_worklist(
         if retry and (n_dropped := drop_failed_rows(run, work)):
             log(f"{run.out}: {n_dropped} failed rows will be computed again.")
         selections = list(selections)
-        changed = {index.shard: index for index, _ in selections if stamps.has_changed(index)}
-        if changed:
-            same_files = {name for name, index in changed.items() if stamps.is_same_file(index)}
-            drop_changed_rows(run, work, changed, same_files, log)
+        discard_stale_rows(run, work, [index for index, _ in selections], stamps, log)
         reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
         committed = CommittedIndex.read(run, row_types, order_fingerprints if reuses_orders else ())
+    else:
+        stamps.forget_row_stamps()
     source_run = RunDir(work.source_run, work.source_kind or run.kind)
     if work.source_run and not (has_orders_in_own_rows and source_run.path() == run.path()):
         committed = committed.with_orders_from(source_run, row_types, order_fingerprints)

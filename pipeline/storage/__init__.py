@@ -13,13 +13,29 @@ Terms:
     claim: A small file that announces which groups become which parts.
     identity: The shard, key, fingerprint and variant of a row. A table should hold each identity
         once.
+    scope: The rows that a command has requested, among all that the directory holds. See `scope`.
 """
 
 from ..compat.old_rows import METADATA_KEY
 from .committed import CommittedIndex, PartRef
 from .directory import RunDir
 from .files import Storage
+from .outdated import OutdatedRows
 from .row_kind import RowKind
+from .scope import RowScope, RunView, ScopeEntry, open_rows
 from .writer import Writer
 
-__all__ = ["METADATA_KEY", "CommittedIndex", "PartRef", "RowKind", "RunDir", "Storage", "Writer"]
+__all__ = [
+    "METADATA_KEY",
+    "CommittedIndex",
+    "OutdatedRows",
+    "PartRef",
+    "RowKind",
+    "RowScope",
+    "RunDir",
+    "RunView",
+    "ScopeEntry",
+    "Storage",
+    "Writer",
+    "open_rows",
+]

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..components.options import read_options
 from ..errors import UsageError
-from ..storage import RowKind, RunDir
+from ..storage import RowKind, RowScope, RunDir, RunView, open_rows
 from .options import AggregationOptions
 from .summary import StudySummary
 
@@ -110,11 +110,16 @@ def load_study(name: str) -> Study:
     return _import_study_module(name, "study").STUDY
 
 
-def summarize_run(settings: Mapping[str, Any]) -> list[StudySummary]:
-    """Aggregate the stored rows of every study in a run directory. Nothing is written.
+def summarize_run(
+    settings: Mapping[str, Any], scopes: Mapping[str, RowScope | None] | None = None
+) -> list[StudySummary]:
+    """Aggregate the stored rows of the studies in a run directory. Nothing is written.
 
     Args:
-        settings: The run directory as `out`, and any fields of `AggregationOptions`.
+        settings: The run directory as `out`, optionally `rows` as `open_rows` takes it, and any
+            fields of `AggregationOptions`.
+        scopes: The rows to aggregate, by the name of their study. Other studies are left out. For a
+            scope of None, and without this argument, the setting `rows` chooses the rows.
 
     Returns:
         A summary for each study that has rows, in the order of `STUDY_NAMES`.
@@ -124,13 +129,26 @@ def summarize_run(settings: Mapping[str, Any]) -> list[StudySummary]:
     """
     out = settings["out"]
     options = read_options(AggregationOptions, settings)
-    runs = [RunDir(out, kind) for kind in load_row_kinds()]
+    scopes = dict.fromkeys(STUDY_NAMES) if scopes is None else scopes
+
+    def open_study(kind: RowKind) -> RunView:
+        """Open the rows of one study."""
+        scope = scopes[kind.study]
+        return (
+            scope.open(out, kind)
+            if scope
+            else open_rows(out, kind, settings.get("rows", "current"))
+        )
+
+    runs = [open_study(kind) for kind in load_row_kinds() if kind.study in scopes]
     summaries = [
-        load_study(run.kind.study).aggregate(run, options) for run in runs if run.list_parts()
+        load_study(run.kind.study).aggregate(run, options) for run in runs if run.count_rows()
     ]
     if not summaries:
         commands = " or ".join(f"`{run.kind.job}`" for run in runs)
-        raise UsageError(f"out={out}: This directory has no rows. Run {commands} first.")
+        problem = " ".join(filter(None, (run.describe_outdated_rows() for run in runs)))
+        problem = problem or f"This directory has no rows. Run {commands} first."
+        raise UsageError(f"out={out}: {problem}")
     return summaries
 
 

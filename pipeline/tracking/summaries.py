@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from ..components import compute_fingerprint
-from ..storage import Storage
+from ..storage import RunView, Storage
 from ..studies import StudySummary
 from . import metadata, records
 from .options import TrackingOptions
@@ -45,6 +45,11 @@ def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummar
         evaluations = [
             record for record in records.read_records(storage) if record.job == "evaluate"
         ]
+        tables = [name for name in storage.list_names() if name.endswith((".parquet", ".csv"))]
+        if all(
+            isinstance(summary.run, RunView) and summary.run.is_restricted for summary in summaries
+        ):
+            evaluations, tables = _drop_other_commands(summaries, evaluations, tables)
         config = metadata.merge_evaluation_settings(summaries) | {
             "aggregate": metadata.select_logged_settings(settings),
             "evaluation_runs": [record.id for record in evaluations],
@@ -55,9 +60,24 @@ def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummar
         with _open_run(options, "aggregate", record, content_id, config) as tracker:
             for summary in summaries:
                 tracker.log_study(summary, options.samples)
-            tables = [name for name in storage.list_names() if name.endswith((".parquet", ".csv"))]
             paths = ["report", "tables", *tables]
             tracker.log_artifact(artifact_name, "report", paths, list(record.uses))
+
+
+def _drop_other_commands(
+    summaries: Sequence[StudySummary], evaluations: Sequence[RunRecord], tables: Sequence[str]
+) -> tuple[list[RunRecord], list[str]]:
+    """Return the evaluations and the table files that belong to the summarised command."""
+    evaluation_ids = {
+        metadata.compute_evaluation_id(provenance["config"])
+        for summary in summaries
+        for provenance in summary.run.read_all_metadata()
+    }
+    stems = {stem for summary in summaries for stem in (summary.name, *summary.extra_files)}
+    return (
+        [record for record in evaluations if record.base in evaluation_ids],
+        [name for name in tables if name.rpartition(".")[0] in stems],
+    )
 
 
 def _choose_aggregation_run(

@@ -39,7 +39,7 @@ def asked(tmp_path, monkeypatch):
     run = seal(tmp_path / "run", (rows("red", "blue"), made("ab")))
     stamps = ShardStamps(run)
     for index, _ in Shards(name="x", shards=str(tar)).select_samples():
-        stamps.record(index)
+        stamps.record(index, ASKED)
     stamps.save()
 
     def settings(*more):

@@ -55,6 +55,7 @@ def work(shards: list[str], **methods: str) -> SimpleNamespace:
         fingerprints=prints,
         order_fingerprints={name: f"o-{name}" for name in prints},
         source_run="",
+        reading_stamp="",
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
 
@@ -186,7 +187,7 @@ def test_a_shard_that_changed_costs_the_samples_whose_bytes_did(tmp_path, shards
     assert again == []  # it is known now
     os.utime(tmp_path / "y.tar", ns=(1, 1))  # copied anew: other times, the same bytes
     assert missing(looked(out, of, said)) == {("x.tar", "c"): ["one"]}
-    assert said[-1] == "y.tar has changed: 0 of its 4 samples have different bytes."
+    assert not any("y.tar" in line for line in said)
 
 
 def test_rows_of_photographs_on_their_side_do_not_pass_for_those_of_upright_ones(tmp_path):

@@ -150,6 +150,7 @@ def toy(shards: str, *methods: str, judged: str = "", **more):
         fingerprints={name: f"{name}{judged}" for name in methods},
         order_fingerprints={name: f"o-{name}" for name in methods},
         source_run="",
+        reading_stamp="",
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
 

@@ -162,12 +162,15 @@ def _draw_curves(figure: Any, rows: Sequence[GalleryRow]) -> None:
 
 
 def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
-    """Choose `limit` images from the run's first file, and read their rows from all files."""
-    (first_part,) = run.map_part_tables(
-        (*IMAGE_COLUMNS, "status"), lambda _, table: table, run.list_parts()[:1]
-    )
-    ok_rows = first_part.filter(pc.equal(first_part["status"], "ok")).to_pylist()
-    images = set(sorted({_get_image_name(row) for row in ok_rows})[:limit])
+    """Read the successful rows of the first `limit` images, in the order of their names."""
+
+    def list_first_images(_: str, table: pa.Table) -> list[tuple[str, ...]]:
+        """Return the first images of one file that have a successful row."""
+        ok_rows = table.filter(pc.equal(table["status"], "ok")).to_pylist()
+        return sorted({_get_image_name(row) for row in ok_rows})[:limit]
+
+    candidates = run.map_part_tables((*IMAGE_COLUMNS, "status"), list_first_images)
+    images = set(sorted({image for first_images in candidates for image in first_images})[:limit])
     keys = pa.array([key for *_, key in images], pa.string())
 
     def select_rows(_: str, table: pa.Table) -> list[dict[str, Any]]:

@@ -9,13 +9,16 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
 from ...answers import Answer
+from ...components import compute_fingerprint
 from ...data import Sample, SampleRef
 from ...data.class_matching import remap_sample_label
+from ...data.content import CLASSES_INPUT, add_inputs
 from ...data.shards import Shards
 from ...engine import Task
 from ...errors import UsageError
@@ -80,6 +83,24 @@ class Work(ABC):
     def metric_directions(self) -> dict[str, bool]:
         """Whether more is better, by measure name. It is empty for a study without a metric."""
         return {}
+
+    @property
+    def reading_stamp(self) -> str:
+        """A text that changes with everything outside the shards that `read_sample` depends on.
+
+        When it changes, the stored rows are compared with their samples.
+        """
+        mapping = sorted((self.classes.model_indices or {}).items())
+        return compute_fingerprint([self._class_names_hash, mapping])
+
+    @cached_property
+    def _class_names_hash(self) -> str:
+        """The hash of the class names of the model and of the dataset."""
+        try:
+            dataset_names = self.data.names()
+        except UsageError:  # Code that needs the names reports this error.
+            dataset_names = None
+        return compute_fingerprint([list(self.classes.names), dataset_names])
 
     @abstractmethod
     def check_settings(self) -> None:
@@ -163,15 +184,20 @@ class Work(ABC):
             *members: The extensions of additional files to read, as `Shards.read` takes them.
 
         Returns:
-            The sample, with its label converted to the model's class index.
+            The sample, with its label converted to the model's class index. Its `content` covers
+            all additional files, so a row that stores it goes stale when any of them changes.
 
         Raises:
             ValueError: If the sample cannot be read.
         """
         sample = self.data.read(ref, *members)
-        if self.classes.model_indices is None:
-            return sample
-        return remap_sample_label(sample, self.classes.model_indices)
+        if self.classes.model_indices is not None:
+            sample = remap_sample_label(sample, self.classes.model_indices)
+        metric_members = members[1] if len(members) > 1 else ()
+        inputs = {name: sample.members[name] for name in metric_members if name in sample.members}
+        if inputs:  # A metric may choose the annotations of a class by its name.
+            inputs[CLASSES_INPUT] = self._class_names_hash.encode()
+        return add_inputs(sample, inputs)
 
     def load_image(self, ref: SampleRef) -> tuple[Sample, Tensor]:
         """Read a sample, decode its image and apply the model's preprocessing.

@@ -35,18 +35,22 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
         "fingerprints": dict(work.fingerprints),
         "wanted": [list(method_and_facet) for method_and_facet in work.expected_rows],
         "more_is_better": work.metric_directions,
-        "class_names": _describe_class_names(work),
+        "class_names": describe_class_names(work),
         "weights_hash": work.model.weights_hash,
         "preprocessing": _to_json_types(work.model.preprocessing),
         "versions": versions,
     }
 
 
-def _describe_class_names(work: Work) -> list[str] | str | None:
+def describe_class_names(work: Work) -> list[str] | str | None:
     """Return the model's class names in the form in which the metadata stores them.
 
-    The result is a list of names, or "imagenet" for the ImageNet classes. It is None if the names
-    are unknown or equal to the dataset's names.
+    Args:
+        work: The work, with its model and dataset.
+
+    Returns:
+        A list of names, or "imagenet" for the ImageNet classes. It is None if the names are unknown
+        or equal to the dataset's names.
     """
     names = list(work.classes.names)
     if not names:

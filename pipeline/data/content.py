@@ -1,0 +1,73 @@
+"""Compose and compare the column `content`, which records the inputs of a row.
+
+The text starts with `Sample.content`, the hash of the image and its label. A row that depends on
+further inputs has an entry `<name>=<hash>` for each, as in `3f2a9c0d11e7b645 json=7c01aa9e`.
+"""
+
+import hashlib
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+from .samples import Sample
+
+IMAGE_INPUT = ""
+"""The name under which `split_content` returns the hash of the image and its label."""
+PLAYERS_INPUT = ":players"
+"""The name of a file outside the dataset from which an image's players are read."""
+CLASSES_INPUT = ":classes"
+"""The name of the class names by which a metric chooses among a sample's annotations."""
+ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT)
+"""The inputs on which an order depends. All other inputs matter only to the metric."""
+
+
+def add_inputs(sample: Sample, inputs: Mapping[str, bytes]) -> Sample:
+    """Record further inputs in the content of a sample.
+
+    Args:
+        sample: The sample.
+        inputs: The bytes of each input. A member of the sample is named by its extension.
+
+    Returns:
+        A copy of the sample with an entry in `content` for each input.
+    """
+    entries = [
+        f"{name}={hashlib.blake2b(value, digest_size=4).hexdigest()}"
+        for name, value in inputs.items()
+    ]
+    return replace(sample, content=" ".join([sample.content, *entries]))
+
+
+def split_content(content: str | None) -> dict[str, str]:
+    """Parse the column `content`.
+
+    Args:
+        content: The value of a row or a sample. It is None if the row records no inputs.
+
+    Returns:
+        The hash of each recorded input, by its name.
+    """
+    entries = (entry.rpartition("=") for entry in (content or "").split())
+    return {name: value for name, _, value in entries}
+
+
+def have_different_inputs(
+    first: str | None, second: str | None, names: Collection[str] | None = None
+) -> bool:
+    """Check whether two values of `content` contradict each other.
+
+    Args:
+        first: The content of a row or a sample.
+        second: The content of another row or sample.
+        names: The inputs to compare, or None for all inputs.
+
+    Returns:
+        True if an input that both record has different hashes.
+    """
+    if first == second:
+        return False
+    first_hashes, second_hashes = split_content(first), split_content(second)
+    return any(
+        first_hashes[name] != second_hashes[name]
+        for name in first_hashes.keys() & second_hashes.keys()
+        if names is None or name in names
+    )

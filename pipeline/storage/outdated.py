@@ -1,0 +1,93 @@
+"""Record which stored rows no longer describe the data, in `<out>/scope/outdated-<kind>.json`.
+
+These are rows of images that have left the dataset, and rows that other settings computed from an
+earlier version of an image or its annotations. They stay stored, but summaries leave them out.
+"""
+
+import json
+from collections.abc import Collection, Mapping
+
+from ..system.retry import call_with_retries
+from .directory import RunDir
+
+SCOPE_FOLDER = "scope"
+
+
+class OutdatedRows:
+    """The outdated rows of one kind. Only the holder of the directory's lock may save changes.
+
+    Args:
+        run: The run directory.
+    """
+
+    def __init__(self, run: RunDir):
+        self._run = run
+        self._file_name = f"{SCOPE_FOLDER}/outdated-{run.kind.folder}.json"
+        stored = run.read_optional_json(self._file_name, dict)
+        self._keys: dict[tuple[str, str], set[str]] = {
+            (fingerprint, shard): set(keys) for fingerprint, shard, keys in stored.get("rows", ())
+        }
+        self._removed_shards: set[tuple[str, str]] = set(map(tuple, stored.get("shards", ())))
+        self._shards_by_location: dict[str, list[str]] = stored.get("locations", {})
+        self._saved = self._encode()
+
+    def __bool__(self) -> bool:
+        return bool(self._keys or self._removed_shards)
+
+    def includes(self, dataset: str, shard: str, key: str, fingerprint: str) -> bool:
+        """Check whether a row is outdated.
+
+        Args:
+            dataset: The name of the row's dataset.
+            shard: The name of the row's shard.
+            key: The key of the row's image.
+            fingerprint: The row's fingerprint.
+
+        Returns:
+            True if summaries should leave the row out.
+        """
+        is_shard_removed = (dataset, shard) in self._removed_shards
+        return is_shard_removed or key in self._keys.get((fingerprint, shard), ())
+
+    def replace_keys(self, keys: Mapping[tuple[str, str], set[str]]) -> None:
+        """Store the result of comparing some rows with their samples.
+
+        Args:
+            keys: For each fingerprint and shard whose rows were compared, the keys of the outdated
+                rows. An empty set means that all those rows are valid.
+        """
+        self._keys = {group: found for group, found in {**self._keys, **keys}.items() if found}
+
+    def record_shards(self, dataset: str, location: str, shards: Collection[str]) -> None:
+        """Mark the rows of the shards that have disappeared from a location as outdated.
+
+        Args:
+            dataset: The name of the dataset.
+            location: Identifies the settings that say where the shards are.
+            shards: The names of the shards that these settings find now.
+        """
+        earlier_shards = self._shards_by_location.get(location, ())
+        self._removed_shards |= {(dataset, shard) for shard in earlier_shards}
+        self._removed_shards -= {(dataset, shard) for shard in shards}
+        self._shards_by_location[location] = sorted(shards)
+
+    def clear(self) -> None:
+        """Forget all outdated rows, because the directory has no rows."""
+        self._keys = {}
+        self._removed_shards = set()
+
+    def save(self) -> None:
+        """Write the record to the run directory if it has changed."""
+        content = self._encode()
+        if content != self._saved:
+            call_with_retries(lambda: self._run.write(self._run.path(self._file_name), content))
+            self._saved = content
+
+    def _encode(self) -> bytes:
+        """Return the content of the file."""
+        record = {
+            "rows": sorted([*group, sorted(keys)] for group, keys in self._keys.items()),
+            "shards": sorted(self._removed_shards),
+            "locations": self._shards_by_location,
+        }
+        return json.dumps(record, sort_keys=True).encode()
