@@ -9,6 +9,7 @@ from itertools import pairwise
 from hydra.core.override_parser.types import Quote, QuotedString
 
 from ..errors import UsageError
+from ..system.pipe_permission import PIPE_PREFIX
 from .error_messages import read_experiment_jobs
 from .override_values import has_unclosed_bracket
 from .shorthands import resolve_shorthand
@@ -67,7 +68,7 @@ def split_arguments(
         word = remaining.pop(0)
         previous = overrides[-1] if overrides else ""
         if positional_setting and _looks_like_path(word) and not previous.endswith("="):
-            paths.append(word if "/" in word else f"./{word}")
+            paths.append(word if "/" in word or word.startswith(PIPE_PREFIX) else f"./{word}")
         elif word.startswith("-"):
             flag, value = _consume_flag(word, remaining)
             flags[flag] = value
@@ -88,7 +89,9 @@ def split_arguments(
 
 
 def _looks_like_path(word: str) -> bool:
-    """Return whether a word exists on disk, or has a slash or wildcard before any `=`."""
+    """Return whether a word is a pipe, exists, or has a slash or wildcard before any `=`."""
+    if word.startswith(PIPE_PREFIX):
+        return True
     return os.path.exists(word) or re.match(r"(?!-|\+*hydra/)[^=]*[/*?]", word) is not None
 
 

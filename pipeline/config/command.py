@@ -24,11 +24,13 @@ from ..sweep import Sweep
 from ..sweep.grid import iterate_combinations
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.files import DISK_ERRNOS, ensure_writable_cache_dirs
+from ..system.pipe_permission import allow_pipes
 from ..system.terminal import guard_output
 from . import history
 from .arguments import HYDRA_FLAGS, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
 from .help_text import format_help
+from .pipe_arguments import find_typed_pipes
 from .sweeps import parse_sweep
 from .yaml_files import CONF_DIR
 
@@ -117,7 +119,8 @@ class Command:
         elif HYDRA_FLAGS & set(flags):
             hydra.main(str(CONF_DIR), self.name, version_base="1.3")(lambda config: None)()
         else:
-            self._run(flags, overrides)
+            with allow_pipes(find_typed_pipes(overrides)):
+                self._run(flags, overrides)
 
     def _print_help(self, overrides: Sequence[str], *, complete: bool) -> None:
         """Print the job's module docstring and its settings."""

@@ -11,6 +11,13 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ..data.archives.formats import (
+    COMPRESSED_TAR_SUFFIXES,
+    is_archive,
+    is_pipe,
+    name_archive,
+    remove_archive_suffix,
+)
 from ..errors import UsageError
 from .override_values import split_at_commas
 
@@ -81,6 +88,11 @@ def derive_dataset_name(path: Any) -> str:
     """
     is_list = isinstance(path, Sequence) and not isinstance(path, str)
     text = str(path[0] if is_list else path)
+    if is_archive(text):
+        file_name = name_archive(text)
+        if file_name.lower().endswith(COMPRESSED_TAR_SUFFIXES):
+            file_name = f"{remove_archive_suffix(file_name)}.tar"
+        text = file_name if is_pipe(text) else f"{text.rpartition('/')[0]}/{file_name}"
     parts = [part for part in text.split("/") if part and not re.search(r"[*?\[{]", part)]
     last_part = parts[-1] if parts else ""
     name = re.sub(r"([-_]?\d+)?\.tar$|\.(csv|tsv|parquet|arrow|zip)$", "", last_part)
@@ -146,7 +158,7 @@ def _resolve_dataset(text: str) -> Shorthand | None:
     """
     if text.startswith("["):
         paths = [path.strip("'\"") for path in split_at_commas(text[1:-1])]
-    elif re.search(r"[/*?]|\.\w+$", text) or os.path.exists(text):
+    elif is_pipe(text) or re.search(r"[/*?]|\.\w+$", text) or os.path.exists(text):
         paths = [text]
     else:
         return None
@@ -156,6 +168,6 @@ def _resolve_dataset(text: str) -> Shorthand | None:
 
 
 def _is_packed(path: str) -> bool:
-    """Return whether a path is a tar file or a directory that contains tar files."""
+    """Return whether a path is an archive, a command, or a directory that contains tar files."""
     expanded = os.path.expanduser(path)
-    return path.endswith(".tar") or (os.path.isdir(expanded) and any(Path(expanded).glob("*.tar")))
+    return any(Path(expanded).glob("*.tar")) if os.path.isdir(expanded) else is_archive(path)

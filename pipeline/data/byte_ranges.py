@@ -13,6 +13,7 @@ import fsspec
 
 from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
+from ..system.pipe_permission import PIPE_PREFIX
 from ..system.retry import call_with_retries
 from .locations import to_local_path
 from .samples import StorageUnavailableError
@@ -23,6 +24,8 @@ RETRY_DELAYS_S: tuple[float, ...] = (0.5, 1, 2, 4, 8, 15)
 """The delays between attempts. About 30 seconds outlast a remount, a rename or a busy store."""
 READ_AHEAD_BYTES = 1536
 """The smallest read. It covers a tar header, the data of a small member and the next header."""
+HTTP_PREFIXES = ("http://", "https://")
+HTTP_TIMEOUT_S = 30
 _LOCAL_STRIDE_BYTES = 1 << 20
 _REMOTE_STRIDE_BYTES = 4 << 20
 _PERMANENT_ERRORS = (ValueError, PermissionError, IsADirectoryError, NotADirectoryError)
@@ -38,6 +41,36 @@ _STAMP_FIELDS = (
     "xet_hash",
 )
 """The fields of fsspec's file information that change when the file changes."""
+
+
+class NotSeekableError(UsageError):
+    """The members of an archive cannot be read by offset, so the archive has to be streamed."""
+
+
+def request_http_headers(method: str, url: str, byte_range: str = "") -> Mapping[str, str] | None:
+    """Send a request without reading the body of the response.
+
+    Args:
+        method: `HEAD` or `GET`.
+        url: The web address.
+        byte_range: The range to ask for, such as `0-0`. By default, the whole file is requested.
+
+    Returns:
+        The headers if the server answers with the whole file. None after any other answer or an
+        error, which the caller meets again when it reads the file.
+    """
+    import requests
+
+    headers = {"Accept-Encoding": "identity"}
+    if byte_range:
+        headers["Range"] = f"bytes={byte_range}"
+    try:
+        with requests.request(
+            method, url, headers=headers, stream=True, timeout=HTTP_TIMEOUT_S
+        ) as response:
+            return response.headers if response.status_code == 200 else None
+    except requests.RequestException:
+        return None
 
 
 def read_range(fs: fsspec.AbstractFileSystem, path: str, start: int, end: int) -> bytes:
@@ -158,9 +191,12 @@ def open_range_reader(url: str) -> Iterator[RangeReader]:
         A reader that is valid inside the `with` block.
 
     Raises:
-        UsageError: If the shard is not a regular file, or its size is unknown. The errors of the
-            storage itself pass through unchanged.
+        NotSeekableError: If the shard is a command, or its server does not serve byte ranges.
+        UsageError: If the shard is not a regular file. The errors of the storage itself pass
+            through unchanged.
     """
+    if url.startswith(PIPE_PREFIX):
+        raise NotSeekableError(f"{url} is a command, so it cannot be read by byte range.")
     path = to_local_path(url)
     if path is None:
         yield _build_remote_reader(url)
@@ -186,17 +222,17 @@ def _build_remote_reader(url: str) -> RangeReader:
 
     Raises:
         IsADirectoryError: If the URL names a directory.
-        UsageError: If the server does not report the size.
+        NotSeekableError: If the server ignores range requests or does not report the size.
     """
+    # fsspec would notice an ignored range only after it has loaded the whole file into memory.
+    if url.startswith(HTTP_PREFIXES) and request_http_headers("GET", url, "0-0") is not None:
+        raise NotSeekableError(f"dataset.shards: The server of {url} ignores range requests.")
     fs, path = fsspec.core.url_to_fs(url)
     info = fs.info(path)
     if info.get("type") == "directory":
         raise IsADirectoryError(errno.EISDIR, "Is a directory")
     if info.get("size") is None:
-        raise UsageError(
-            f"dataset.shards: The server does not report the size of {url}. Copy the file to a "
-            "local disk."
-        )
+        raise NotSeekableError(f"dataset.shards: The server does not report the size of {url}.")
 
     def fetch(start: int, end: int) -> bytes:
         """Read one byte range, retrying while the storage fails."""

@@ -42,8 +42,8 @@ def expand_braces(pattern: str) -> list[str]:
     for part in parts:
         if part.startswith("pipe:"):
             raise UsageError(
-                f"dataset.shards: {part} is a command, and commands are never run. Give the URL "
-                "of the tar itself, such as s3://bucket/000.tar."
+                f"{part} is a command, which can only be a whole value of dataset.shards. Give it "
+                "as 'dataset=pipe:...' together with dataset.allow_pipe=true."
             )
     try:
         expanded = chain.from_iterable(map(_expand_after_existing_prefix, parts))

@@ -19,6 +19,7 @@ class SampleRef:
         key: The name of the sample within its shard.
         members: The location of each member, by extension. See `members.MemberLocation`.
         error: The reason why the sample cannot be read, if indexing has already found a reason.
+        source: If `url` is a copy in the cache, the archive from which it was made.
     """
 
     shard: str
@@ -26,6 +27,7 @@ class SampleRef:
     key: str
     members: dict[str, Any] = field(default_factory=dict)
     error: str | None = None
+    source: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -36,6 +36,7 @@ class ShardIndex:
         skipped_files_warning: A message about files that belong to no sample, or an empty string.
         get_members: For a shard that is not a tar, returns the `members.MemberLocation` of each
             member of the sample at a position, by extension.
+        source: If `url` is a copy in the cache, the archive from which it was made.
     """
 
     shard: str
@@ -46,6 +47,7 @@ class ShardIndex:
     extensions: tuple[str, ...] = field(repr=False)
     skipped_files_warning: str = ""
     get_members: Callable[[int], Mapping[str, Any]] | None = field(default=None, repr=False)
+    source: str = ""
 
     @property
     def keys(self) -> pa.StringArray:
@@ -88,7 +90,14 @@ class ShardIndex:
             else:
                 extensions = (self.extensions[code] for code in extension_codes)
                 members = dict(zip(extensions, zip(offsets, sizes, strict=True), strict=True))
-            yield SampleRef(shard=self.shard, url=self.url, key=key, members=members, error=error)
+            yield SampleRef(
+                shard=self.shard,
+                url=self.url,
+                key=key,
+                members=members,
+                error=error,
+                source=self.source,
+            )
 
 
 def build_index_from_locations(

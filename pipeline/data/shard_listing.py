@@ -12,10 +12,12 @@ import json
 import os
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from ..errors import UsageError
 from ..system.credentials import redact_secrets
+from .archives.formats import COMPRESSED_TAR_SUFFIXES, hash_text, is_archive, is_pipe, name_archive
 from .locations import to_local_path
 from .number_parsing import parse_integer
 from .path_conventions import is_same_split, match_split_in_path
@@ -45,7 +47,10 @@ def derive_shard_names(urls: Sequence[str]) -> list[str]:
     paths = []
     paths_by_file_name: dict[str, set[str]] = defaultdict(set)
     for url in urls:
-        path = to_local_path(url) or _remove_credentials(url)
+        if is_pipe(url):
+            path = f"{hash_text(url)[:8]}/{name_archive(url)}"
+        else:
+            path = to_local_path(url) or _remove_credentials(url)
         namesakes = paths_by_file_name[path.rpartition("/")[2]]
         if path in namesakes:
             raise UsageError(f"dataset.shards: {url} is listed twice. List every shard only once.")
@@ -80,13 +85,15 @@ def is_directory(url: str) -> bool:
         url: A local path, which is checked on disk, or a URL, which is judged by its name alone.
 
     Returns:
-        True for an existing local directory. For a URL, True unless it has wildcards or names a
-        tar, as in `x.tar?signature`.
+        True for an existing local directory. For a URL, True unless it has wildcards or names an
+        archive, as in `x.tar?signature`.
     """
+    if is_pipe(url):
+        return False
     path = to_local_path(url)
     if path is not None:
         return os.path.isdir(path)
-    return not glob.has_magic(url) and ".tar" not in url.rpartition("/")[2]
+    return not (glob.has_magic(url) or is_archive(url) or ".tar" in url.rpartition("/")[2])
 
 
 def list_declared_tars(folder: str, split: str | None) -> list[str] | None:
@@ -186,7 +193,8 @@ def _find_split(declared: Mapping[str, list[str]], split: str, folder: str) -> s
 def find_tars_below(folder: str, split: str | None) -> tuple[list[str], bool]:
     """Search for the tars of a directory that has no index file.
 
-    Subdirectories are searched only if the directory itself contains no tar.
+    Subdirectories are searched only if the directory itself contains no tar, and compressed
+    tars are used only if there is no plain tar.
 
     Args:
         folder: The path or URL of the directory.
@@ -199,12 +207,27 @@ def find_tars_below(folder: str, split: str | None) -> tuple[list[str], bool]:
     Raises:
         UsageError: If there is no tar.
     """
-    try:
-        urls = expand_glob(f"{folder}/*.tar")
-    except UsageError:
-        urls = expand_glob(f"{folder}/**/*.tar")
+    urls = _glob_tars(folder)
     if not split:
         return urls, split is None
     prefix = folder.rpartition("/")[2] + "/"
     split_urls = [url for url in urls if match_split_in_path(url.partition(prefix)[2], split, 0)]
     return split_urls or urls, bool(split_urls)
+
+
+def _glob_tars(folder: str) -> list[str]:
+    """Return the plain tars in or below a directory, or else its compressed tars.
+
+    Raises:
+        UsageError: If there are none, or the directory cannot be listed.
+    """
+    with suppress(UsageError):
+        return expand_glob(f"{folder}/*.tar")
+    try:
+        return expand_glob(f"{folder}/**/*.tar")
+    except UsageError:
+        with suppress(UsageError):
+            candidates = expand_glob(f"{folder}/**/*.t*")
+            if urls := [url for url in candidates if url.endswith(COMPRESSED_TAR_SUFFIXES)]:
+                return urls
+        raise

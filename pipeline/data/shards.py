@@ -16,9 +16,11 @@ from typing import Any, ClassVar, NamedTuple, Self
 import numpy as np
 
 from ..compat.old_members import serve_old_members
-from ..components.limits import at_least, check_limits, setting
+from ..components.limits import above, at_least, check_limits, setting
 from ..errors import UsageError
 from . import selection
+from .archives.cache import ArchiveCache
+from .archives.formats import expand_pipe, is_pipe, name_archive
 from .arrays import check_window
 from .class_matching import load_imagenet_spellings
 from .class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
@@ -40,7 +42,6 @@ from .shard_listing import (
     is_directory,
     list_declared_tars,
 )
-from .tar_index import load_tar_index
 from .text_reading import read_optional_text, read_required_text
 
 logger = logging.getLogger(__name__)
@@ -85,7 +86,8 @@ class Shards:
     """
 
     name: str  # The name of the dataset in result rows.
-    # A directory, tar, glob, URL or brace pattern, or a list of them. Quote braces in a shell.
+    # A directory, archive (tar, tar.gz, zip), glob, URL, brace pattern or pipe:<command>, or a list
+    # of them. Quote braces in a shell.
     shards: str | list[str]
     label: str = "cls"  # Where the class index is stored: cls, or json.<field>.
     # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
@@ -104,6 +106,11 @@ class Shards:
     image: str | None = None
     # [level, width] of the value range from black to white, such as [40, 400] for CT.
     window: list[float] | None = None
+    # The most GB that archives may take in the cache after unpacking. null allows 100 GB, but no
+    # archive may then grow beyond both 1 GB and 100 times its size.
+    cache_gb: float | None = setting(None, above(0), later=True)
+    # Run the pipe:<command> in dataset.shards. Both count only if typed on the command line.
+    allow_pipe: bool = setting(False, later=True)
     _model_class_names: ClassVar[Sequence[str]] = ()
     """The class names that `with_model_class_names` has set on this instance."""
 
@@ -224,6 +231,7 @@ class Shards:
         extra_names = (*members, *unhashed_members)
         image_name = self._choose_image_member(ref, extra_names)
         label_name = self.label.partition(".")[0]
+        ref = self._archive_cache.localize(ref)
         contents = read_sample_members(ref, (image_name, label_name, *extra_names))
         encoded = contents[image_name]
         raw_label = contents.get(label_name)
@@ -250,7 +258,7 @@ class Shards:
         within_split_by_url: dict[str, bool] = {}
         patterns = [self.shards] if isinstance(self.shards, str) else self.shards
         for pattern in patterns:
-            for path in expand_braces(pattern):
+            for path in expand_pipe(pattern) if is_pipe(pattern) else expand_braces(pattern):
                 tars, is_within_split = self._find_tars(path)
                 urls += tars
                 within_split_by_url |= dict.fromkeys(tars, is_within_split)
@@ -267,6 +275,8 @@ class Shards:
         If the flag is False, the samples of the tars still have to be filtered by the setting
         `split`.
         """
+        if is_pipe(path):
+            return [path], self.split is None
         if not is_directory(path):
             return expand_glob(path), self.split is None
         directory = path.rstrip("/")
@@ -278,24 +288,38 @@ class Shards:
         """Index shards in background threads, and yield the indexes in order.
 
         The look-ahead starts at one shard and doubles up to one shard per thread, so that a
-        consumer that needs only a few shards does not start many.
+        consumer that needs only a few shards does not start many. An archive that has to be
+        streamed waits until the consumer asks for it, and is streamed in the consumer's thread.
         """
         if not shards:
             return
+        cache = self._archive_cache
         n_threads = _count_read_threads(shards[0].url)
         pool = ThreadPoolExecutor(n_threads, thread_name_prefix="index")
-        pending: deque[Future[ShardIndex]] = deque()
+        pending: deque[tuple[ShardLocation, Future[ShardIndex | None]]] = deque()
         max_pending = 1
+
+        def finish_next() -> ShardIndex:
+            """Return the index of the oldest pending shard."""
+            shard, future = pending.popleft()
+            index = future.result()
+            return cache.index_copy(shard.url, shard.name) if index is None else index
+
         try:
             for shard in shards:
-                pending.append(pool.submit(load_tar_index, shard.url, shard.name))
+                pending.append((shard, pool.submit(cache.index_in_place, shard.url, shard.name)))
                 if len(pending) >= max_pending:
-                    yield pending.popleft().result()
+                    yield finish_next()
                     max_pending = min(2 * max_pending, n_threads)
             while pending:
-                yield pending.popleft().result()
+                yield finish_next()
         finally:  # A consumer that stops early must not wait for the look-ahead.
             pool.shutdown(wait=False, cancel_futures=True)
+
+    @cached_property
+    def _archive_cache(self) -> ArchiveCache:
+        """The local copies of the shards that cannot be read by byte range."""
+        return ArchiveCache(self.cache_gb, self.allow_pipe)
 
     def _select_by_split_and_keys(self) -> Iterator[ShardSelection]:
         """Yield each relevant shard with the positions of its samples in `keys` and `split`.
@@ -372,7 +396,7 @@ class Shards:
     ) -> np.ndarray:
         """Return for each position whether its JSON, or else the shard's path, names `split`."""
         split = str(self.split)
-        path = self._get_split_path(index.url)
+        path = self._get_split_path(index.source or index.url)
         path_matches = bool(match_split_in_path(path, split, n_shared_directories))
         matches = [
             (match_split_in_name(str(value), split) or value == split) if value else path_matches
@@ -382,6 +406,8 @@ class Shards:
 
     def _get_split_path(self, url: str) -> str:
         """Return the path of a shard in which to look for the name of a split."""
+        if is_pipe(url):
+            return name_archive(url)
         return to_local_path(url) or url.partition("?")[0]
 
     def _read_labels(self, index: ShardIndex, positions: np.ndarray) -> np.ndarray:
@@ -411,7 +437,7 @@ class Shards:
         The result is also None unless `shards` is a single directory.
         """
         path = self.shards
-        if not isinstance(path, str) or expand_braces(path) != [path] or not is_directory(path):
+        if not isinstance(path, str) or not is_directory(path) or expand_braces(path) != [path]:
             return None
         url = f"{path.rstrip('/')}/{CLASS_NAMES_FILE}"
         text = read_optional_text(url)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from ..errors import UsageError
-from .byte_ranges import RangeReader
+from .byte_ranges import NotSeekableError, RangeReader
 
 TAR_BLOCK_BYTES = 512
 _ZERO_BLOCK = bytes(TAR_BLOCK_BYTES)
@@ -18,6 +18,8 @@ _MAX_EXTENDED_HEADER_BYTES = 1 << 20
 _COMPRESSION_BY_SIGNATURE = {
     b"\x1f\x8b": "gzip",
     b"BZh": "bzip2",
+    b"PK\x03\x04": "zip",
+    b"PK\x05\x06": "zip",  # A zip without members.
     b"\xfd7zXZ": "xz",
     b"\x28\xb5\x2f\xfd": "zstd",
 }
@@ -128,6 +130,19 @@ def escape_member_name(name: bytes) -> str:
     return re.sub(r"[\x00-\x1f\x7f]", lambda match: f"\\x{ord(match[0]):02x}", text)
 
 
+def detect_compression(first_bytes: bytes) -> str | None:
+    """Recognise a compressed file, whatever its name is.
+
+    Args:
+        first_bytes: The first six or more bytes of the file.
+
+    Returns:
+        `gzip`, `bzip2`, `xz`, `zstd` or `zip`, or None for any other file.
+    """
+    formats = _COMPRESSION_BY_SIGNATURE.items()
+    return next((name for signature, name in formats if first_bytes.startswith(signature)), None)
+
+
 def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarBreak]:
     """List the contents of a tar by reading only its headers.
 
@@ -139,9 +154,13 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
         The regular files and links in their order in the tar, and a break at each damaged point.
 
     Raises:
-        UsageError: If the file is compressed or is not a tar.
+        NotSeekableError: If the file is compressed.
+        UsageError: If the file is not a tar.
     """
-    _check_uncompressed(url, file)
+    if compression := detect_compression(file.read(0, 6)):
+        raise NotSeekableError(
+            f"{url} is {compression}-compressed, so its members cannot be read by offset."
+        )
     offset = 0
     global_records: dict[str, bytes] = {}  # They apply to all following members.
     next_records: dict[str, bytes] = {}  # They apply only to the next member.
@@ -188,17 +207,6 @@ def walk_tar(url: str, file: RangeReader) -> Iterator[TarMember | TarLink | TarB
     else:
         # All members are complete, but without an end marker later members may have been lost.
         yield TarBreak(None, is_end=True)
-
-
-def _check_uncompressed(url: str, file: RangeReader) -> None:
-    """Raise UsageError for a compressed file, in which members cannot be read by offset."""
-    first_bytes = file.read(0, 6)
-    for signature, compression in _COMPRESSION_BY_SIGNATURE.items():
-        if first_bytes.startswith(signature):
-            raise UsageError(
-                f"{url} is {compression}-compressed, so its members cannot be read by offset. "
-                "To use it, unpack it to a plain tar. The images are already compressed."
-            )
 
 
 def _skip_damage(

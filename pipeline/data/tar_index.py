@@ -29,7 +29,7 @@ IndexContent = tuple[pa.RecordBatch, dict[str, Any]]
 `problems`, `extensions` and `left_out`."""
 
 
-def load_tar_index(url: str, shard: str) -> ShardIndex:
+def load_tar_index(url: str, shard: str, *, by_file: bool = False) -> ShardIndex:
     """Load the index of a tar, scanning the tar only if no stored index is up to date.
 
     Every damaged point of the tar is logged as a warning. The index is saved in the cache
@@ -38,15 +38,17 @@ def load_tar_index(url: str, shard: str) -> ShardIndex:
     Args:
         url: The path or URL of the tar.
         shard: The name of the shard in result rows.
+        by_file: Whether each file is a sample of its own, with its whole path as the key.
 
     Returns:
         The keys, labels and member offsets of all samples.
 
     Raises:
-        UsageError: If the file cannot be read, is not a plain tar, or contains a member twice.
+        NotSeekableError: If the file is compressed or cannot be read by byte range.
+        UsageError: If the file cannot be read, is not a tar, or contains a member twice.
     """
     with translate_storage_errors("dataset.shards", url), open_range_reader(url) as file:
-        samples, metadata = _load_index_content(url, file)
+        samples, metadata = _load_index_content(url, file, by_file)
     for problem in metadata["problems"]:
         logger.warning("%s: %s", url, problem)
     return ShardIndex(
@@ -60,26 +62,27 @@ def load_tar_index(url: str, shard: str) -> ShardIndex:
     )
 
 
-def _load_index_content(url: str, file: RangeReader) -> IndexContent:
+def _load_index_content(url: str, file: RangeReader, by_file: bool) -> IndexContent:
     """Try the cache, then the index file beside the tar, then a scan, and cache the result."""
     # Without a stamp, a changed tar could not be distinguished from the tar that was cached.
-    cache_path = _get_cache_path(url, file.stamp) if file.stamp else None
+    cache_path = _get_cache_path(url, file.stamp, by_file) if file.stamp else None
     if cache_path is not None:
         with suppress(OSError):
             if cached := deserialize_index(cache_path.read_bytes()):
                 return cached
-    content = _read_index_beside_tar(url, file.size) or scan_index_content(url, file)
+    content = None if by_file else _read_index_beside_tar(url, file.size)
+    content = content or scan_index_content(url, file, by_file=by_file)
     if cache_path is not None:
         with suppress(OSError):  # An unwritable cache only makes the next run slower.
             write_atomically(str(cache_path), serialize_index(content))
     return content
 
 
-def _get_cache_path(url: str, stamp: str) -> Path:
+def _get_cache_path(url: str, stamp: str, by_file: bool) -> Path:
     """Return the path of the cache file for this version of this tar."""
     identity = json.dumps([INDEX_FORMAT_VERSION, to_local_path(url) or url, stamp]).encode()
     name = hashlib.blake2b(identity, digest_size=16).hexdigest()
-    return get_cache_directory() / f"{name}.arrow"
+    return get_cache_directory() / (f"{name}.files.arrow" if by_file else f"{name}.arrow")
 
 
 def _read_index_beside_tar(url: str, size: int) -> IndexContent | None:
@@ -101,12 +104,13 @@ def _read_index_beside_tar(url: str, size: int) -> IndexContent | None:
     return content if metadata.get("size") == size else None
 
 
-def scan_index_content(url: str, file: RangeReader) -> IndexContent:
+def scan_index_content(url: str, file: RangeReader, *, by_file: bool = False) -> IndexContent:
     """Scan a tar, and convert the result into the stored form of an index.
 
     Args:
         url: The name of the tar in error messages.
         file: The opened tar.
+        by_file: See `load_tar_index`.
 
     Returns:
         The table of samples and its metadata.
@@ -114,7 +118,7 @@ def scan_index_content(url: str, file: RangeReader) -> IndexContent:
     Raises:
         UsageError: If the file is not a plain tar, or contains a member twice.
     """
-    scan = scan_tar(url, file)
+    scan = scan_tar(url, file, by_file=by_file)
     samples = scan.samples
     extensions = list(dict.fromkeys(name for members in samples.values() for name in members))
     codes = {extension: code for code, extension in enumerate(extensions)}

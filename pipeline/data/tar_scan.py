@@ -36,12 +36,13 @@ class TarScan:
     problems: list[str] = field(default_factory=list)
 
 
-def scan_tar(url: str, file: RangeReader) -> TarScan:
+def scan_tar(url: str, file: RangeReader, *, by_file: bool = False) -> TarScan:
     """Find all samples of a tar by reading its headers and its small label members.
 
     Args:
         url: The name of the tar in error messages.
         file: The opened tar.
+        by_file: Whether each file is a sample of its own, with its whole path as the key.
 
     Returns:
         The samples in their order in the tar. A damaged sample is included, with an error.
@@ -49,7 +50,7 @@ def scan_tar(url: str, file: RangeReader) -> TarScan:
     Raises:
         UsageError: If the file is not a plain tar, or contains a member twice.
     """
-    scanner = _TarScanner(url, file)
+    scanner = _TarScanner(url, file, by_file)
     for item in walk_tar(url, file):
         if isinstance(item, TarBreak):
             scanner.add_break(item)
@@ -61,9 +62,11 @@ def scan_tar(url: str, file: RangeReader) -> TarScan:
 class _TarScanner:
     """Collects the items of one tar into a `TarScan`, noting which samples lie beside damage."""
 
-    def __init__(self, url: str, file: RangeReader):
+    def __init__(self, url: str, file: RangeReader, by_file: bool):
         self._url = url
         self._file = file
+        self._by_file = by_file
+        self._split_name = _split_file_name if by_file else _split_sample_member_name
         self._scan = TarScan()
         self._links: dict[tuple[str, str], TarLink] = {}
         self._damage_by_key: dict[str, str] = {}
@@ -88,7 +91,7 @@ class _TarScanner:
         Raises:
             UsageError: If the sample already has a file with this extension.
         """
-        key, extension = _split_sample_member_name(member.name)
+        key, extension = self._split_name(member.name)
         damage = self._pending_damage
         if self._last_key is not None:  # Only the member directly after a break is adjacent to it.
             self._pending_damage = None
@@ -109,7 +112,7 @@ class _TarScanner:
         scan = self._scan
         for (key, extension), link in self._links.items():
             self._resolve_link(link, key, extension)
-        if self._damage_by_key:
+        if self._damage_by_key and not self._by_file:
             scan.errors = find_incomplete_samples(scan.samples, self._damage_by_key) | scan.errors
         return scan
 
@@ -178,7 +181,7 @@ class _TarScanner:
         """Follow a chain of links to a file's span, or return None if the chain leads nowhere."""
         target = link.target
         for _ in range(MAX_LINK_CHAIN):
-            key, extension = _split_sample_member_name(target)
+            key, extension = self._split_name(target)
             next_link = self._links.get((key, extension))
             if next_link is None:
                 sample_span = self._scan.samples.get(key, {}).get(extension)
@@ -238,6 +241,12 @@ def split_member_name(name: str) -> tuple[str, str]:
     if not stem or not extension:
         return name, ""
     return directory + slash + stem, extension.lower()
+
+
+def _split_file_name(name: str) -> tuple[str, str]:
+    """Return a member's whole path as its key, and its last extension or else `file`."""
+    path = PurePosixPath(name)
+    return str(path), path.suffix[1:].lower() or "file"
 
 
 def _split_sample_member_name(name: str) -> tuple[str, str]:

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ..data.archives.formats import is_pipe
 from ..data.patterns import expand_braces
 from ..errors import UsageError
 from .git_state import run_git
@@ -112,12 +113,12 @@ def find_unpackaged_files(settings: Any, package: Package, key: str = "") -> Ite
 def _find_unpackaged_path(value: str, package: Package) -> str | None:
     """Return an existing path that a relative path or pattern matches and the package lacks.
 
-    The result is None if there is no such path, and for URLs, absolute paths and values without a
-    "/".
+    The result is None if there is no such path, and for URLs, commands, absolute paths and values
+    without a "/".
 
     Only the first `MAX_CHECKED_SHARDS` expansions of a pattern with braces are checked.
     """
-    if "/" not in value or "://" in value or os.path.isabs(value):
+    if "/" not in value or "://" in value or os.path.isabs(value) or is_pipe(value):
         return None
     for pattern in expand_braces(value)[:MAX_CHECKED_SHARDS]:
         for match in sorted(glob.glob(pattern, root_dir=package.folder)):

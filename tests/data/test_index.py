@@ -137,7 +137,9 @@ def test_the_cache_is_used_and_rebuilt(tar, tmp_path, monkeypatch):
     (kept,) = indexing.get_cache_directory("index").iterdir()
     walks = Counter()
     scanned = indexing.scan_tar
-    monkeypatch.setattr(indexing, "scan_tar", lambda url, f: walks.update("w") or scanned(url, f))
+    monkeypatch.setattr(
+        indexing, "scan_tar", lambda url, f, **kw: walks.update("w") or scanned(url, f, **kw)
+    )
     assert load_tar_index(str(tar), "x.tar").samples.equals(first.samples) and not walks
     whole = kept.read_bytes()
     for damaged in (b"", whole[:-9], whole[:50] + b"\x99" + whole[51:], b"\x80\x04."):

@@ -343,7 +343,9 @@ def test_checksums_bytes_and_index_are_those_of_the_tars(tmp_path, monkeypatch):
         assert {(m.mtime, m.uid, m.uname, m.mode) for m in members} == {(0, 0, "", 0o644)}
     walks = []
     scanned = indexing.scan_tar
-    monkeypatch.setattr(indexing, "scan_tar", lambda url, f: walks.append(url) or scanned(url, f))
+    monkeypatch.setattr(
+        indexing, "scan_tar", lambda url, f, **kw: walks.append(url) or scanned(url, f, **kw)
+    )
     found = samples(tmp_path / "out")
     assert len(found) == 6 and not walks
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))

@@ -1,0 +1,354 @@
+"""Keep a plain tar in the local cache for each archive that cannot be read by byte range.
+
+Each source has a directory in the cache. Its copy is named after the hash of its content, and
+counts only once `copy.json` names it. An interrupted transfer therefore never passes for a shorter
+archive, and a copy has the same name on every machine.
+"""
+
+import errno
+import json
+import logging
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from filelock import FileLock, Timeout
+from tqdm import tqdm
+
+from ...errors import RunError, UsageError
+from ...system.credentials import redact_secrets
+from ...system.error_messages import format_one_line
+from ...system.files import write_atomically
+from ...system.pipe_permission import get_allowed_pipes
+from ..byte_ranges import NotSeekableError, open_range_reader
+from ..cache_files import get_cache_directory
+from ..locations import to_local_path
+from ..samples import SampleRef, StorageUnavailableError
+from ..shard_index import ShardIndex
+from ..tar_headers import detect_compression
+from ..tar_index import load_tar_index
+from .conversion import DAMAGE_ERRORS, CopyWriter, check_complete_tar, convert_stream, convert_zip
+from .formats import expand_pipe, hash_text, is_pipe, name_archive
+from .size_limit import SizeLimit
+from .streams import SourceVersion, StreamFailedError, inspect_source, open_stream, resume_download
+
+logger = logging.getLogger(__name__)
+
+RECORD_FILE = "copy.json"
+_LOCK_FILE = "lock"
+_PARTIAL_FILE = "copy.part"
+_SPOOL_FILE = "zip.part"
+_CACHE_DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EFBIG, errno.EACCES}
+
+
+class Copy(NamedTuple):
+    """A complete plain tar in the cache.
+
+    Attributes:
+        path: The tar.
+        size: Its size in bytes.
+        source_stamp: The stamp that the source had when it was streamed.
+        created: The local time at which it was streamed, in ISO format.
+    """
+
+    path: Path
+    size: int
+    source_stamp: str
+    created: str
+
+
+@dataclass
+class ArchiveCache:
+    """The copies of the archives of one dataset.
+
+    Attributes:
+        cache_gb: The setting `dataset.cache_gb`.
+        allow_pipe: The setting `dataset.allow_pipe`. A command also needs `allow_pipes`.
+        copies: The copies that have been used so far, by source.
+    """
+
+    cache_gb: float | None = None
+    allow_pipe: bool = False
+    copies: dict[str, Copy] = field(default_factory=dict, init=False)
+
+    def index_in_place(
+        self, source: str, shard: str, *, by_file: bool = False
+    ) -> ShardIndex | None:
+        """Index a source if it can be read by byte range. This never starts a stream.
+
+        Args:
+            source: A path, URL or command.
+            shard: The name of the shard in result rows.
+            by_file: See `load_tar_index`.
+
+        Returns:
+            The index, or None if the source needs `index_copy`.
+
+        Raises:
+            UsageError: If the tar cannot be indexed.
+        """
+        if not self.is_known_stream(source):
+            with suppress(NotSeekableError):
+                return load_tar_index(source, shard, by_file=by_file)
+        return None
+
+    def index_copy(self, source: str, shard: str, *, by_file: bool = False) -> ShardIndex:
+        """Index the copy of a source, and stream the source first if necessary.
+
+        Args:
+            source: A path, URL or command.
+            shard: The name of the shard in result rows.
+            by_file: See `load_tar_index`.
+
+        Returns:
+            An index whose `url` is the copy, and whose stamp is the hash of the copy.
+
+        Raises:
+            UsageError: See `fetch`.
+            RunError: See `fetch`.
+        """
+        path = self.fetch(source).path
+        index = load_tar_index(str(path), shard, by_file=by_file)
+        return replace(index, source=source, stamp=path.stem)
+
+    def is_known_stream(self, source: str) -> bool:
+        """Check, without opening it, whether a source is known to need a copy.
+
+        Args:
+            source: A path, URL or command.
+
+        Returns:
+            True for a command, and for a remote file that has been streamed before.
+        """
+        if is_pipe(source):
+            return True
+        return to_local_path(source) is None and (_get_directory(source) / RECORD_FILE).exists()
+
+    def localize(self, ref: SampleRef) -> SampleRef:
+        """Make a sample readable on a machine that may not see the cache in which it was indexed.
+
+        Args:
+            ref: The location of a sample.
+
+        Returns:
+            The location in this machine's own copy if that is needed, and otherwise `ref`.
+
+        Raises:
+            ValueError: If the source cannot be streamed, or has changed since it was indexed.
+            StorageUnavailableError: If the transfer or the disk of the cache fails.
+        """
+        if not ref.source or os.path.exists(ref.url):
+            return ref
+        try:
+            path = self.fetch(ref.source).path
+        except RunError as error:
+            raise StorageUnavailableError(str(error)) from error
+        if path.name != os.path.basename(ref.url):
+            raise ValueError(
+                f"{ref.shard} has changed since the run began, or differs between the machines. "
+                "Run the command again with retry=failed."
+            )
+        return replace(ref, url=str(path))
+
+    def fetch(self, source: str) -> Copy:
+        """Return the copy of a source, and stream the source unless the copy is up to date.
+
+        Of several processes that need the same copy, one streams and the others wait.
+
+        Args:
+            source: A path, URL or command.
+
+        Returns:
+            The complete copy.
+
+        Raises:
+            UsageError: If the source is missing, damaged or too large, or is a command that has
+                no copy and may not be run.
+            RunError: If the transfer breaks off, or the disk of the cache is full.
+        """
+        copy = self.copies.get(source)
+        if copy is None or not copy.path.exists():
+            may_stream = not is_pipe(source) or self._may_run(source)
+            copy = self._refresh(source) if may_stream else _find_copy_of_command(source)
+            self.copies[source] = copy
+        return copy
+
+    def _may_run(self, command: str) -> bool:
+        """Return whether the user has allowed exactly this command in this process."""
+        patterns = get_allowed_pipes() if self.allow_pipe else ()
+        return any(command in expand_pipe(pattern) for pattern in patterns)
+
+    def _refresh(self, source: str) -> Copy:
+        """Return the existing copy if the source has not changed, and otherwise make a new copy."""
+        directory = _get_directory(source)
+        version = inspect_source(source)
+        if copy := _read_record(directory, version.stamp):
+            return copy
+        with _translate_transfer_errors(source, directory), _lock(directory, source):
+            return _read_record(directory, version.stamp) or self._stream(source, version)
+
+    def _stream(self, source: str, version: SourceVersion) -> Copy:
+        """Stream a source into its locked directory, in place of any older copy."""
+        directory = _get_directory(source)
+        limit = SizeLimit(
+            name=_describe(source),
+            directory=directory,
+            cache_gb=self.cache_gb,
+            used_bytes=sum(copy.size for other, copy in self.copies.items() if other != source),
+            source_bytes=version.size or 0,
+        )
+        logger.info(
+            "Streaming %s into %s (size limit: dataset.cache_gb=%g).",
+            limit.name,
+            directory.parent,
+            limit.total_gb,
+        )
+        download = directory / f"{hash_text(version.stamp)}.download"
+        # Without a stamp, the start of a download may belong to another version of the file.
+        _remove_files(directory, keep=download if version.stamp else None)
+        partial = directory / _PARTIAL_FILE
+        is_downloaded = _download_by_range(source, download, limit)
+        try:
+            with open(partial, "wb") as file, _show_progress(source, version.size) as bar:
+                output = CopyWriter(file, limit)
+                _convert(str(download) if is_downloaded else source, output, bar)
+                file.flush()
+                os.fsync(file.fileno())
+            check_complete_tar(partial, limit.name)
+            path = partial.replace(directory / f"{output.digest.hexdigest()}.tar")
+        finally:
+            for leftover in (partial, directory / _SPOOL_FILE, download):
+                leftover.unlink(missing_ok=True)
+        copy = Copy(path, output.size, version.stamp, datetime.now().isoformat(" ", "seconds"))
+        record = copy._asdict() | {"path": path.name, "source": limit.name}
+        write_atomically(str(directory / RECORD_FILE), json.dumps(record, indent=1).encode())
+        return copy
+
+
+def _download_by_range(source: str, path: Path, limit: SizeLimit) -> bool:
+    """Download a remote file resumably, and return whether its storage allows that."""
+    if is_pipe(source) or to_local_path(source):
+        return False
+    with suppress(NotSeekableError), open_range_reader(source) as file:
+        limit.check(file.size)
+        with _show_progress(source, file.size) as bar:
+            resume_download(file, path, bar.update)
+        return True
+    return False
+
+
+def _convert(source: str, output: CopyWriter, bar: tqdm) -> None:
+    """Write a source as a plain tar. A local zip is read in place, and all else as a stream."""
+    if not is_pipe(source) and (path := to_local_path(source)):
+        with open_range_reader(path) as file:
+            is_zip = detect_compression(file.read(0, 8)) == "zip"
+        if is_zip:
+            convert_zip(Path(path), output, bar.update)
+            return
+    with open_stream(source) as stream:
+        convert_stream(stream, output, output.limit.directory / _SPOOL_FILE, bar.update)
+
+
+def _get_directory(source: str) -> Path:
+    """Return the directory of a source in the cache.
+
+    A command has one for each working directory, because it may use relative paths.
+    """
+    if is_pipe(source):
+        name = f"{hash_text(source)}-{hash_text(os.getcwd())}"
+    else:
+        name = hash_text(to_local_path(source) or source)
+    return get_cache_directory("archives").absolute() / name
+
+
+def _read_record(directory: Path, source_stamp: str | None = None) -> Copy | None:
+    """Return the complete copy in a directory, or None. If a stamp is given, it must match."""
+    with suppress(OSError, ValueError, KeyError, TypeError):
+        record = json.loads((directory / RECORD_FILE).read_bytes())
+        copy = Copy(directory / record["path"], *(record[name] for name in Copy._fields[1:]))
+        if copy.path.stat().st_size == copy.size and source_stamp in (None, copy.source_stamp):
+            return copy
+    return None
+
+
+def _find_copy_of_command(command: str) -> Copy:
+    """Return the copy of a command that may not be run, or raise UsageError if there is none.
+
+    The copy from the current working directory is preferred, and then the newest copy.
+    """
+    directory = _get_directory(command)
+    copies = filter(None, map(_read_record, directory.parent.glob(f"{hash_text(command)}-*")))
+    copy = _read_record(directory) or max(copies, key=lambda copy: copy.created, default=None)
+    if copy is None:
+        raise UsageError(
+            f"dataset.shards: {_describe(command)} is a command, and {directory.parent} has no "
+            "complete copy of its output. A command is never run from stored settings or on a "
+            "worker. If you trust it, type it on the command line of `pixel-quorum check` or "
+            "`run`, together with dataset.allow_pipe=true. For workers on other machines, set "
+            "PIXEL_QUORUM_CACHE to a directory that all machines share."
+        )
+    return copy
+
+
+@contextmanager
+def _lock(directory: Path, source: str) -> Iterator[None]:
+    """Create the directory of a source, and wait until no other process writes to it."""
+    directory.mkdir(parents=True, exist_ok=True)
+    lock = FileLock(directory / _LOCK_FILE)
+    try:
+        lock.acquire(timeout=0)
+    except Timeout:
+        logger.info("Waiting for another process that is streaming %s.", _describe(source))
+        lock.acquire()
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+@contextmanager
+def _translate_transfer_errors(source: str, directory: Path) -> Iterator[None]:
+    """Turn the errors of a transfer into one line that tells which side has failed."""
+    name = _describe(source)
+    resume = "Archives that are already complete in the cache are kept."
+    try:
+        yield
+    except (StreamFailedError, StorageUnavailableError) as error:
+        cause = error.__cause__ if isinstance(error, StorageUnavailableError) else error
+        raise RunError(
+            f"dataset.shards: The transfer of {name} broke off ({format_one_line(cause or error)}). "
+            f"Fix the cause and run the command again. {resume}"
+        ) from None
+    except DAMAGE_ERRORS as error:
+        if getattr(error, "errno", None) in _CACHE_DISK_ERRNOS:
+            raise RunError(
+                f"{name} cannot be unpacked into the cache {directory.parent}: "
+                f"{format_one_line(error)}. Free some space there, or set the environment variable "
+                f"PIXEL_QUORUM_CACHE to a writable directory on a larger disk. {resume}"
+            ) from None
+        raise UsageError(
+            f"dataset.shards: {name} cannot be unpacked, because it is incomplete or damaged "
+            f"({format_one_line(error)}). Download or create the archive again."
+        ) from None
+
+
+def _remove_files(directory: Path, keep: Path | None) -> None:
+    """Remove an outdated copy and the remains of killed processes from a locked directory."""
+    for path in directory.iterdir():
+        if path != keep and path.name != _LOCK_FILE:
+            path.unlink(missing_ok=True)
+
+
+def _show_progress(source: str, total_bytes: int | None) -> tqdm:
+    """Open a progress bar, which is shown only on a terminal."""
+    name = name_archive(source)
+    return tqdm(desc=name, total=total_bytes, unit="B", unit_scale=True, disable=None, leave=False)
+
+
+def _describe(source: str) -> str:
+    """Return a source as messages show it, without credentials."""
+    return redact_secrets(source)

@@ -1,0 +1,127 @@
+"""Recognise archives and `pipe:` commands by their names."""
+
+import hashlib
+import re
+
+from braceexpand import UnbalancedBracesError, braceexpand
+
+from ...system.pipe_permission import PIPE_PREFIX
+
+COMPRESSED_TAR_SUFFIXES = (
+    ".tar.gz",
+    ".tgz",
+    ".tar.bz2",
+    ".tbz2",
+    ".tbz",
+    ".tar.xz",
+    ".txz",
+    ".tar.zst",
+)
+ARCHIVE_SUFFIXES = (".tar", ".zip", *COMPRESSED_TAR_SUFFIXES)
+_COMMAND_WORD = re.compile(r"""'([^']*)'|"([^"]*)"|([^\s'"|;&<>()]+)""")
+
+
+def is_pipe(source: str) -> bool:
+    """Check whether a source is a shell command whose output is the archive.
+
+    Args:
+        source: A path, URL or command.
+
+    Returns:
+        True if it starts with `pipe:`.
+    """
+    return source.startswith(PIPE_PREFIX)
+
+
+def is_archive(source: str) -> bool:
+    """Check whether a source names an archive, without opening it.
+
+    Args:
+        source: A path, URL, pattern or command.
+
+    Returns:
+        True for a command, and for a name with one of `ARCHIVE_SUFFIXES`. False for fsspec's URLs
+        of the files inside an archive, such as `zip://*.jpg::photos.zip`.
+    """
+    if is_pipe(source):
+        return True
+    is_inside_archive = "::" in source and source.startswith(("zip://", "libarchive://"))
+    return not is_inside_archive and _has_archive_suffix(source)
+
+
+def expand_pipe(pattern: str) -> list[str]:
+    """Expand the braces of a command into one command per shard, as WebDataset does.
+
+    Args:
+        pattern: A source such as `pipe:ssh host cat val-{00..15}.tar`.
+
+    Returns:
+        The commands, each with its prefix.
+    """
+    try:
+        return list(braceexpand(pattern, escape=False))
+    except UnbalancedBracesError:
+        return [pattern]
+
+
+def find_named_archives(command: str) -> list[str]:
+    """Find the words of a command that look like archives.
+
+    Args:
+        command: A source that starts with `pipe:`.
+
+    Returns:
+        The paths and URLs with an archive's suffix, in their order.
+    """
+    words = ("".join(groups) for groups in _COMMAND_WORD.findall(command[len(PIPE_PREFIX) :]))
+    return [word for word in words if _has_archive_suffix(word)]
+
+
+def name_archive(source: str) -> str:
+    """Derive the file name of an archive.
+
+    Args:
+        source: A path, URL or command.
+
+    Returns:
+        The last part of the path, without a URL's query. A command is named after the first
+        archive that it mentions, or else after its hash.
+    """
+    if is_pipe(source):
+        source = next(iter(find_named_archives(source)), f"pipe-{hash_text(source)[:8]}")
+    return _remove_query(source).rpartition("/")[2]
+
+
+def remove_archive_suffix(name: str) -> str:
+    """Remove a suffix such as `.tar.gz` from a file name.
+
+    Args:
+        name: The name of a file.
+
+    Returns:
+        The name without the suffix, or the whole name if it has none.
+    """
+    suffix = next((suffix for suffix in ARCHIVE_SUFFIXES if name.lower().endswith(suffix)), "")
+    return name[: len(name) - len(suffix)]
+
+
+def hash_text(text: str) -> str:
+    """Derive a file name from a text that may contain secrets or any other characters.
+
+    Args:
+        text: A source or a path.
+
+    Returns:
+        24 hexadecimal digits.
+    """
+    return hashlib.blake2b(text.encode(errors="surrogateescape"), digest_size=12).hexdigest()
+
+
+def _has_archive_suffix(path: str) -> bool:
+    """Return whether a path or URL ends like an archive."""
+    return _remove_query(path).lower().endswith(ARCHIVE_SUFFIXES)
+
+
+def _remove_query(path: str) -> str:
+    """Remove the query of a web address. In other paths, `?` is a wildcard."""
+    return path.partition("?")[0] if path.startswith(("http://", "https://")) else path

@@ -1,0 +1,136 @@
+"""Transfer a source from its start to its end, and find out whether it has changed."""
+
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from subprocess import Popen, TimeoutExpired
+from typing import Any, NamedTuple
+
+import fsspec
+
+from ..byte_ranges import (
+    HTTP_PREFIXES,
+    RangeReader,
+    get_file_stamp,
+    open_range_reader,
+    request_http_headers,
+)
+from ..locations import to_local_path, translate_storage_errors
+from .formats import find_named_archives, is_pipe
+
+DOWNLOAD_STEP_BYTES = 16 << 20
+"""The size of one request of a download. An interrupted download loses at most this much."""
+
+
+class SourceVersion(NamedTuple):
+    """What can be known about a source without reading it.
+
+    Attributes:
+        stamp: A text that changes when the source changes. It is empty if there is no such text.
+        size: The size of the source in bytes, or None if it is unknown.
+    """
+
+    stamp: str
+    size: int | None
+
+
+class StreamFailedError(OSError):
+    """The program that delivers a stream has ended with an error."""
+
+
+def inspect_source(source: str) -> SourceVersion:
+    """Look up the stamp and the size of a source. A command is not run.
+
+    Args:
+        source: A path, URL or command. A command has the stamps of the local archives it mentions.
+
+    Returns:
+        The current version.
+
+    Raises:
+        UsageError: If the file does not exist or cannot be reached.
+    """
+    if is_pipe(source):
+        paths = filter(None, map(to_local_path, find_named_archives(source)))
+        stamps = [inspect_source(path).stamp for path in paths if os.path.isfile(path)]
+        return SourceVersion(" ".join(stamps), None)
+    if source.startswith(HTTP_PREFIXES):
+        headers = request_http_headers("HEAD", source) or request_http_headers("GET", source)
+        if headers is not None:
+            length = headers.get("Content-Length", "")
+            size = int(length) if length.isdecimal() else None
+            markers = {name: headers.get(name) for name in ("ETag", "Last-Modified")}
+            return SourceVersion(get_file_stamp({"size": size, **markers}) or "", size)
+    with translate_storage_errors("dataset.shards", source), open_range_reader(source) as file:
+        return SourceVersion(file.stamp or "", file.size)
+
+
+@contextmanager
+def open_stream(source: str) -> Iterator[Any]:
+    """Open a source for reading from its start, with the `webdataset` library.
+
+    Args:
+        source: A local path, a URL or a command. The caller must have permission to run a command.
+
+    Yields:
+        An object with the method `read`. The block must read it to its end, or raise an error.
+
+    Raises:
+        StreamFailedError: If the command, or the `curl` that `webdataset` starts, fails.
+    """
+    is_web = source.startswith(HTTP_PREFIXES)
+    path = None if is_pipe(source) else to_local_path(source)
+    if not (is_pipe(source) or path or (is_web and shutil.which("curl"))):
+        with fsspec.open(source, "rb", block_size=0) as file:
+            yield file
+        return
+
+    from webdataset import gopen  # It imports PyTorch.
+
+    stream: Any = gopen(path or source)
+    if path:
+        with stream:
+            yield stream
+        return
+    process = stream.proc
+    stream.ignore_errors = True  # The status is reported below, with a clearer message.
+    try:
+        yield stream
+        process.wait()
+    except BaseException as error:
+        if not isinstance(error, Exception) or not _has_failed(process):
+            process.kill()  # Closing the stream would wait for a command that may never end.
+            raise
+    finally:
+        stream.close()
+    if process.returncode:  # This is the cause of any error about incomplete data in the block.
+        program = "curl" if is_web else "the command"
+        raise StreamFailedError(f"{program} ended with exit status {process.returncode}")
+
+
+def _has_failed(process: Popen) -> bool:
+    """Return whether a process ends with an error within a moment."""
+    with suppress(TimeoutExpired):
+        return process.wait(timeout=0.5) != 0
+    return False
+
+
+def resume_download(file: RangeReader, path: Path, on_progress: Callable[[int], Any]) -> None:
+    """Append to a local file the bytes of a remote file that it does not have yet.
+
+    Args:
+        file: The remote file.
+        path: The local file, which is missing or holds the start of this version of `file`.
+        on_progress: Called with each number of bytes that has become available locally.
+
+    Raises:
+        StorageUnavailableError: If the storage keeps failing.
+    """
+    with open(path, "ab") as output:
+        on_progress(output.tell())
+        for start in range(output.tell(), file.size, DOWNLOAD_STEP_BYTES):
+            end = min(start + DOWNLOAD_STEP_BYTES, file.size)
+            on_progress(output.write(file.fetch(start, end)))
+            output.flush()
