@@ -35,6 +35,7 @@ from .presets import build_model_component
 from .transforms import (
     Transform,
     check_transform_is_deterministic,
+    measure_channel_order,
     measure_normalisation,
     transform_images,
 )
@@ -172,6 +173,9 @@ def prepare_model_and_images(
     tensors = transform_images(images, transform or model.transform)
     _check_input_size(tensors, model.preprocessing["input_size"])
     _check_tensor_range(images, model.preprocessing, "mean" in model.preprocessing)
+    if _has_pil_image(images) and (channel_order := measure_channel_order(transform, images)):
+        normalisation = measure_normalisation(transform, images)
+        model = replace(model, preprocessing=model.preprocessing | normalisation | channel_order)
     return model, tensors
 
 
@@ -271,6 +275,7 @@ def _build_model_from_module(
     else:
         tensors = transform_images(images, transform)
         preprocessing = measure_normalisation(transform, images)
+        preprocessing |= measure_channel_order(transform, images)
     input_size = tuple(tensors[0].shape)
     preprocessing = {**preprocessing, "input_size": input_size}
     _check_input_size(tensors, input_size)

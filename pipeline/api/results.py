@@ -139,10 +139,11 @@ class Explained:
             i: The index of the image.
 
         Returns:
-            A line such as "Egyptian cat: 4 of 49 patches are enough". If there is no such number
-            of patches, the line gives the metric's summary value instead.
+            A line such as "Egyptian cat: 4 of 49 patches are enough", or "Egyptian cat: 2 of 49
+            patches have to go to make it the prediction". If the metric does not follow the
+            prediction patch by patch, the line gives the metric's summary value instead.
         """
-        outcome = self._describe_sufficient_players(i)
+        outcome = self._describe_sufficient_players(i) or self._describe_other_outcome(i)
         if outcome is None:
             curve = self.curve[i]
             outcome = f"{curve.measure} {curve.value:.4g}"
@@ -263,10 +264,48 @@ class Explained:
         The result is None without an insertion curve, if no class is explained, or if the model
         never predicts the target.
         """
-        curve = self.curves[i].get("insertion")
-        if curve is None or not self._explains_classes():
+        curve = self._get_player_curve(i, "insertion")
+        return None if curve is None else self._count_players_until(i, curve, is_predicted=True)
+
+    def _describe_other_outcome(self, i: int) -> str | None:
+        """Say what hiding patches does to the prediction, or that the target never wins.
+
+        The result is None if there is no curve that follows the prediction patch by patch.
+        """
+        n_players = self._count_players(i)
+        deletion = self._get_player_curve(i, "deletion")
+        if deletion is not None:
+            is_prediction = bool(deletion.top1[0])
+            n_hidden = self._count_players_until(i, deletion, is_predicted=not is_prediction)
+            if n_hidden is not None:
+                verb = "has" if n_hidden == 1 else "have"
+                effect = "change the prediction" if is_prediction else "make it the prediction"
+                return f"{n_hidden} of {n_players} patches {verb} to go to {effect}"
+            if is_prediction:
+                return f"it stays the prediction even with none of the {n_players} patches visible"
+        elif self._get_player_curve(i, "insertion") is None:
             return None
-        return curve.flip
+        return "no set of patches was found that makes it the prediction"
+
+    def _get_player_curve(self, i: int, objective: Objective) -> Curve | None:
+        """Return an image's curve if it follows the predicted class one player at a time."""
+        curve = self.curves[i].get(objective)
+        if curve is None or not len(curve.top1) or not self._explains_classes():
+            return None
+        areas_N = np.bincount(self.regions[i].ravel()) / self.regions[i].size
+        steps_G = np.diff(curve.fraction)[:-1]  # The last step covers all remaining players.
+        expected_G = areas_N[self.attributions[i][objective].order][: len(steps_G)]
+        has_player_steps = len(steps_G) == len(expected_G) and np.allclose(
+            steps_G, expected_G, atol=1e-6
+        )
+        return curve if has_player_steps else None
+
+    def _count_players_until(self, i: int, curve: Curve, *, is_predicted: bool) -> int | None:
+        """Count the players along a curve until the target is, or is not, the prediction."""
+        (points,) = np.nonzero(np.asarray(curve.top1) == is_predicted)
+        if not len(points):
+            return None
+        return self._count_players(i) if points[0] == len(curve.top1) - 1 else int(points[0])
 
     def _explains_classes(self) -> bool:
         """Return whether a classifier's classes are explained, and not boxes, words or the like."""

@@ -126,7 +126,7 @@ def measure_normalisation(
         return _build_identity_normalisation(channels)
     example = next((image for image in images if not isinstance(image, Tensor)), None)
     black_C, grey_C, white_C = (
-        _transform_uniform_image(transform, example, level) for level in (0, 255 // 5, 255)
+        _transform_uniform_image(transform, example, (level,) * 3) for level in (0, 255 // 5, 255)
     )
     range_C = white_C - black_C
     is_linear = torch.allclose(grey_C, black_C + range_C / 5, atol=1e-2)
@@ -136,6 +136,31 @@ def measure_normalisation(
         "mean": tuple(round(value, 6) for value in (-black_C / range_C).tolist()),
         "std": tuple(round(value, 6) for value in (1 / range_C).tolist()),
     }
+
+
+def measure_channel_order(
+    transform: Transform | None, images: Sequence[InputImage]
+) -> dict[str, tuple[int, ...]]:
+    """Find out whether a transform reorders the colours, as for networks of Caffe or OpenCV.
+
+    Args:
+        transform: The transform to measure, or None.
+        images: The first images, which determine the size of the test images.
+
+    Returns:
+        An entry for the model's preprocessing, `rgb_channels`, with the channels that hold red,
+        green and blue. The result is empty if the transform keeps the order or mixes the colours.
+    """
+    example = next((image for image in images if not isinstance(image, Tensor)), None)
+    if transform is None or (isinstance(example, np.ndarray) and example.shape[2] != 3):
+        return {}
+    black_C = _transform_uniform_image(transform, example, (0, 0, 0))
+    rgb_channels = tuple(
+        int((_transform_uniform_image(transform, example, colour) - black_C).argmax())
+        for colour in ((255, 0, 0), (0, 255, 0), (0, 0, 255))
+    )
+    is_reordered = sorted(rgb_channels) == [0, 1, 2] and rgb_channels != (0, 1, 2)
+    return {"rgb_channels": rgb_channels} if is_reordered else {}
 
 
 def _apply_transform(transform: Any, image: Image.Image | np.ndarray) -> Tensor:
@@ -170,13 +195,13 @@ def _has_channels_last(array: np.ndarray) -> bool:
 
 
 def _transform_uniform_image(
-    transform: Transform, example: Image.Image | np.ndarray | None, level: int
+    transform: Transform, example: Image.Image | np.ndarray | None, colour: tuple[int, ...]
 ) -> Tensor:
     """Return the transformed centre pixel (C,) of a uniform image in the form of `example`."""
     if isinstance(example, np.ndarray):
-        image = np.full_like(example, level / 255)
+        image = np.full_like(example, np.resize(colour, example.shape[2]) / 255)
     else:
-        image = Image.new("RGB", (256, 256) if example is None else example.size, (level,) * 3)
+        image = Image.new("RGB", (256, 256) if example is None else example.size, colour)
     image_CHW = _apply_transform(transform, image)
     _, height, width = image_CHW.shape
     return image_CHW[:, height // 2, width // 2].double()

@@ -46,13 +46,16 @@ class View:
         """The image as uint8 RGB, with the normalisation undone.
 
         An image with fewer than three channels is shown in grey. Of an image with more channels,
-        the first three are used. The array is cached, so do not modify it.
+        the first three are used. If the preprocessing has `rgb_channels`, these channels hold red,
+        green and blue. The array is cached, so do not modify it.
         """
         n_channels = 3 if len(self.image_CHW) > 2 else 1
         mean_C = np.asarray(self.preprocessing["mean"][:n_channels], np.float32)
         std_C = np.asarray(self.preprocessing["std"][:n_channels], np.float32)
         raw_HWC = self.image_CHW[:n_channels].float().permute(1, 2, 0).numpy() * std_C + mean_C
         pixels_HWC = (raw_HWC * 255).round().clip(0, 255).astype(np.uint8)
+        if rgb_channels := self.preprocessing.get("rgb_channels"):
+            return pixels_HWC.take(rgb_channels, axis=2)
         return pixels_HWC if n_channels == 3 else pixels_HWC.repeat(3, 2)
 
 

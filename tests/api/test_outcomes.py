@@ -1,0 +1,55 @@
+"""What a result says in words, and the colours in which it shows an image."""
+
+import pytest
+import torch
+from PIL import Image
+from torch import nn
+from torchvision.transforms.functional import to_tensor
+
+from pipeline.api import explain
+from pipeline.metrics.pixel_steps import PixelSteps
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+WHITE_CHW = torch.ones(3, 16, 16)
+
+
+class Quadrants(nn.Module):
+    """The top quadrants speak for class 0, the bottom half for class 1, and nothing for class 2."""
+
+    def forward(self, x_BCHW):
+        top_B, bottom_B = x_BCHW[:, :, :8].mean((1, 2, 3)), x_BCHW[:, :, 8:].mean((1, 2, 3))
+        return torch.stack([6 * top_B, 0.5 + 2 * bottom_B, bottom_B - 9], 1)
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "words"),
+    [
+        ("moxi_insertion", 0, "1 of 4 patches is enough"),
+        ("moxi_deletion", 0, "2 of 4 patches have to go to change the prediction"),
+        ("undesirable_greedy", 1, "2 of 4 patches have to go to make it the prediction"),
+        ("undesirable_greedy", 2, "no set of patches was found"),
+        ("moxi_insertion", 2, "no set of patches was found"),
+    ],
+)
+def test_the_outcome_is_told_in_patches(method, target, words):
+    assert words in explain(Quadrants(), WHITE_CHW, target, method, grid=2).describe()
+
+
+def test_steps_of_pixels_are_not_counted_as_patches():
+    result = explain(
+        Quadrants(), WHITE_CHW, 0, "moxi_insertion", grid=2, metric=PixelSteps(pixels=16)
+    )
+    assert "patch" not in result.describe()
+
+
+@pytest.mark.parametrize("order", [[0, 1, 2], [2, 1, 0], [1, 2, 0]])
+def test_an_image_keeps_its_colours_whatever_the_order_of_the_channels(order):
+    mean_C11 = torch.tensor([104.0, 117.0, 123.0])[:, None, None]
+
+    def transform(image):
+        return 255 * to_tensor(image)[order] - mean_C11
+
+    image = Image.new("RGB", (16, 16), (200, 90, 20))
+    result = explain(Quadrants(), image, method="random_0", grid=2, transform=transform)
+    assert result.pixels[0][0, 0].tolist() == [200, 90, 20]
