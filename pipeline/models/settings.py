@@ -51,7 +51,7 @@ def check_model_settings(
         )
 
 
-def check_class_count(count: Any, output: str = "softmax") -> None:
+def check_class_count(count: Any, output: str = "softmax", *, is_setting: bool = False) -> None:
     """Check that a number of model outputs suits the output kind.
 
     A softmax needs at least two outputs, a sigmoid at least one, and a scalar exactly one.
@@ -59,22 +59,33 @@ def check_class_count(count: Any, output: str = "softmax") -> None:
     Args:
         count: The number of outputs. None means that it is not known yet, and always passes.
         output: The value of `model.output`.
+        is_setting: Whether `count` is the value of `model.kwargs.num_classes`.
 
     Raises:
         UsageError: If the number does not suit the output kind.
     """
     if count is None:
         return
-    if output == "scalar":
-        if count != 1:
-            raise UsageError(
-                f"model.output=scalar: The model has {count} outputs, but a scalar model must have "
-                "exactly one. Use softmax or sigmoid for a classifier."
-            )
-        return
-    min_count = 1 if output == "sigmoid" else 2
-    if not isinstance(count, int) or count < min_count:
+    is_positive = isinstance(count, int) and count > 0
+    if is_setting and not is_positive:
         raise UsageError(
             f"model.kwargs.num_classes={count!r}: Log-odds need at least two classes. Give an "
             "integer of 2 or more."
+        )
+    if not is_positive:
+        raise UsageError(
+            "model: The network has no classifier head, so it has no classes to explain. Give a "
+            "checkpoint with a head as model.weights, or use model=dual_encoder for an encoder."
+        )
+    if output == "scalar" and count != 1:
+        raise UsageError(
+            f"model.output=scalar: The model has {count} outputs, but a scalar model must have "
+            "exactly one. Use softmax or sigmoid for a classifier."
+        )
+    if output == "softmax" and count == 1:
+        subject = "model.kwargs.num_classes=1" if is_setting else "model"
+        raise UsageError(
+            f"{subject}: Log-odds need at least two classes, but the network has one output. Set "
+            "model.output=sigmoid if it is the logit of yes (class 1) against no (class 0), or "
+            "model.output=scalar if it is a plain number. In Python, the argument is `output`."
         )

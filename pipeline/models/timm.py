@@ -65,7 +65,7 @@ class TimmModel:
 
     def __post_init__(self):
         check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
-        check_class_count(self.kwargs.get("num_classes"), self.output)
+        check_class_count(self.kwargs.get("num_classes"), self.output, is_setting=True)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the network and load its weights.

@@ -71,7 +71,7 @@ class TorchvisionModel:
 
     def __post_init__(self):
         check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
-        check_class_count(self.kwargs.get("num_classes"), self.output)
+        check_class_count(self.kwargs.get("num_classes"), self.output, is_setting=True)
         known_names = [
             *list_models(torchvision.models),
             *list_models(torchvision.models.detection),

@@ -94,7 +94,9 @@ def load_image_encoder(name: str) -> tuple[nn.Module, dict[str, Any]]:
         config = _load_pretrained(transformers.AutoConfig, name)
     if config.model_type in CLIP_CLASS_NAMES:
         encoders = load_encoder_pair(name)
-        return encoders.image_encoder, encoders.preprocessing
+        image_encoder: Any = encoders.image_encoder
+        image_encoder.pretrained_cfg = {"architecture": encoders.architecture}
+        return image_encoder, encoders.preprocessing
     if config.model_type == "timm_wrapper":
         scheme = "local-dir" if Path(name).is_dir() else "hf-hub"
         raise UsageError(f"model.name={name!r} is a model of timm. Use model.name={scheme}:{name}.")

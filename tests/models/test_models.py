@@ -128,7 +128,7 @@ def test_fewer_than_two_classes_are_refused(count):
     for spec in (TimmModel, TorchvisionModel):
         with pytest.raises(UsageError, match=rf"model\.kwargs\.num_classes={count!r}: Log-odds"):
             spec(name="resnet18", weights="random", kwargs={"num_classes": count})
-    with pytest.raises(UsageError, match=r"num_classes=0: Log-odds need at least two classes"):
+    with pytest.raises(UsageError, match=r"^model: The network has no classifier head"):
         TimmModel(name="vit_small_patch14_dinov2", weights="random", kwargs={"depth": 1}).load()
 
 
