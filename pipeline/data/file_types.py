@@ -1,4 +1,6 @@
-"""Decide from its name whether a file is an image, or clutter left by an operating system."""
+"""Decide from its name whether a file is an image, clutter, or the output of a program."""
+
+from collections.abc import Collection
 
 EXTENSIONS_BY_FORMAT = {
     "JPEG": ("jpg", "jpeg", "jpe", "jfif"),
@@ -45,6 +47,21 @@ JUNK_NAMES = frozenset(
 )
 """The lower-case names of files and directories that operating systems and network drives leave
 beside images. Other such names start with a dot."""
+CHECKPOINT_TAR_SUFFIXES = (".pth.tar", ".pt.tar", ".ckpt.tar")
+"""The suffixes of PyTorch checkpoints that look like tars but hold no images."""
+_TOOL_DIRECTORIES = frozenset(
+    {"wandb", "mlruns", "lightning_logs", "__pycache__", "node_modules", "site-packages"}
+)
+RUN_MARKERS = (
+    ("config.yaml", "command.txt"),
+    ("config.yaml", "results", "shards.json"),
+    ("results", "staging", "lock"),
+    ("summary.parquet", "report"),
+)
+"""A directory that contains all names of one of these groups was written by a command."""
+_RUN_SUBDIRECTORIES = frozenset(
+    {"results", "staging", "lock", "report", "maps", "figures", "shown", "evidence", "tensorboard"}
+)
 
 
 def is_junk(name: str) -> bool:
@@ -57,3 +74,33 @@ def is_junk(name: str) -> bool:
         True if the name starts with a dot or is one of `JUNK_NAMES`.
     """
     return name.startswith(".") or name.lower() in JUNK_NAMES
+
+
+def is_run_directory(names: Collection[str]) -> bool:
+    """Check whether a directory holds the results of one of our commands.
+
+    Args:
+        names: The names of its files and subdirectories.
+
+    Returns:
+        True if it has the files that a run or an aggregation writes.
+    """
+    return any(all(name in names for name in markers) for markers in RUN_MARKERS)
+
+
+def explain_skipped_directory(name: str, contents: Collection[str], *, is_in_run: bool) -> str:
+    """Decide whether a subdirectory of a dataset is no part of the data.
+
+    Args:
+        name: The name of the subdirectory.
+        contents: The names of its files and subdirectories.
+        is_in_run: Whether its parent is both the dataset's root and a run directory.
+
+    Returns:
+        The reason to skip the subdirectory, or an empty string if it is to be read.
+    """
+    if name.startswith("."):
+        return "a hidden folder"
+    if is_run_directory(contents) or (is_in_run and name in _RUN_SUBDIRECTORIES):
+        return "the results of a run"
+    return "the files of another program" if name in _TOOL_DIRECTORIES else ""

@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Mapping
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 _SPLIT_SYNONYMS = {
     "train": ("train", "training"),
@@ -15,13 +16,33 @@ _SPLIT_SYNONYMS = {
     "test": ("test", "testing"),
 }
 _SPLIT_BY_WORD = {word: split for split, words in _SPLIT_SYNONYMS.items() for word in words}
-_GENERIC_DIRECTORIES = frozenset({"image", "images", "img", "imgs", "jpegimages"})
-"""Directory names that are never taken for a class."""
+_GENERIC_DIRECTORY = re.compile(
+    r"images?|imgs?|jpegimages|data|voc\d{4}|(.*[ _-])?images[ _-]?(part[ _-]?)?\d+", re.IGNORECASE
+)
+"""Directory names that are never taken for a class, including parts such as `images_001`."""
+_UNLABELLED_DIRECTORIES = frozenset({"leftimg8bit", "rightimg8bit", "dcim"})
+"""Cityscapes and cameras group the images below these directories by city or by number."""
 _LABEL_KEYS = frozenset({"label", "class", "class_name"})
 """The keys that introduce a class in a directory name such as `label=cat`."""
 
-_Parents = dict[PurePosixPath, list[str]]
-"""For each image, the directories above it that are still to be interpreted, outermost first."""
+Directory = tuple[str, ...]
+"""The names on the path from the root of a dataset to a directory."""
+_Parents = dict[Directory, list[str]]
+"""For each directory with images, the names on its path that are still to be interpreted."""
+
+
+class DirectoryRole(NamedTuple):
+    """What the path of a directory says about the images in it.
+
+    Attributes:
+        split: The name of their split, or an empty string.
+        classes: The names on the path that could be their class, outermost first.
+        has_lost_class: Whether `classes` is empty only because too many other images have none.
+    """
+
+    split: str
+    classes: tuple[str, ...]
+    has_lost_class: bool = False
 
 
 def normalize_split_words(split: str) -> tuple[str, ...]:
@@ -88,7 +109,7 @@ def match_split_in_path(path: str, split: str, shared: int) -> bool | None:
         if is_match is not None:
             return is_match
     last_shared = parts[shared - 1] if shared else ""
-    return is_same_split(last_shared, split) if _is_split_name(last_shared) else None
+    return is_same_split(last_shared, split) if is_split_name(last_shared) else None
 
 
 def find_split_directory(path: PurePosixPath) -> str:
@@ -100,7 +121,7 @@ def find_split_directory(path: PurePosixPath) -> str:
     Returns:
         The name of the directory, such as `val2017`, or an empty string if there is none.
     """
-    return next((part for part in path.parts[:-1] if _is_split_name(part)), "")
+    return next((part for part in path.parts[:-1] if is_split_name(part)), "")
 
 
 def parse_label_directory(folder: str) -> str | None:
@@ -119,11 +140,7 @@ def parse_label_directory(folder: str) -> str | None:
 def infer_splits_and_classes(
     paths: Collection[PurePosixPath],
 ) -> Mapping[PurePosixPath, tuple[str, str]]:
-    """Infer the split and the class of every image from the directory structure.
-
-    The recognised layouts are `<class>/`, `<split>/<class>/`, `<class>/<split>/` and
-    `label=<class>/`, with further directories around or between them. The images of a split get
-    classes only if every image of that split lies in a class directory.
+    """Infer the split and the outermost class of every image. See `infer_directory_roles`.
 
     Args:
         paths: The paths of all images, relative to the root of the dataset.
@@ -131,45 +148,122 @@ def infer_splits_and_classes(
     Returns:
         The split name and the class name for each path. Either is empty if it is not known.
     """
-    splits, parents = _strip_outer_directories(paths)
-    classes = {path: _find_class_directory(directories) for path, directories in parents.items()}
-    unlabelled_splits = {splits[path] for path, name in classes.items() if not name}
-    classes = {path: "" if splits[path] in unlabelled_splits else classes[path] for path in splits}
+    roles = infer_directory_roles(Counter(path.parts[:-1] for path in paths))
+    pairs = {name: (role.split, next(iter(role.classes), "")) for name, role in roles.items()}
+    return {path: pairs[path.parts[:-1]] for path in paths}
+
+
+def infer_directory_roles(image_counts: Mapping[Directory, int]) -> dict[Directory, DirectoryRole]:
+    """Infer the split and the possible classes of the images in each directory.
+
+    The recognised layouts are `<class>/`, `<split>/<class>/`, `<class>/<split>/`,
+    `<letter>/<class>/` and `label=<class>/`, with further directories around or between them. The
+    images of a split get classes only if nearly all images of that split lie in class directories.
+
+    Args:
+        image_counts: The number of images that lie directly in each directory.
+
+    Returns:
+        The role of each of these directories.
+    """
+    splits, parents = _strip_outer_directories(image_counts)
+    chains = {path: _list_class_directories(path, names) for path, names in parents.items()}
     if not any(splits.values()):
         # The layout may be <class>/<split>/, unless such a directory is itself one of the classes.
-        inner_splits = {path: find_split_directory(path) for path in paths}
-        class_names = set(classes.values()) - {""}
-        if class_names.isdisjoint(inner_splits.values()):
+        inner_splits = {path: next(filter(is_split_name, path), "") for path in chains}
+        if {chain[0] for chain in chains.values() if chain}.isdisjoint(inner_splits.values()):
             splits = inner_splits
-    return {path: (split, classes[path]) for path, split in splits.items()}
+    chains = {
+        path: chain[:1] + [name for name in chain[1:] if name != splits[path]]
+        for path, chain in chains.items()
+    }
+    n_images: Counter[str] = Counter()
+    n_loose: Counter[str] = Counter()
+    for path, count in image_counts.items():
+        n_images[splits[path]] += count
+        n_loose[splits[path]] += 0 if chains[path] else count
+    roles = {}
+    for path, chain in _strip_initials(chains, splits).items():
+        split = splits[path]
+        if is_small_share(n_loose[split], n_images[split]):
+            roles[path] = DirectoryRole(split, tuple(chain))
+        else:
+            roles[path] = DirectoryRole(split, (), has_lost_class=bool(chain))
+    return roles
+
+
+def is_small_share(n_exceptions: int, n_images: int) -> bool:
+    """Decide whether some images are too few to determine the layout of a folder.
+
+    Args:
+        n_exceptions: The number of images that do not fit the layout, such as a cover picture.
+        n_images: The number of all images.
+
+    Returns:
+        True if the exceptions are fewer than a third of all images.
+    """
+    return 3 * n_exceptions < n_images
 
 
 def _strip_outer_directories(
-    paths: Collection[PurePosixPath],
-) -> tuple[dict[PurePosixPath, str], _Parents]:
-    """Strip wrapper and split directories, and return each image's split and remaining parents."""
-    parents = _strip_redundant_directories({path: list(path.parts[:-1]) for path in paths})
-    splits = dict.fromkeys(paths, "")
+    image_counts: Mapping[Directory, int],
+) -> tuple[dict[Directory, str], _Parents]:
+    """Strip wrapper and split directories, and return each directory's split and other names."""
+    parents = _strip_redundant_directories({path: list(path) for path in image_counts})
+    splits = dict.fromkeys(image_counts, "")
     while top_names := {directories[0] for directories in parents.values() if directories}:
         if not any(splits.values()) and are_split_directories(top_names, parents.values()):
             splits = {
                 path: directories[0].rpartition("=")[2] if directories else ""
                 for path, directories in parents.items()
             }
-        elif not _is_single_wrapper(top_names, parents):
+        elif not _has_wrapper(parents, image_counts):
             break  # The class directories are now at the top.
         inner = {path: directories[1:] for path, directories in parents.items()}
         parents = _strip_redundant_directories(inner)
     return splits, parents
 
 
-def _is_single_wrapper(top_names: set[str], parents: _Parents) -> bool:
-    """Return whether the top level is one directory that merely encloses all other directories."""
+def _has_wrapper(parents: _Parents, image_counts: Mapping[Directory, int]) -> bool:
+    """Return whether one top directory merely encloses the directories of nearly all images.
+
+    A few images may lie in or beside the wrapper. They may lie in other top directories, such as
+    `docs/`, only if the wrapper cannot be a class: it is named like `images`, or holds the splits.
+    """
+    nested = {path: names for path, names in parents.items() if len(names) >= 2}
+    wrappers = {names[0] for names in nested.values()}
+    if len(wrappers) != 1 or parse_label_directory(wrapper := min(wrappers)):
+        return False
+    n_images = sum(image_counts.values())
+    if not is_small_share(n_images - sum(image_counts[path] for path in nested), n_images):
+        return False
     return (
-        len(top_names) == 1
-        and all(len(directories) >= 2 for directories in parents.values())
-        and not parse_label_directory(min(top_names))
+        all(names[0] == wrapper for names in parents.values() if names)
+        or bool(_GENERIC_DIRECTORY.fullmatch(wrapper))
+        or all(is_split_name(names[1]) and len(names) > 2 for names in nested.values())
     )
+
+
+def _strip_initials(chains: _Parents, splits: Mapping[Directory, str]) -> _Parents:
+    """Drop the letters that Places and SUN sort their classes under, as in `a/abbey/`.
+
+    All further directories belong to the name, because `bank/indoor` and `bank/outdoor` are two
+    classes there. A split without letters stays as it is.
+    """
+    other_splits = {
+        splits[path]
+        for path, chain in chains.items()
+        if chain and not (len(chain) > 1 and _is_initial(chain[0], chain[1]))
+    }
+    return {
+        path: ["/".join(chain[1:])] if chain and splits[path] not in other_splits else chain
+        for path, chain in chains.items()
+    }
+
+
+def _is_initial(letter: str, name: str) -> bool:
+    """Return whether a directory is named after the first letter of a word inside it."""
+    return letter.casefold() == name[:1].casefold() and len(name) > 1 and name[:2].isalpha()
 
 
 def _strip_redundant_directories(parents: _Parents) -> _Parents:
@@ -192,19 +286,28 @@ def _strip_redundant_directories(parents: _Parents) -> _Parents:
     }
 
 
-def _find_class_directory(directories: list[str]) -> str:
-    """Return the class from a `label=<class>` directory, or else the first directory's name.
+def _list_class_directories(path: Directory, directories: list[str]) -> list[str]:
+    """Return the class from a `label=<class>` directory, or else the names that are not generic.
 
-    Generic names such as `images` are skipped. The result is empty if no directory remains.
+    `directories` is the end of `path` that remains after the splits and wrappers.
     """
     for directory in directories:
         if label := parse_label_directory(directory):
-            return label
-    return next((name for name in directories if name.casefold() not in _GENERIC_DIRECTORIES), "")
+            return [label]
+    if any(name.casefold() in _UNLABELLED_DIRECTORIES for name in path):
+        return []
+    return [name for name in directories if not _GENERIC_DIRECTORY.fullmatch(name)]
 
 
-def _is_split_name(name: str) -> bool:
-    """Return whether a name is a split and nothing else, such as `val2017` or `split=test`."""
+def is_split_name(name: str) -> bool:
+    """Check whether a name is a split and nothing else.
+
+    Args:
+        name: The name of a directory.
+
+    Returns:
+        True for names such as `val2017` and `split=test`.
+    """
     words = normalize_split_words(name)
     if len(words) == 2 and words[0] == "split":
         return True
@@ -217,7 +320,8 @@ def are_split_directories(top_names: set[str], parents: Collection[list[str]]) -
 
     They are splits if two names differ only in a split word (`seg_train` and `seg_test`), if all
     names are splits, or if the directories named after splits hold only subdirectories. A directory
-    `train` that holds images and lies beside `bus` is therefore a class.
+    `train` that holds images and lies beside `bus` is therefore a class. A flat `val_256` is a
+    split if the other directories, such as `data_256`, hold only subdirectories.
 
     Args:
         top_names: The names of the sibling directories.
@@ -233,11 +337,10 @@ def are_split_directories(top_names: set[str], parents: Collection[list[str]]) -
             remainders[remainder] += 1
     if max(remainders.values(), default=0) > 1:
         return True
-    split_names = {name for name in top_names if _is_split_name(name)}
+    split_names = {name for name in top_names if is_split_name(name)}
     if not split_names:
         return False
-    return split_names == top_names or all(
-        len(directories) > 1
-        for directories in parents
-        if directories and directories[0] in split_names
-    )
+    flat_names = {directories[0] for directories in parents if len(directories) == 1}
+    if split_names == top_names or flat_names.isdisjoint(split_names):
+        return True
+    return flat_names <= split_names and not any(name.casefold() == "train" for name in flat_names)

@@ -6,12 +6,13 @@ from pathlib import Path
 
 from ...errors import UsageError
 from ...system.error_messages import translate_errors
-from ..file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, is_junk
+from ..description import LeftOutFile
+from ..directory_walk import CHECK_PERMISSIONS, walk_files
+from ..file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, RUN_MARKERS, is_junk
 from ..images import read_image_size
 
 _IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 _ARRAY_SUFFIXES = tuple(f".{extension}" for extension in EXTENSIONS_BY_FORMAT["NPY"])
-_CHECK_PERMISSIONS = "Check the path and its permissions."
 
 
 def require_directory(path: str | Path, option: str = "images") -> Path:
@@ -52,7 +53,7 @@ def locate_in_distribution(root: Path, name: str, *folders: str) -> Path:
 
 
 def list_subdirectories(root: Path) -> list[Path]:
-    """List the direct subdirectories of a directory, except hidden and system directories.
+    """List the direct subdirectories of a directory, except hidden, system and run directories.
 
     Args:
         root: The directory to list.
@@ -63,16 +64,20 @@ def list_subdirectories(root: Path) -> list[Path]:
     Raises:
         UsageError: If the directory cannot be read.
     """
-    with translate_errors(f"{root} cannot be read", _CHECK_PERMISSIONS), os.scandir(root) as items:
+    with translate_errors(f"{root} cannot be read", CHECK_PERMISSIONS), os.scandir(root) as items:
         names = [item.name for item in items if item.is_dir() and not is_junk(item.name)]
-    return [root / name for name in sorted(names)]
+        return [
+            root / name
+            for name in sorted(names)
+            if not all((root / name / marker).exists() for marker in RUN_MARKERS[0])
+        ]
 
 
 def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator[str]:
     """Find all image files below a directory, following symbolic links.
 
-    Hidden files are skipped. NumPy arrays count as images only if there are no ordinary images,
-    because beside ordinary images they are usually label maps or features.
+    Hidden files and run directories are skipped. NumPy arrays count as images only if there are no
+    ordinary images, because beside ordinary images they are usually label maps or features.
 
     Args:
         root: The directory to search.
@@ -87,50 +92,45 @@ def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator
         UsageError: If a directory cannot be read.
     """
     skipped = [] if left_out is None else left_out
+    directories: list[LeftOutFile] = []
+    others: list[str] = []
     arrays: list[str] = []
     has_ordinary_images = False
-    for directory, names in _walk_directories(root, skipped):
-        relative_directory = Path(directory).relative_to(root)
-        for name in names:
-            if not name.lower().endswith(_IMAGE_SUFFIXES):
-                skipped.append(f"{directory}/{name}")
-            elif left_out is not None and (reason := _explain_unreadable(Path(directory, name))):
-                skipped.append(f"{directory}/{name}: {reason}")
-            elif name.lower().endswith(_ARRAY_SUFFIXES):
-                arrays.append((relative_directory / name).as_posix())
-            else:
-                has_ordinary_images = True
-                yield (relative_directory / name).as_posix()
+    for name in walk_files(root, directories):
+        if not name.lower().endswith(_IMAGE_SUFFIXES):
+            others.append(name)
+        elif left_out is not None and (reason := _explain_unreadable(root / name)):
+            others.append(f"{name}: {reason}")
+        elif name.lower().endswith(_ARRAY_SUFFIXES):
+            arrays.append(name)
+        else:
+            has_ordinary_images = True
+            yield name
     if has_ordinary_images:
-        skipped.extend(f"{root}/{name}" for name in arrays)
+        others += arrays
     else:
         yield from arrays
+    skipped.extend(f"{root}/{name}" for name in (*(name for name, _ in directories), *others))
 
 
-def _walk_directories(root: Path, skipped: list[str]) -> Iterator[tuple[str, list[str]]]:
-    """Yield each directory with its sorted file names, and add hidden directories to `skipped`.
+def find_readable_files(root: Path, left_out: list[LeftOutFile]) -> Iterator[str]:
+    """Find all files below a directory, except for images that certainly cannot be read.
 
-    Hidden and system files and directories are left out. Links are followed unless they form a
-    loop.
+    Args:
+        root: The directory to search.
+        left_out: Receives the skipped directories, empty images and unreadable HEIC files.
+
+    Yields:
+        The paths relative to `root`, as `walk_files` gives them.
 
     Raises:
         UsageError: If a directory cannot be read.
     """
-
-    def raise_usage_error(error: OSError) -> None:
-        """Stop the walk, because `os.walk` would silently skip an unreadable directory."""
-        raise UsageError(
-            f"{error.filename} cannot be read: {error.strerror}. {_CHECK_PERMISSIONS}"
-        ) from None
-
-    for directory, children, names in os.walk(root, onerror=raise_usage_error, followlinks=True):
-        skipped.extend(f"{directory}/{child}/" for child in children if child.startswith("."))
-        children[:] = sorted(
-            child
-            for child in children
-            if not is_junk(child) and not _is_link_loop(directory, child)
-        )
-        yield directory, sorted(name for name in names if not is_junk(name))
+    for name in walk_files(root, left_out):
+        if name.lower().endswith(_IMAGE_SUFFIXES) and (reason := _explain_unreadable(root / name)):
+            left_out.append(LeftOutFile(name, reason))
+        else:
+            yield name
 
 
 def _explain_unreadable(path: Path) -> str:
@@ -147,9 +147,3 @@ def _explain_unreadable(path: Path) -> str:
     except (ValueError, OSError) as error:
         return str(error)
     return ""
-
-
-def _is_link_loop(directory: str, name: str) -> bool:
-    """Return whether a subdirectory is a symbolic link to a directory that contains it."""
-    path = os.path.join(directory, name)
-    return os.path.islink(path) and Path(directory).resolve().is_relative_to(Path(path).resolve())

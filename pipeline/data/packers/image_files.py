@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
@@ -11,13 +11,14 @@ import fsspec
 
 from ...errors import UsageError
 from ..byte_ranges import get_file_stamp
-from ..file_types import IMAGE_EXTENSIONS, is_junk
-from ..labels import index_class_directories, interpret_label_column, list_class_names
+from ..description import LeftOutFile, SourceDescription, join_examples
+from ..directory_walk import find_run_markers
+from ..file_types import IMAGE_EXTENSIONS
+from ..folder_layout import FolderLayout, drop_skipped_files
 from ..locations import to_local_path, translate_storage_errors
-from ..path_conventions import infer_splits_and_classes, parse_label_directory
 from ..patterns import escape_existing_prefix, is_glob_pattern
-from .directories import find_images_below
-from .entries import Entry, derive_key
+from .directories import find_readable_files
+from .entries import Entry
 
 
 class ImageFile(NamedTuple):
@@ -37,95 +38,108 @@ class ImageFiles:
     """The reader for image files whose directories give their splits and classes.
 
     A key is the file's path below the last directory before the first wildcard. See
-    `infer_splits_and_classes` for the recognised layouts.
+    `FolderLayout` for the recognised layouts.
 
     Attributes:
         patterns: Globs, directories or files, as local paths or fsspec URLs.
         labels: How to interpret directory names that are numbers. See `index_class_directories`.
-        left_out: The files in local directories that are not images.
+        class_level: Which of several nested directories is the class. See `FolderLayout`.
+        all_images: Whether masks and thumbnails count as images too.
     """
 
     patterns: Sequence[str]
     labels: str | None = None
-    left_out: list[str] = field(init=False, default_factory=list, compare=False, repr=False)
+    class_level: int | None = None
+    all_images: bool = False
 
     def entries(self) -> Iterator[Entry]:
         """Yield the images sorted by path. A pattern without any image raises UsageError."""
-        for path, file in self._files.items():
-            split, class_name = self._splits_and_classes[path]
+        files, _ = self._listing
+        for image in self.layout.images:
+            file = files[image.path]
             yield Entry(
-                key=derive_key(path),
+                key=image.key,
                 image=file.url,
-                extension=path.suffix[1:].lower(),
-                label=self._label_by_name.get(class_name),
-                split=split,
+                extension=image.extension,
+                label=image.label,
+                split=image.split,
                 stat=file.stat,
             )
 
     def class_names(self) -> list[str]:
         """Return the names of the class directories, or an empty list if there are none."""
-        return list_class_names(self._label_by_name)
+        return self.layout.class_names
+
+    def describe(self) -> SourceDescription:
+        """Return the origin of the classes, and the files that were left out."""
+        description = self.layout.describe()
+        left_out = [*self._listing[1], *description.left_out]
+        return replace(description, form="image files", left_out=left_out)
+
+    @property
+    def left_out(self) -> list[str]:
+        """The paths of the files and directories that are not read as images."""
+        return [f"{self._root}/{name}" for name, _ in self.describe().left_out]
 
     @cached_property
-    def _label_by_name(self) -> dict[str, int]:
-        """The class index for the name of each class directory.
-
-        The mapping is empty if there is only one directory and no split, unless that directory is
-        named `label=<value>`. Such a directory is left out if its value means "no label".
-        """
-        layout = self._splits_and_classes
-        names = {class_name for _, class_name in layout.values()} - {""}
-        if any(parse_label_directory(part) for path in layout for part in path.parts[:-1]):
-            # The values in `label=<value>` come from a table's column, so they are read like one.
-            index = interpret_label_column(dict.fromkeys(names, 1)).index
-            return {name: label for name, label in index.items() if label is not None}
-        if len(names) < 2 and not any(split for split, _ in layout.values()):
-            return {}  # A single directory around all images is not a class.
-        return index_class_directories(names, "dataset.labels", self.labels)
+    def layout(self) -> FolderLayout:
+        """The meaning of the files' paths."""
+        return FolderLayout(
+            paths=self._listing[0].keys(),
+            labels=self.labels,
+            class_level=self.class_level,
+            all_images=self.all_images,
+            skips_directories=False,  # A pattern may name a hidden directory on purpose.
+        )
 
     @cached_property
-    def _splits_and_classes(self) -> Mapping[PurePosixPath, tuple[str, str]]:
-        """The split name and class name of each file."""
-        return infer_splits_and_classes(self._files)
+    def _root(self) -> str:
+        """The common directory of the patterns."""
+        return os.path.commonpath([_find_base_directory(pattern) for pattern in self.patterns])
 
     @cached_property
-    def _files(self) -> Mapping[PurePosixPath, ImageFile]:
-        """All image files, sorted by their paths below the common directory of the patterns.
+    def _listing(self) -> tuple[Mapping[str, ImageFile], list[LeftOutFile]]:
+        """All visible files and the skipped files, by their paths below `_root`.
 
         Raises:
             UsageError: If a pattern matches no image, or its storage cannot be read.
         """
-        root = os.path.commonpath([_find_base_directory(pattern) for pattern in self.patterns])
-        files: dict[PurePosixPath, ImageFile] = {}
+        files: dict[str, ImageFile] = {}
+        left_out: list[LeftOutFile] = []
         for pattern in self.patterns:
-            matches = dict(self._iter_matches(pattern))
-            if not matches:
-                raise UsageError(f"dataset.path: {_explain_no_images(pattern)}")
-            files |= {PurePosixPath(path).relative_to(root): file for path, file in matches.items()}
-        return dict(sorted(files.items()))
+            skipped: list[LeftOutFile] = []
+            matches = _list_matches(pattern, skipped)
+            if not any(name.rpartition(".")[2].lower() in IMAGE_EXTENSIONS for name in matches):
+                raise UsageError(f"dataset.path: {_explain_no_images(pattern, skipped)}")
+            base = PurePosixPath(_find_base_directory(pattern)).relative_to(self._root)
+            prefix = "".join(f"{part}/" for part in base.parts)
+            files |= {prefix + name: file for name, file in matches.items()}
+            left_out += [LeftOutFile(prefix + name, reason) for name, reason in skipped]
+        return files, left_out
 
-    def _iter_matches(self, pattern: str) -> Iterator[tuple[str, ImageFile]]:
-        """Yield the image files of one pattern, each with its path inside its file system.
 
-        Hidden and system files below the pattern's directory are left out.
-        """
-        local_path = to_local_path(pattern)
-        if local_path is not None and os.path.isdir(local_path):
-            for name in find_images_below(Path(local_path), self.left_out):
-                path = f"{local_path}/{name}"
-                yield path, ImageFile(path, None)
-            return
-        with translate_storage_errors("dataset.path", pattern):
-            escaped = pattern if local_path is None else escape_existing_prefix(local_path)
-            fs, fs_pattern = fsspec.core.url_to_fs(escaped)
-            search = fs.glob if is_glob_pattern(pattern) else fs.find
-            listing: Any = search(fs_pattern, detail=True)
-        base = _find_base_directory(pattern)
-        for path, info in listing.items():
-            if info.get("type") != "directory" and _is_visible_image(PurePosixPath(path), base):
-                url = fs.unstrip_protocol(path) if local_path is None else path
-                stat = (int(info.get("size") or 0), get_file_stamp(info) or "")
-                yield str(path), ImageFile(url, stat)
+def _list_matches(pattern: str, skipped: list[LeftOutFile]) -> dict[str, ImageFile]:
+    """Return the visible files of one pattern, by their paths below the pattern's directory."""
+    local_path = to_local_path(pattern)
+    if local_path is not None and os.path.isdir(local_path):
+        names = find_readable_files(Path(local_path), skipped)
+        return {name: ImageFile(f"{local_path}/{name}", None) for name in names}
+    with translate_storage_errors("dataset.path", pattern):
+        escaped = pattern if local_path is None else escape_existing_prefix(local_path)
+        fs, fs_pattern = fsspec.core.url_to_fs(escaped)
+        search = fs.glob if is_glob_pattern(pattern) else fs.find
+        listing: Any = search(fs_pattern, detail=True)
+    base = _find_base_directory(pattern)
+    files = {}
+    for path, info in listing.items():
+        if info.get("type") != "directory":
+            url = fs.unstrip_protocol(path) if local_path is None else path
+            stat = (int(info.get("size") or 0), get_file_stamp(info) or "")
+            files[str(PurePosixPath(path).relative_to(base))] = ImageFile(url, stat)
+    # A glob for images does not show the files that mark a run directory, so they are looked up.
+    markers = [] if local_path is None else find_run_markers(base, files)
+    visible = drop_skipped_files([*files, *markers], skipped)
+    return {name: files[name] for name in visible if name in files}
 
 
 def _find_base_directory(pattern: str) -> str:
@@ -135,16 +149,12 @@ def _find_base_directory(pattern: str) -> str:
     for depth in range(len(path.parts)):
         if is_glob_pattern("/".join(path.parts[: depth + 1])):
             return str(PurePosixPath(*path.parts[:depth]))
-    return str(path.parent if path.suffix[1:].lower() in IMAGE_EXTENSIONS else path)
+    if local_path is None:
+        return str(path.parent if path.suffix[1:].lower() in IMAGE_EXTENSIONS else path)
+    return str(path if os.path.isdir(local_path) else path.parent)
 
 
-def _is_visible_image(path: PurePosixPath, base: str) -> bool:
-    """Return whether a file has an image extension and no hidden or system name below `base`."""
-    relative = path.relative_to(base) if path.is_relative_to(base) else path
-    return path.suffix[1:].lower() in IMAGE_EXTENSIONS and not any(map(is_junk, relative.parts))
-
-
-def _explain_no_images(pattern: str) -> str:
+def _explain_no_images(pattern: str, skipped: Sequence[LeftOutFile]) -> str:
     """Return sentences with the cause and the fix for a pattern that yields no image."""
     path = to_local_path(pattern)
     if path is None or is_glob_pattern(pattern):
@@ -154,4 +164,6 @@ def _explain_no_images(pattern: str) -> str:
     if os.path.isdir(path) and any(name.endswith(".tar") for name in os.listdir(path)):
         return f"{pattern} holds tars. Read them with dataset=webdataset dataset.shards={pattern}."
     extensions = ", ".join(IMAGE_EXTENSIONS[:6])
-    return f"{pattern} holds no image file ({extensions}, ...). Check the path."
+    examples = join_examples(f"{name} ({reason})" for name, reason in skipped)
+    remark = f" These were left out: {examples}." if skipped else ""
+    return f"{pattern} holds no image file ({extensions}, ...).{remark} Check the path."

@@ -6,6 +6,8 @@ from functools import cached_property
 from pathlib import Path
 
 from ...errors import UsageError
+from ..description import SourceDescription
+from ..folder_layout import FolderLayout
 from ..labels import check_labels_setting, index_class_directories, list_class_names
 from ..path_conventions import are_split_directories
 from .directories import (
@@ -13,7 +15,7 @@ from .directories import (
     list_subdirectories,
     require_directory,
 )
-from .entries import Entry, derive_key
+from .entries import Entry
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,6 +29,8 @@ class ImageFolder:
         root: The directory that holds the class directories or the split directories.
         splits: The split directories to read. If it is empty, splits are detected by their names.
         labels: How to interpret directory names that are numbers.
+        class_level: Which of several nested directories is the class. See `FolderLayout`.
+        all_images: Whether masks and thumbnails count as images too.
         left_out: The files that are not images. It is complete once `entries` is exhausted.
     """
 
@@ -35,6 +39,9 @@ class ImageFolder:
     splits: list[str] = field(default_factory=list)
     # If directory names are numbers: numbers uses them as class indices, names as class names.
     labels: str | None = None
+    # Which of several nested directories is the class, counted from 1. null takes the outermost.
+    class_level: int | None = None
+    all_images: bool = False  # true also packs the images that look like masks or thumbnails.
     left_out: list[str] = field(init=False, default_factory=list, compare=False, repr=False)
 
     def __post_init__(self):
@@ -43,30 +50,89 @@ class ImageFolder:
     def entries(self) -> Iterator[Entry]:
         """Yield the images split by split, and class by class within each split."""
         root = require_directory(self.root)
-        label_by_name = self._label_by_name
-        for split, split_directory in self._split_directories:
-            for class_directory in list_subdirectories(split_directory):
-                label = label_by_name[class_directory.name]
-                for name in find_images_below(class_directory, self.left_out):
-                    path = class_directory / name
-                    key = derive_key(path.relative_to(root).as_posix())
-                    yield Entry.of_file(path, key, label=label, split=split)
+        images = {image.path: image for image in self._layout.images}
+        for path, (split, class_name) in self._places.items():
+            if path not in images:
+                continue
+            if self._is_plain:
+                label = self._label_by_name[class_name]
+            else:
+                label, split = images[path].label, split or images[path].split
+            yield Entry.of_file(root / path, images[path].key, label=label, split=split)
 
     def class_names(self) -> list[str]:
         """Return the class directories' names, or an empty list if they are the class indices."""
-        return list_class_names(self._label_by_name)
+        return list_class_names(self._label_by_name) if self._is_plain else self._layout.class_names
+
+    def describe(self) -> SourceDescription:
+        """Return the masks and thumbnails that were left out, and remarks about the classes."""
+        return self._layout.describe()
+
+    @cached_property
+    def _places(self) -> dict[str, tuple[str, str]]:
+        """The split and the directory directly below it for each image file, by its path.
+
+        The directory is "" for an image that lies directly in the root or in a split's directory.
+        """
+        root = require_directory(self.root)
+        if self.splits:
+            names = [
+                (directory / name).relative_to(root).as_posix()
+                for _, directory in self._split_directories
+                for name in find_images_below(directory, self.left_out)
+            ]
+        else:
+            names = list(find_images_below(root, self.left_out))
+        places = {}
+        for split, directory in self._split_directories:
+            prefix = "".join(f"{part}/" for part in directory.relative_to(root).parts)
+            for name in names:
+                if name.startswith(prefix):
+                    class_name, slash, _ = name.removeprefix(prefix).partition("/")
+                    places[name] = (split, class_name if slash else "")
+        loose = [name for name in names if not places.get(name, ("", ""))[1]]
+        self.left_out.extend(f"{root}/{name}: It lies in no class directory." for name in loose)
+        return {name: place for name, place in places.items() if place[1]}
+
+    @cached_property
+    def _layout(self) -> FolderLayout:
+        """The images without their masks, as a command would read them without packing."""
+        return FolderLayout(
+            paths=self._places.keys(),
+            labels=self.labels,
+            class_level=self.class_level,
+            all_images=self.all_images,
+            skips_directories=False,
+            settings_group="source",
+        )
+
+    @cached_property
+    def _is_plain(self) -> bool:
+        """Whether the classes are the directories directly below the root or below the splits.
+
+        They are not in layouts such as `images/<class>/` and `<letter>/<class>/`.
+        """
+        if self.class_level is not None:
+            return False
+        if not self._layout.class_levels:
+            return True
+        top_names = {self._places[image.path][1] for image in self._layout.images}
+        return top_names == set(self._layout.class_levels[0].names)
 
     @cached_property
     def _label_by_name(self) -> dict[str, int]:
-        """The class index for each class directory of any split.
+        """The class index for each class directory of any split, even if it is empty.
 
         Raises:
             UsageError: If there are no class directories, or their numbering is ambiguous.
         """
+        kept = {self._places[image.path] for image in self._layout.images}
+        mask_places = set(self._places.values()) - kept
         names = {
-            class_directory.name
-            for _, split_directory in self._split_directories
-            for class_directory in list_subdirectories(split_directory)
+            directory.name
+            for split, split_directory in self._split_directories
+            for directory in list_subdirectories(split_directory)
+            if (split, directory.name) not in mask_places
         }
         if not names:
             raise UsageError(
