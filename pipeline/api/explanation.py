@@ -22,6 +22,7 @@ from .inputs import (
     resolve_model,
     zip_with_images,
 )
+from .model_argument import unpack_model_arguments
 from .presets import build_box_answer, resolve_component, select_answer
 from .results import Explained
 from .runner import explain_stream
@@ -58,8 +59,10 @@ def explain(
     Args:
         model: The model to explain. It is one of:
 
-            - A name that `model=` accepts on the command line, such as `"resnet50"` or a
-              repository on the Hugging Face hub.
+            - A name that `model=` accepts on the command line, such as `"resnet50"`, a
+              repository on the Hugging Face hub, a model's or LoRA adapter's directory, or a .pt2
+              file.
+            - A pipeline of transformers, or a program of `torch.export`.
             - A `torch.nn.Module`. It is used in eval mode on its own device, and its state is
               restored afterwards.
             - A `Model`, or a model component such as `TimmModel(name="resnet18")`.
@@ -140,6 +143,7 @@ def explain(
         methods = repeat(method)
 
     uses_text = answer == "similarity" or bool(getattr(answer, "text", "") or prompt)
+    model, transform, output = unpack_model_arguments(model, transform, output)
     network, borrow_context = resolve_model(model, transform, uses_text=uses_text)
     with borrow_context:
         input_images = iterate_images(image_source, get_input_channels(network))

@@ -18,6 +18,7 @@ from ..players.patch_grid import choose_patch_grid
 from .borrowing import borrow_module
 from .images import Images, collect_images, iterate_images
 from .inputs import get_input_channels, prepare_model_and_stream, resolve_model
+from .model_argument import unpack_model_arguments
 from .presets import resolve_component
 from .runner import open_image_game
 from .targets import find_class_names, parse_targets, resolve_target_names
@@ -126,6 +127,7 @@ def value_function(
     image_source, n_images = collect_images(image)
     if n_images is not None:
         _check_single_image(n_images)
+    model, transform, output = unpack_model_arguments(model, transform, output)
     network, borrow_context = resolve_model(model, transform)
     with borrow_context:
         input_images = iterate_images(image_source, get_input_channels(network))

@@ -19,10 +19,12 @@ from torch import Tensor, nn
 from ..errors import UsageError
 from ..models import OUTPUT_KINDS, ImagePreprocessor, Model, OutputKind
 from ..models.examination import UnreadableInputError, describe_internal_normalisation
+from ..models.exported import ExportedNetwork, is_exported_graph
 from ..models.functions import FunctionOf
 from ..models.layers import get_module_device
-from ..models.loading import unwrap_module
+from ..models.loading import complete_class_names, unwrap_module
 from ..models.logits_adapter import LogitsOf
+from ..models.saved_program import PROGRAM_PLUGIN, SavedProgram
 from ..models.text_models import is_multimodal_processor, wrap_text_model
 from ..models.timm import read_preprocessing
 from ..models.transformers import TransformersModel
@@ -65,6 +67,8 @@ def resolve_model(
     """
     if isinstance(model, torch.export.ExportedProgram):
         model = model.module()
+    if is_exported_graph(model):
+        model = ExportedNetwork(model)
     is_component = hasattr(model, "load")
     if callable(model) and not is_component and not isinstance(model, nn.Module | Model):
         model = FunctionOf(model)
@@ -220,6 +224,15 @@ def zip_with_images(
             )
 
 
+def choose_device() -> str:
+    """Choose the device for a model that the caller gave by name.
+
+    Returns:
+        The GPU if one is available, and otherwise the CPU.
+    """
+    return "cuda" if torch.cuda.is_available() else "cpu"
+
+
 def _unwrap_caller_module(wrapped: nn.Module) -> nn.Module:
     """Return the module inside wrappers such as `DataParallel`.
 
@@ -240,7 +253,7 @@ def _load_model(name_or_component: Any) -> Model:
 
     Raises UsageError if the name is unknown, or if the object has no `load` method.
     """
-    device = "cuda" if torch.cuda.is_available() else "cpu"
+    device = choose_device()
     component = name_or_component
     if isinstance(component, str):
         component = build_model_component(component)
@@ -252,6 +265,8 @@ def _load_model(name_or_component: Any) -> Model:
         )
     if isinstance(component, TransformersModel):
         return component.load(device, "native")
+    if isinstance(component, SavedProgram):  # The caller named the file, and so trusts it.
+        return component.load(device, plugins=[PROGRAM_PLUGIN])
     return component.load(device)
 
 
@@ -292,7 +307,7 @@ def _build_model_from_module(
         device=get_module_device(module),
         name=type(module).__name__,
         output=output,
-        class_names=get_module_class_names(module),
+        class_names=complete_class_names(get_module_class_names(module), adapted_module),
     )
     return model, tensors
 

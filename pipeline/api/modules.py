@@ -16,6 +16,7 @@ from ..models.examination import examine_network
 from ..models.functions import FunctionOf, resize_for_patch_grids
 from ..models.layers import make_example_image
 from ..models.questions import QuestionNetwork
+from ..models.timm import read_label_names
 from ..models.torchvision import read_detector_preprocessing
 from ..models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
 from .caller_warnings import warn_caller
@@ -77,7 +78,7 @@ def wrap_non_classifier(module: nn.Module) -> QuestionNetwork | None:
 
 
 def get_module_class_names(module: nn.Module) -> Sequence[str]:
-    """Return the class names in the configuration of a transformers module.
+    """Return the class names in the configuration of a module of transformers or timm.
 
     Args:
         module: Any module.
@@ -86,7 +87,7 @@ def get_module_class_names(module: nn.Module) -> Sequence[str]:
         The names by class index. The result is empty for modules from other libraries.
     """
     if not transformers_utils.is_transformers_model(module):
-        return ()
+        return read_label_names(module)
     return transformers_utils.read_class_names(module.config)
 
 

@@ -140,7 +140,7 @@ class Explained:
 
         Returns:
             A line such as "Egyptian cat: 4 of 49 patches are enough", or "Egyptian cat: 2 of 49
-            patches have to go to make it the prediction". If the metric does not follow the
+            patches have to go for it to win". If the metric does not follow the
             prediction patch by patch, the line gives the metric's summary value instead.
         """
         outcome = self._describe_sufficient_players(i) or self._describe_other_outcome(i)
@@ -279,13 +279,13 @@ class Explained:
             n_hidden = self._count_players_until(i, deletion, is_predicted=not is_prediction)
             if n_hidden is not None:
                 verb = "has" if n_hidden == 1 else "have"
-                effect = "change the prediction" if is_prediction else "make it the prediction"
-                return f"{n_hidden} of {n_players} patches {verb} to go to {effect}"
+                effect = "lose" if is_prediction else "win"
+                return f"{n_hidden} of {n_players} patches {verb} to go for it to {effect}"
             if is_prediction:
-                return f"it stays the prediction even with none of the {n_players} patches visible"
+                return "it wins even with no patch visible"
         elif self._get_player_curve(i, "insertion") is None:
             return None
-        return "no set of patches was found that makes it the prediction"
+        return "no patches were found that make it win"
 
     def _get_player_curve(self, i: int, objective: Objective) -> Curve | None:
         """Return an image's curve if it follows the predicted class one player at a time."""

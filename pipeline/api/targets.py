@@ -12,8 +12,8 @@ from torch import Tensor, nn
 from ..data.class_matching import load_imagenet_spellings
 from ..errors import UsageError
 from ..models import Model
-from ..models.loading import unwrap_module
 from ..models.questions import QuestionNetwork
+from ..models.releases import has_released_imagenet_head
 from ..studies.work import resolve_target
 
 MAX_SUGGESTED_NAMES = 5
@@ -54,18 +54,16 @@ def find_class_names(model_argument: Any, model: Model) -> Sequence[str]:
         model: The `Model` that was built from it.
 
     Returns:
-        The names by class index. A classifier without names gets the ImageNet names if it has 1,000
-        classes, unless it is the caller's own module from outside timm and torchvision. Otherwise
-        the result is empty.
+        The names by class index. A classifier without names gets the ImageNet names if it was
+        loaded as an ImageNet release, or if it is the caller's module and still has the head of
+        such a release. Otherwise the result is empty.
     """
     if model.class_names or isinstance(model.module, QuestionNetwork) or model.output != "softmax":
         return model.class_names
-    if isinstance(model_argument, nn.Module):
-        defining_module = type(unwrap_module(model_argument)).__module__
-        if not defining_module.startswith(("timm.", "torchvision.")):
-            return ()
-    imagenet_names = [spellings[0] for spellings in load_imagenet_spellings()]
-    return imagenet_names if model.n_classes == len(imagenet_names) else ()
+    is_own_module = isinstance(model_argument, nn.Module | Model)
+    if model.has_imagenet_classes or (is_own_module and has_released_imagenet_head(model.module)):
+        return [spellings[0] for spellings in load_imagenet_spellings()]
+    return ()
 
 
 def resolve_target_names(

@@ -52,6 +52,8 @@ IMPORTED_MODEL_SETTINGS = {
     "pipeline.models.functions.FunctionModel": "model.function",
 }
 """The model classes that import the user's code, and the setting that names that code."""
+PROGRAM_MODEL = "pipeline.models.saved_program.SavedProgram"
+"""The model class that lets PyTorch run the code in the file that `model.name` names."""
 MAX_PRESET_NAME_BYTES = 200
 """Longer text cannot be a file name, so it is not looked up as a preset."""
 
@@ -307,13 +309,17 @@ def _assign_value(
 def _allow_model_package(config: DictConfig, assignments: Sequence[str]) -> None:
     """Add to `config.plugins` the package of a model that the command line names by import path.
 
-    Only the command line can grant this trust. Files in a run directory may come from anyone.
+    For a saved program, the package is torch. Only the command line can grant this trust. Files in
+    a run directory may come from anyone.
     """
-    import_setting = IMPORTED_MODEL_SETTINGS.get(OmegaConf.select(config, "model._target_"))
+    model_class = OmegaConf.select(config, "model._target_")
+    import_setting = IMPORTED_MODEL_SETTINGS.get(model_class)
     for assignment in assignments:
         key, _, import_path = assignment.partition("=")
         package, dot, _ = import_path.partition(".")
         names_package = key == import_setting and dot and package.isidentifier()
+        if model_class == PROGRAM_MODEL and key == "model.name":
+            package, names_package = "torch", True
         if names_package and package not in config.plugins:
             config.plugins = [*config.plugins, package]
 

@@ -8,6 +8,7 @@ import re
 from collections.abc import Mapping, Sequence
 from functools import cache
 from importlib.util import find_spec
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,10 +20,19 @@ from ..data.archives.formats import (
     remove_archive_suffix,
 )
 from ..errors import UsageError
+from ..system.torch_files import (
+    detect_torch_file_kind,
+    find_adapter_directory,
+    list_checkpoint_texts,
+)
 from .override_values import split_at_commas
 
 SHORTHAND_GROUPS = ("model", "dataset")
-CHECKPOINT_SUFFIXES = (".safetensors", ".pth", ".pt", ".bin", ".ckpt")
+CHECKPOINT_SUFFIXES = (".safetensors", ".pth", ".pt", ".bin", ".ckpt", ".pth.tar", ".pt.tar")
+SAVED_MODEL_FILES = ("model.safetensors", "pytorch_model.bin")
+"""The names under which timm and transformers save weights beside a `config.json`."""
+ARCHITECTURE_KEYS = ("arch", "architecture", "model_name")
+"""The keys under which training scripts record the architecture in a checkpoint."""
 _REGISTERED_MODEL = re.compile(r"^@register_model\b.*\n(?:[@ )].*\n)*def (\w+)\(", re.MULTILINE)
 
 
@@ -49,7 +59,7 @@ def resolve_shorthand(group: str, text: str) -> Shorthand | None:
         The preset and its settings, or None if the value is not recognised.
 
     Raises:
-        UsageError: If the value is a checkpoint whose file name does not reveal the architecture.
+        UsageError: If the value is a checkpoint that does not reveal its architecture.
     """
     if group not in SHORTHAND_GROUPS or not re.match(r"\w|[./]|~/|\[.", text):
         return None
@@ -100,19 +110,24 @@ def derive_dataset_name(path: Any) -> str:
 
 
 def _resolve_model(text: str) -> Shorthand | None:
-    """Recognise a hub name, a model directory, a checkpoint file or an architecture's name.
+    """Recognise a hub name, a directory, an adapter, a program, a checkpoint or an architecture.
 
     The result is None for any other text without a slash.
 
     Raises:
-        UsageError: If the architecture of a checkpoint cannot be told from its file name.
+        UsageError: If the architecture of a checkpoint cannot be told.
     """
     if text.startswith(("hf-hub:", "hf_hub:", "local-dir:")):
         return Shorthand("timm", {"name": text})
     path = os.path.expanduser(text)
+    if adapter_directory := find_adapter_directory(path):
+        return Shorthand("transformers", {"name": str(adapter_directory)})
     if os.path.isdir(path):
         return _resolve_model_directory(path)
-    if text.lower().endswith(CHECKPOINT_SUFFIXES):
+    file_kind = detect_torch_file_kind(path)
+    if file_kind in ("export", "torchscript") or text.lower().endswith(".pt2"):
+        return Shorthand("program", {"name": path})
+    if file_kind == "checkpoint" or text.lower().endswith(CHECKPOINT_SUFFIXES):
         return _resolve_checkpoint(text)
     owner, slash, name = text.rpartition("/")
     if owner in ("", "timm"):
@@ -132,21 +147,32 @@ def _resolve_model_directory(path: str) -> Shorthand:
     return Shorthand("transformers", {"name": path})
 
 
-def _resolve_checkpoint(path: str) -> Shorthand:
-    """Take the architecture from the start of a file name such as `resnet50-0676ba61.pth`.
+def _resolve_checkpoint(text: str) -> Shorthand:
+    """Find a checkpoint's architecture in its file name, in its content or in a file beside it.
+
+    A file name must start with the architecture, as `resnet50-0676ba61.pth` does.
 
     Raises:
-        UsageError: If the name does not start with a timm architecture.
+        UsageError: If none of them names an architecture of timm or torchvision.
     """
-    words = re.split(r"[-_.]", Path(path).name)
-    for n_words in range(len(words), 0, -1):
-        architecture = "_".join(words[:n_words])
-        if architecture in list_architectures("timm"):
-            return Shorthand("timm", {"name": architecture, "weights": path})
+    path = Path(os.path.expanduser(text))
+    words = re.split(r"[-_.]", path.name)
+    names = ["_".join(words[:n_words]) for n_words in range(len(words), 0, -1)]
+    stored_texts = list_checkpoint_texts(str(path))
+    names += [value for key, value in pairwise(stored_texts) if key in ARCHITECTURE_KEYS]
+    # PyTorch's ImageNet example, which trains the networks of torchvision, stores this key.
+    packages = ("torchvision", "timm") if "best_acc1" in stored_texts else ("timm", "torchvision")
+    for package in packages:
+        for name in names:
+            if name.partition(".")[0] in list_architectures(package):
+                return Shorthand(package, {"name": name, "weights": text})
+    if path.name in SAVED_MODEL_FILES and path.with_name("config.json").is_file():
+        return _resolve_model_directory(str(path.parent))
     raise UsageError(
-        f"model={path}: The architecture of this checkpoint is unknown. Name it, as in "
-        f"model=resnet50 model.weights={path}. For a class of your own, give model=module "
-        f"model.name=mypkg.Net model.weights={path}."
+        f"model={text}: The architecture of this checkpoint is unknown. Name it, as in "
+        f"model=resnet50 model.weights={text}. For a class of your own, give model=module "
+        f"model.name=mypkg.Net model.weights={text}. In Python, load the weights into your module "
+        "and pass the module."
     )
 
 

@@ -10,6 +10,7 @@ from torchcam.methods import GradCAM
 
 from ..errors import UsageError
 from ..models import Model
+from ..models.batch_limits import find_batch_limits, map_within_limits
 
 
 def describe_feature_layer(method: Any, model: Model) -> Mapping[str, Any]:
@@ -58,9 +59,14 @@ def compute_feature_maps(model: Model, images_BCHW: Tensor) -> Tensor:
     Returns:
         The feature maps (B, D, h, w). A transformer's patch tokens are arranged on their grid.
     """
-    with attach_cam_extractor(GradCAM, model) as extractor:
-        model.module(images_BCHW)
-        return cast(Tensor, extractor.hook_a[0])
+
+    def capture(piece_BCHW: Tensor) -> Tensor:
+        """Return the feature maps of as many images as the network reads in one call."""
+        with attach_cam_extractor(GradCAM, model) as extractor:
+            model.module(piece_BCHW)
+            return cast(Tensor, extractor.hook_a[0])
+
+    return map_within_limits(capture, find_batch_limits(model.module), images_BCHW)
 
 
 def upsample_maps(model: Model, maps_Bhw: Tensor) -> Tensor:

@@ -2,6 +2,7 @@
 
 from collections.abc import Generator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 import torch
@@ -12,6 +13,7 @@ from ..engine.device import to_device, to_host
 from ..game import Game
 from ..masking import WholeImageProgram
 from ..models import Model
+from ..models.batch_limits import find_batch_limits, map_within_limits
 from ..players import downsample_heatmap
 from .base import (
     Attribution,
@@ -112,7 +114,12 @@ class HeatmapProgram(WholeImageProgram):
         rows = [row for piece in pieces for row in piece]
         images = [to_device(row.image_CHW, model.device) for row in rows]
         images_BCHW = torch.stack(images).to(model.dtype)
-        heat_BHW = self.method.heatmaps(model, images_BCHW, [row.target for row in rows])
+        heat_BHW = map_within_limits(
+            partial(self.method.heatmaps, model),
+            find_batch_limits(model.module),
+            images_BCHW,
+            [row.target for row in rows],
+        )
         count_forwards(len(rows) * self.method.most_forwards(1))
         return to_host(heat_BHW)
 

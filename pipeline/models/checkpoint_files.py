@@ -15,9 +15,7 @@ from torch.serialization import get_unsafe_globals_in_checkpoint, safe_globals
 
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
-
-N_LEGACY_PICKLES = 4
-"""Files from before PyTorch 1.6 hold four pickles: magic number, protocol, system and content."""
+from ..system.torch_files import N_LEGACY_PICKLES, detect_torch_file_kind
 
 
 def load_checkpoint_file(path: str) -> Any:
@@ -32,7 +30,7 @@ def load_checkpoint_file(path: str) -> Any:
         placeholders.
 
     Raises:
-        UsageError: If the file cannot be read, or if it is a TorchScript program.
+        UsageError: If the file cannot be read, or if it is a saved program.
     """
     prefix = f"model.weights={path!r}"
     try:
@@ -40,11 +38,17 @@ def load_checkpoint_file(path: str) -> Any:
             return _load_sharded_checkpoint(Path(path))
         if path.lower().endswith(".safetensors"):
             return load_file(path)
-        if _is_torchscript(path):
+        kind = detect_torch_file_kind(path)
+        if kind == "export":
             raise UsageError(
-                f"{prefix} is a TorchScript program, not a checkpoint. If you trust it, extract "
-                f"its weights with `torch.save(torch.jit.load({path!r}).state_dict(), "
-                "'weights.pth')`."
+                f"{prefix} is a program of torch.export, not a checkpoint. If you trust it, give "
+                f"it as model={path}, without model.weights."
+            )
+        if kind == "torchscript":
+            raise UsageError(
+                f"{prefix} is a TorchScript program, not a checkpoint. If you trust it, give it as "
+                f"model={path}, or extract its weights with "
+                f"`torch.save(torch.jit.load({path!r}).state_dict(), 'weights.pth')`."
             )
         return _load_pickle_safely(path)
     except UsageError:
@@ -70,14 +74,6 @@ def _load_sharded_checkpoint(index_path: Path) -> dict[str, Any]:
         for file_name in sorted(set(weight_map.values()))
     ]
     return dict(ChainMap(*shards))
-
-
-def _is_torchscript(path: str) -> bool:
-    """Return whether a file was written by `torch.jit.save`."""
-    if not zipfile.is_zipfile(path):
-        return False
-    with zipfile.ZipFile(path) as archive:
-        return any(name.endswith("/constants.pkl") for name in archive.namelist())
 
 
 class _ObjectPlaceholder:

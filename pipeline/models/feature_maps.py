@@ -17,6 +17,7 @@ from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
 from ..errors import UsageError
+from .exported import MAP_LAYER, ExportedNetwork
 from .layer_outputs import LayerOutput, record_layer_outputs
 from .layers import make_example_image, watch_outputs
 from .layout_detection import OutputChanges, PerturbedImages
@@ -69,6 +70,8 @@ def find_feature_map(
     Raises:
         UsageError: If the chosen layer is missing or has no spatial output, or if no layer has one.
     """
+    if program_map := _find_program_map(module, layer):
+        return program_map
     if isinstance(module, QuestionNetwork):
         decoder_map = _find_decoder_map(module, size, layer)
         if decoder_map:
@@ -79,6 +82,37 @@ def find_feature_map(
     if vit_map and vit_map.layer in dict(module.named_modules()):
         return vit_map
     return _search_layers(module, size, like)
+
+
+def _find_program_map(module: nn.Module, layer: str | None) -> FeatureMap | None:
+    """Return the feature map of an exported CNN, or None for a network of ordinary layers.
+
+    Raises UsageError if the last spatial layers are hidden in TorchScript or in another graph.
+    """
+    advice = (
+        "Pass the original PyTorch module, or use a method that needs no layer, such as moxi_fast "
+        "or integrated_gradients."
+    )
+    parts = dict(module.named_modules())
+    for path, part in parts.items():
+        if not isinstance(part, ExportedNetwork):
+            continue
+        if part.map_hw is None:
+            raise UsageError(
+                "CAM methods read the feature maps of a layer, and in a program of torch.export "
+                f"these can be found only for a convolutional network. {advice}"
+            )
+        map_layer = f"{path}.network.{MAP_LAYER}".lstrip(".")
+        return FeatureMap(map_layer, MapLayout("BDhw", (part.map_hw[0], part.map_hw[1])))
+    convolutions = [name for name, weight in module.named_parameters() if weight.ndim == 4]
+    last_convolution = convolutions[-1].rpartition(".")[0] if convolutions else ""
+    watched = parts.get(layer or last_convolution)
+    if isinstance(watched, torch.jit.ScriptModule):
+        raise UsageError(
+            "CAM methods read the feature maps of a layer, but TorchScript (torch.jit) does not "
+            f"expose the outputs of its layers. {advice}"
+        )
+    return None
 
 
 def _search_layers(module: nn.Module, size: Sequence[int], like: Tensor) -> FeatureMap:

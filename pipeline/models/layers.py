@@ -77,7 +77,7 @@ def watch_outputs(
     """Register forward hooks for the duration of the block.
 
     Args:
-        modules: The modules to watch, by name.
+        modules: The modules to watch, by name. TorchScript modules take no hooks and are skipped.
         on_output: Called after each call of a watched module with the name, the module, its
             positional inputs and its output.
 
@@ -85,7 +85,9 @@ def watch_outputs(
         Nothing.
     """
     hooks = (
-        module.register_forward_hook(partial(on_output, name)) for name, module in modules.items()
+        module.register_forward_hook(partial(on_output, name))
+        for name, module in modules.items()
+        if not isinstance(module, torch.jit.ScriptModule)
     )
     with enter_all(hooks):
         yield

@@ -2,6 +2,7 @@
 
 import hashlib
 import logging
+import sys
 from collections.abc import Sequence
 from difflib import get_close_matches
 from inspect import signature
@@ -21,9 +22,9 @@ from .examination import (
     describe_internal_normalisation,
     examine_network,
 )
-from .layers import get_module_dtype, make_example_image
+from .layers import get_module_device, get_module_dtype, make_example_image
 from .model import Model
-from .outputs import NON_FINITE_LOGITS_MESSAGE
+from .outputs import NON_FINITE_LOGITS_MESSAGE, expand_binary_logit
 from .questions import QuestionNetwork
 from .settings import PRECISION_DTYPES, Device, OutputKind, check_class_count
 
@@ -43,6 +44,7 @@ def prepare_model(
     cam_layer: str | None = None,
     output: OutputKind | None = None,
     class_names: Sequence[str] = (),
+    has_imagenet_classes: bool = False,
     is_trusted: bool = False,
 ) -> Model:
     """Examine and optimise a network, and move it to its device.
@@ -60,6 +62,7 @@ def prepare_model(
         cam_layer: The layer that CAM methods read, or None to choose it automatically.
         output: The meaning of the outputs, or None to infer it.
         class_names: The names by class index, if they are known.
+        has_imagenet_classes: Whether the weights are known to predict the ImageNet classes.
         is_trusted: Whether a library built the network and it is known to return logits. A quick
             check then replaces the full examination.
 
@@ -88,7 +91,7 @@ def prepare_model(
             cam_layer = f"network.{cam_layer}"
     output = output or "softmax"
 
-    x_1CHW = x_1CHW.to(get_module_dtype(module))
+    x_1CHW = x_1CHW.to(get_module_device(module), get_module_dtype(module))
     logits_1K = run_trial_forward(module, x_1CHW, 1 if output == "scalar" else 2)
     if warning := describe_internal_normalisation(module, x_1CHW[0], mean):
         logger.warning(warning)
@@ -103,23 +106,44 @@ def prepare_model(
         cam_layer=cam_layer,
         output=output,
         verified=precision == "verified",
-        class_names=class_names,
+        class_names=complete_class_names(class_names, module),
+        has_imagenet_classes=has_imagenet_classes,
     )
     _ = model.has_features  # Split the network now, and not while the first image is processed.
     return model
 
 
+def complete_class_names(names: Sequence[str], module: nn.Module) -> Sequence[str]:
+    """Name both classes of a network whose single logit was expanded to no and yes.
+
+    Args:
+        names: The names of the network's own outputs.
+        module: The result of `examine_network`.
+
+    Returns:
+        `not <name>` and `<name>` for such a network, and otherwise `names`.
+    """
+    if len(names) == 1 and expand_binary_logit in getattr(module, "steps", ()):
+        return [f"not {names[0]}", names[0]]
+    return names
+
+
 def unwrap_module(module: nn.Module) -> nn.Module:
-    """Remove the wrappers of `torch.compile`, data parallelism and weight averaging.
+    """Remove the wrappers of `torch.compile`, data parallelism, weight averaging and LoRA.
 
     Args:
         module: A network, possibly inside several wrappers.
 
     Returns:
-        The innermost network, whose layers can be inspected.
+        The innermost network, whose layers can be inspected. It keeps any LoRA layers.
     """
     while isinstance(module, TRAINING_WRAPPERS) or hasattr(module, "_orig_mod"):
         module = module.module if isinstance(module, TRAINING_WRAPPERS) else module._orig_mod  # type: ignore[assignment]
+    peft: Any = sys.modules.get("peft")
+    if peft and isinstance(module, peft.PeftModel):
+        adapted: Any = module
+        if not adapted.active_peft_config.is_prompt_learning:
+            return unwrap_module(adapted.get_base_model())
     return module
 
 

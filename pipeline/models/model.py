@@ -39,6 +39,7 @@ class Model:
         verified: Whether a search may rank candidates in reduced precision, and then verify the
             best candidates in the model's own precision.
         class_names: The names by class index. Empty if the model does not provide them.
+        has_imagenet_classes: Whether the weights are known to predict the 1,000 ImageNet classes.
     """
 
     module: nn.Module
@@ -50,6 +51,7 @@ class Model:
     output: OutputKind = "softmax"
     verified: bool = False
     class_names: Sequence[str] = ()
+    has_imagenet_classes: bool = False
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.

@@ -1,6 +1,8 @@
 """Load a network from the user's own class and a checkpoint file."""
 
+from contextlib import suppress
 from dataclasses import dataclass, field
+from inspect import signature
 from typing import Any
 
 import torch
@@ -13,7 +15,7 @@ from .functions import import_plugin_callable
 from .loading import hash_weights, prepare_model
 from .model import Model
 from .settings import Device, OutputKind, Plugins, check_model_settings
-from .weight_matching import load_matching_weights
+from .weight_matching import WeightsMismatchError, load_matching_weights
 from .weights import read_weights
 
 DEFAULT_PREPROCESSING = {
@@ -25,6 +27,8 @@ DEFAULT_PREPROCESSING = {
     "crop_mode": "center",
 }
 """The standard ImageNet preprocessing, which most other datasets are trained with too."""
+CLASS_COUNT_ARGUMENTS = ("num_classes", "n_classes", "nb_classes", "num_labels", "classes")
+"""The names of an argument that is set to the number of classes of a checkpoint's head."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,8 +78,7 @@ class OwnNetwork:
         """
         module = self._create_network(plugins)
         if self.weights is not None:
-            state = read_weights(self.weights, plugins)
-            load_matching_weights(module, state, match=self.match, source=self.weights)
+            module = self._load_weights(module, self.weights, plugins)
         weights_hash = hash_weights(module)
         return prepare_model(
             module,
@@ -88,7 +91,32 @@ class OwnNetwork:
             output=self.output,
         )
 
-    def _create_network(self, plugins: Plugins) -> nn.Module:
+    def _load_weights(self, module: nn.Module, source: str, plugins: Plugins) -> nn.Module:
+        """Return the network with a file's weights, rebuilt if the file has other classes."""
+        state = read_weights(source, plugins)
+        try:
+            load_matching_weights(module, state, match=self.match, source=source)
+        except WeightsMismatchError as error:
+            head_kwargs = self._infer_head_kwargs(error, plugins)
+            if not head_kwargs:
+                raise
+            module = self._create_network(plugins, **head_kwargs)
+            load_matching_weights(module, state, match=self.match, source=source)
+        return module
+
+    def _infer_head_kwargs(self, error: WeightsMismatchError, plugins: Plugins) -> dict[str, int]:
+        """Return the argument that gives the file's number of classes, if the class has one."""
+        create = import_plugin_callable("model.name", self.name, plugins)
+        with suppress(ValueError):  # Some callables have no signature.
+            parameters = signature(create).parameters
+            for name in CLASS_COUNT_ARGUMENTS:
+                default = getattr(parameters.get(name), "default", None)
+                if isinstance(default, int) and name not in self.kwargs:
+                    n_classes = error.infer_class_count(default)
+                    return {name: n_classes} if n_classes else {}
+        return {}
+
+    def _create_network(self, plugins: Plugins, **head_kwargs: int) -> nn.Module:
         """Call the user's class with a fixed seed, so that random weights are reproducible.
 
         Raises UsageError if `name` cannot be imported, or if the call fails or returns no module.
@@ -100,7 +128,7 @@ class OwnNetwork:
             torch.random.fork_rng(devices=[]),
         ):
             torch.manual_seed(0)
-            module = create(**self.kwargs)
+            module = create(**self.kwargs, **head_kwargs)
         if not isinstance(module, nn.Module):
             raise UsageError(
                 f"{prefix} returns {type(module).__name__}, not a torch.nn.Module. Name a class or "

@@ -1,7 +1,7 @@
 """Load models of timm by their name, hub repository or local directory."""
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from difflib import get_close_matches
@@ -11,16 +11,19 @@ from typing import Any
 
 import timm
 import torch
+import torchvision.models
 from timm.data import resolve_model_data_config
 from timm.layers.space_to_depth import SpaceToDepth
 from torch import nn
 
 from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
+from .adapters import Adapter
 from .downloads import describe_offline_error, hold_process_lock
 from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
+from .releases import N_IMAGENET_CLASSES
 from .settings import (
     Device,
     OutputKind,
@@ -28,11 +31,12 @@ from .settings import (
     check_class_count,
     check_model_settings,
 )
-from .weight_matching import load_matching_weights
+from .weight_matching import WeightsMismatchError, has_all_tensors, load_matching_weights
 from .weights import WEIGHT_PACKAGES, read_weights
 
 logger = logging.getLogger(__name__)
 
+HUB_WEIGHTS_FILES = ("model.safetensors", "pytorch_model.bin")
 UNMARKED_QUICKGELU_RELEASES = ("vit_base_patch16_clip_224.dfn2b",)
 """Releases that were trained with QuickGELU, although timm has no QuickGELU entry for them."""
 
@@ -44,7 +48,8 @@ class TimmModel:
     # A timm name, timm/<name>, hf-hub:<org>/<name> or local-dir:<path>.
     name: str
     # The source of the weights: hub (the released weights), a .safetensors or .pth file,
-    # package:<name> (a package that contains them), or random (seeded, for tests).
+    # the directory of a LoRA adapter, package:<name> (a package that contains them), or random
+    # (seeded, for tests).
     weights: str = "hub"
     # How tensors of the weights are paired with the network: by name, or by order if they have
     # different names.
@@ -55,7 +60,8 @@ class TimmModel:
     # The layer that CAM methods read. null selects the last feature map, or the last block of a
     # Vision Transformer.
     cam_layer: str | None = None
-    # Keyword arguments for timm.create_model, such as {num_classes: 200}.
+    # Keyword arguments for timm.create_model, such as {in_chans: 1}. The number of classes is read
+    # from the weights.
     kwargs: dict[str, Any] = field(default_factory=dict)
     # Overrides of timm's data config: input_size, mean, std, crop_pct, crop_mode or interpolation.
     preprocessing: dict[str, Any] = field(default_factory=dict)
@@ -98,8 +104,41 @@ class TimmModel:
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output,
+            class_names=read_label_names(module),
+            has_imagenet_classes=self._has_imagenet_classes(module),
             is_trusted=type(module).__module__.startswith("timm."),
         )
+
+    def _has_imagenet_classes(self, module: Any) -> bool:
+        """Return whether the weights are those of an ImageNet release, or random ones in its place.
+
+        A file counts only under the exact name of a release. A directory or repository outside
+        timm's own counts if its configuration names a release, and a message says so.
+        """
+        config = module.pretrained_cfg
+        has_release_head = module.num_classes == config.get("num_classes") == N_IMAGENET_CLASSES
+        if not has_release_head or read_label_names(module):
+            return False
+        if adapter := Adapter.find(self.weights):
+            if any(len(tensor) == module.num_classes for tensor in adapter.replacements.values()):
+                return False
+        elif self.weights.startswith("package:"):
+            return self.weights.removeprefix("package:") in WEIGHT_PACKAGES
+        elif self.weights not in ("hub", "random"):
+            return _is_release_file(config, Path(self.weights))
+        if ":" not in self.name or self.name.partition(":")[2].startswith("timm/"):
+            return True
+        release = f"{config['architecture']}.{config.get('tag')}"
+        if release not in timm.list_pretrained(release):
+            return False
+        logger.warning(
+            "model.name=%s: The configuration names the release %s and has no label_names, so "
+            "ImageNet's classes are assumed. If the model was fine-tuned on other classes, list "
+            "them as label_names in its config.json.",
+            self.name,
+            release,
+        )
+        return True
 
     def _build_default_label(self, module: Any, weights_hash: str) -> str:
         """Name the model. A hash is appended unless the name alone identifies the weights.
@@ -153,14 +192,34 @@ def create_network(
         )
         kwargs = {"act_layer": "quick_gelu"} | dict(kwargs)
 
-    is_download = source == "hub"
-    try:
-        lock = hold_process_lock() if is_download else nullcontext()
-        with lock, torch.random.fork_rng(devices=[]):
-            torch.manual_seed(0)
-            module: Any = timm.create_model(name, pretrained=is_download, **dict(kwargs))
-    except Exception as error:
-        raise UsageError(_describe_creation_error(error, name, source, missing_package)) from None
+    adapter = Adapter.find(source)
+    base_source = "hub" if adapter else source
+    is_download = base_source == "hub"
+
+    def create(**head_kwargs: int) -> Any:
+        """Call timm with a fixed seed, and translate its errors."""
+        try:
+            lock = hold_process_lock() if is_download else nullcontext()
+            with lock, torch.random.fork_rng(devices=[]):
+                torch.manual_seed(0)
+                return timm.create_model(name, pretrained=is_download, **{**kwargs, **head_kwargs})
+        except Exception as error:
+            message = _describe_creation_error(error, name, base_source, missing_package)
+            raise UsageError(message) from None
+
+    if source in ("hub", "random"):
+        module = create()
+    else:
+        load = adapter.merge_into if adapter else _build_file_loader(source, match, plugins)
+        module = create()
+        try:
+            load(module)
+        except WeightsMismatchError as error:
+            n_classes = _infer_class_count(module, error)
+            if n_classes is None or kwargs.get("num_classes") is not None:
+                raise
+            module = create(num_classes=n_classes)
+            load(module)
 
     if missing_package:
         logger.info(
@@ -171,9 +230,79 @@ def create_network(
         )
     if quickgelu_architecture:
         module.pretrained_cfg = {**module.pretrained_cfg, "architecture": quickgelu_architecture}
-    if source not in ("hub", "random"):
-        load_matching_weights(module, read_weights(source, plugins), match=match, source=source)
     return module
+
+
+def _build_file_loader(source: str, match: str, plugins: Plugins) -> Callable[[Any], None]:
+    """Read a checkpoint, and return a function that loads it into a network of timm."""
+    state = read_weights(source, plugins)
+
+    def load(module: Any) -> None:
+        """Load the checkpoint, or point to torchvision if its names belong to that library."""
+        try:
+            load_matching_weights(module, state, match=match, source=source)
+        except WeightsMismatchError:
+            architecture = module.pretrained_cfg["architecture"]
+            if has_all_tensors(module, state) or not _fits_torchvision(architecture, state):
+                raise
+            raise UsageError(
+                f"model.weights={source!r} holds torchvision's {architecture}, which differs from "
+                f"timm's. Give model=torchvision model.name={architecture} model.weights={source}."
+            ) from None
+
+    return load
+
+
+def _fits_torchvision(architecture: str, state: Mapping[str, Any]) -> bool:
+    """Return whether torchvision has a classifier of this name whose tensors are in `state`."""
+    if architecture not in torchvision.models.list_models(torchvision.models):
+        return False
+    with torch.random.fork_rng(devices=[]):
+        return has_all_tensors(torchvision.models.get_model(architecture), state)
+
+
+def _infer_class_count(module: Any, error: WeightsMismatchError) -> int | None:
+    """Return the classes of a file's head, even if the architecture has no head by default."""
+    if module.num_classes:
+        return error.infer_class_count(module.num_classes)
+    head_shape = error.file_shapes.get(f"{module.pretrained_cfg.get('classifier')}.weight")
+    return head_shape[0] if head_shape else None
+
+
+def _is_release_file(config: Mapping[str, Any], path: Path) -> bool:
+    """Return whether a file has the published name of an ImageNet release of this network."""
+    for release in timm.list_pretrained(f"{config['architecture']}.*"):
+        release_config: Any = timm.get_pretrained_cfg(release)
+        is_hub_file = path.name in HUB_WEIGHTS_FILES and any(
+            part in (release, f"models--timm--{release}") for part in path.parts
+        )
+        if is_hub_file or path.stem == release or path.name == Path(release_config.url or "").name:
+            return release_config.num_classes == N_IMAGENET_CLASSES
+    return False
+
+
+def read_label_names(module: Any) -> list[str]:
+    """Read the class names that timm saves as `label_names` in a model's configuration.
+
+    Args:
+        module: Any module.
+
+    Returns:
+        The names by class index. The list is empty if the module has no such names, or if its head
+        has been replaced by a head for another number of classes.
+    """
+    config = getattr(module, "pretrained_cfg", None)
+    names = config.get("label_names") if isinstance(config, Mapping) else None
+    if not names or not hasattr(module, "get_classifier"):
+        return []
+    matrices = [weight for weight in module.parameters() if weight.ndim > 1]
+    n_classes = len(matrices[-1])
+    if isinstance(names, Mapping):  # JSON turns the indices into text, and some may be left out.
+        name_by_index = {str(index): name for index, name in names.items()}
+        names = [name_by_index.pop(str(index), "") for index in range(n_classes)]
+        if name_by_index:
+            return []
+    return [str(name) for name in names] if len(names) == n_classes else []
 
 
 def _check_model_name(name: str) -> None:

@@ -20,6 +20,7 @@ from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import build_resize_config
 from .questions import QuestionNetwork
+from .releases import N_IMAGENET_CLASSES
 from .segmenters import Segmenter
 from .settings import (
     Device,
@@ -29,7 +30,7 @@ from .settings import (
     check_model_settings,
 )
 from .torchvision_detectors import TorchvisionDetector
-from .weight_matching import load_matching_weights
+from .weight_matching import WeightsMismatchError, load_matching_weights
 from .weights import read_weights
 
 logger = logging.getLogger(__name__)
@@ -60,7 +61,8 @@ class TorchvisionModel:
     label: str | None = None
     # The layer that CAM methods read. null selects the last feature map.
     cam_layer: str | None = None
-    # Keyword arguments for torchvision.models.get_model, such as {num_classes: 200}.
+    # Keyword arguments for torchvision.models.get_model, such as {dropout: 0.1}. The number of
+    # classes is read from the weights.
     kwargs: dict[str, Any] = field(default_factory=dict)
     # Overrides of the release's input_size, mean, std, crop_pct, crop_mode or interpolation.
     # Weights that are not a release start from the values of the default release.
@@ -103,7 +105,7 @@ class TorchvisionModel:
             release = releases.DEFAULT
         else:
             release = releases.__members__.get(self.weights)
-        network = self._create_network_with_weights(release, plugins)
+        network, n_classes = self._create_network_with_weights(release, plugins)
 
         # A release that was downloaded by hand is recognised by its file name.
         file_name = Path(self.weights).name
@@ -124,19 +126,37 @@ class TorchvisionModel:
             precision=precision,
             cam_layer=self.cam_layer,
             output=self.output,
-            class_names=self._read_class_names(module, closest_release),
+            class_names=self._read_class_names(module, closest_release, n_classes),
+            has_imagenet_classes=(
+                not isinstance(module, QuestionNetwork)
+                and n_classes == N_IMAGENET_CLASSES
+                and bool(release or file_release or self.weights == "random")
+            ),
         )
 
     def _create_network_with_weights(
         self, release: WeightsEnum | None, plugins: Plugins
-    ) -> nn.Module:
-        """Build the network with a release's weights, random weights or the weights of a file."""
+    ) -> tuple[nn.Module, int]:
+        """Build the network with a release's, random or a file's weights, and count its classes."""
+        releases: Any = get_model_weights(self.name)
+        default_count = len((release or releases.DEFAULT).meta["categories"])
+        n_classes = self.kwargs.get("num_classes") or default_count
         if release or self.weights == "random":
-            return self._create_network(release)
+            return self._create_network(release), n_classes
         state = read_weights(self.weights, plugins)
-        network = self._create_network(None, self._infer_inception_kwargs(state))
-        load_matching_weights(network, state, match=self.match, source=self.weights)
-        return network
+        inferred_kwargs = self._infer_inception_kwargs(state)
+        if any("aux_classifier." in name for name in state):
+            inferred_kwargs["aux_loss"] = True
+        network = self._create_network(None, inferred_kwargs)
+        try:
+            load_matching_weights(network, state, match=self.match, source=self.weights)
+        except WeightsMismatchError as error:
+            n_classes = error.infer_class_count(n_classes)
+            if n_classes is None or "num_classes" in self.kwargs:
+                raise
+            network = self._create_network(None, inferred_kwargs | {"num_classes": n_classes})
+            load_matching_weights(network, state, match=self.match, source=self.weights)
+        return network, n_classes
 
     def _create_network(
         self, release: WeightsEnum | None, inferred_kwargs: Mapping[str, Any] | None = None
@@ -166,7 +186,7 @@ class TorchvisionModel:
                 f"{end_sentence(format_one_line(error))} If the weights cannot be downloaded, set "
                 "model.weights=<file>."
             ) from None
-        if inferred_kwargs and "transform_input" not in self.kwargs:
+        if "transform_input" in kwargs and "transform_input" not in self.kwargs:
             # No setting records this choice, so the architecture carries it into the fingerprint.
             network.pretrained_cfg = {"architecture": f"{self.name}, transform_input"}
         return network
@@ -205,13 +225,15 @@ class TorchvisionModel:
             return name
         return f"{name}@{weights_hash[:8]}"
 
-    def _read_class_names(self, module: nn.Module, release: WeightsEnum) -> Sequence[str]:
+    def _read_class_names(
+        self, module: nn.Module, release: WeightsEnum, n_classes: int
+    ) -> Sequence[str]:
         """Return the class names of a detector's or segmenter's release.
 
-        The result is empty for a classifier, and if `kwargs` sets another number of classes.
+        The result is empty for a classifier, and if the network has another number of classes.
         """
         names = release.meta["categories"] if isinstance(module, QuestionNetwork) else ()
-        return names if self.kwargs.get("num_classes") in (None, len(names)) else ()
+        return names if n_classes == len(names) else ()
 
 
 def _zero_batch_norm_epsilons(network: nn.Module) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import torch
 
 from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
+from .adapters import Adapter
 from .downloads import describe_offline_error, hold_process_lock
 from .loading import hash_weights, prepare_model
 from .model import Model
@@ -29,7 +31,7 @@ from .transformers_utils import (
     read_output_kind,
     use_transformers,
 )
-from .weight_matching import load_transformers_weights
+from .weight_matching import WeightsMismatchError, load_transformers_weights
 from .weights import read_weights
 
 
@@ -41,17 +43,18 @@ class TransformersModel:
     """
 
     # <org>/<name> on the Hugging Face hub, optionally with @<revision>, or a directory that
-    # contains config.json.
+    # contains config.json or a LoRA adapter.
     name: str
     # The source of the weights: hub (the repository's safetensors), pickled (its .bin file), a
-    # .safetensors or .pth file, or random.
+    # .safetensors or .pth file, the directory of a LoRA adapter, or random.
     weights: str = "hub"
     # The model's name in rows and figures. null gives <name>@<start of the weights' hash>.
     label: str | None = None
     # The layer that CAM methods read. null selects the last feature map, or the last block of a
     # Vision Transformer.
     cam_layer: str | None = None
-    # Overrides of the model's configuration, such as {num_labels: 200}.
+    # Overrides of the model's configuration, such as {image_size: 384}. The number of classes is
+    # read from the weights.
     kwargs: dict[str, Any] = field(default_factory=dict)
     # Overrides of the image processor, with timm's keys: input_size, mean, std, crop_pct, crop_mode
     # or interpolation.
@@ -119,25 +122,44 @@ class TransformersModel:
         with use_transformers(self.name) as transformers, self._translate_errors():
             return read_class_names(self._apply_kwargs(self._load_saved_config(transformers)))
 
+    @cached_property
+    def _adapter(self) -> Adapter | None:
+        """The LoRA adapter that `name` or `weights` refers to."""
+        return Adapter.find(self.name) or Adapter.find(self.weights)
+
+    @cached_property
+    def _base_name(self) -> str:
+        """`name`, or the base model if `name` is an adapter."""
+        adapter = Adapter.find(self.name)
+        return adapter.locate_base_model() if adapter else self.name
+
     @property
     def _is_directory(self) -> bool:
-        """Whether `name` is a local directory."""
-        return Path(self.name).is_dir()
+        """Whether the model is in a local directory."""
+        return Path(self._base_name).is_dir()
 
     @property
     def _location(self) -> str:
         """The directory, or the name of the repository without its revision."""
-        return self.name if self._is_directory else self.name.partition("@")[0]
+        return self._base_name if self._is_directory else self._base_name.partition("@")[0]
 
     @property
     def _hub_options(self) -> dict[str, Any]:
         """The keyword arguments for every `from_pretrained` call."""
-        revision = "" if self._is_directory else self.name.partition("@")[2]
+        revision = "" if self._is_directory else self._base_name.partition("@")[2]
         return {"trust_remote_code": False, "revision": revision or "main"}
+
+    def _locate(self, *file_names: str) -> str:
+        """Return the adapter's directory if it has one of these files, or else the model's own."""
+        adapter = self._adapter
+        if adapter and any((adapter.directory / name).is_file() for name in file_names):
+            return str(adapter.directory)
+        return self._location
 
     def _load_saved_config(self, transformers: Any) -> Any:
         """Return the model's configuration as it was saved, without `kwargs`."""
-        return transformers.AutoConfig.from_pretrained(self._location, **self._hub_options)
+        location = self._locate("config.json")
+        return transformers.AutoConfig.from_pretrained(location, **self._hub_options)
 
     def _load_network(self, transformers: Any, plugins: Plugins) -> tuple[Task, Any]:
         """Return the model's task, and the library's module with its weights in float32.
@@ -149,35 +171,52 @@ class TransformersModel:
             saved_config = self._load_saved_config(transformers)
             if saved_config.model_type == "timm_wrapper":
                 scheme = "local-dir" if self._is_directory else "hf-hub"
+                weights = f" model.weights={self._adapter.directory}" if self._adapter else ""
                 raise UsageError(
                     f"model.name={self.name!r} is a model of timm. Use model=timm "
-                    f"model.name={scheme}:{self.name}."
+                    f"model.name={scheme}:{self._base_name}{weights}."
                 )
             task = find_config_task(transformers, saved_config, self.name)
             auto_class = getattr(transformers, task.auto_class)
             config = self._apply_kwargs(saved_config)
-            if self.weights in ("hub", "pickled"):
-                return task, self._load_pretrained(auto_class, config)
-            with torch.random.fork_rng(devices=[]):
-                torch.manual_seed(0)
-                network = auto_class.from_config(
-                    config, trust_remote_code=False, dtype=torch.float32
-                )
-        if self.weights != "random":
-            load_transformers_weights(network, read_weights(self.weights, plugins), self.weights)
-        return task, network
+        is_file = not self._adapter and self.weights not in ("hub", "pickled", "random")
+        state = read_weights(self.weights, plugins) if is_file else None
+        try:
+            return task, self._build_network(auto_class, config, state)
+        except WeightsMismatchError as error:
+            n_classes = error.infer_class_count(config.num_labels)
+            if n_classes is None or "num_labels" in self.kwargs:
+                raise
+        config = self._apply_kwargs(saved_config, num_labels=n_classes)
+        return task, self._build_network(auto_class, config, state)
+
+    def _build_network(self, auto_class: Any, config: Any, state: dict[str, Any] | None) -> Any:
+        """Build the network with the tensors of `state`, or else as `weights` says."""
+        with self._translate_errors(), torch.random.fork_rng(devices=[]):
+            torch.manual_seed(0)
+            if state is None and self.weights != "random":
+                return self._load_pretrained(auto_class, config)
+            network = auto_class.from_config(config, trust_remote_code=False, dtype=torch.float32)
+        if state is not None:
+            load_transformers_weights(network, state, self.weights)
+        return network
 
     def _load_pretrained(self, auto_class: Any, config: Any) -> Any:
-        """Load the repository's weights, or raise UsageError if they lack a tensor."""
+        """Load the repository's weights and any adapter. Raises UsageError if a tensor is unset."""
         network, loading_info = auto_class.from_pretrained(
             self._location,
             config=config,
-            use_safetensors=self.weights == "hub",
+            use_safetensors=self.weights != "pickled",
             dtype=torch.float32,
             output_loading_info=True,
+            ignore_mismatched_sizes=self._adapter is not None,
             **self._hub_options,
         )
-        if missing := sorted(loading_info["missing_keys"]):
+        missing = sorted(loading_info["missing_keys"])
+        if self._adapter:
+            resized = [name for name, *_ in loading_info["mismatched_keys"]]
+            self._adapter.merge_into(network, untrained=[*missing, *resized])
+        elif missing:
             raise UsageError(
                 f"model.name={self.name!r}: This is not a trained classifier, because its weights "
                 f"lack {', '.join(missing[:3])}. Choose a trained classifier, or use "
@@ -185,8 +224,8 @@ class TransformersModel:
             )
         return network
 
-    def _apply_kwargs(self, config: Any) -> Any:
-        """Return a copy of a configuration with the user's `kwargs` applied.
+    def _apply_kwargs(self, config: Any, **head_kwargs: int) -> Any:
+        """Return a copy of a configuration with the user's `kwargs` and `head_kwargs` applied.
 
         Setting `num_labels` drops the class names. Raises UsageError for an unknown or private key.
         """
@@ -196,9 +235,9 @@ class TransformersModel:
                 f"model.kwargs: {type(config).__name__} has no {', '.join(unknown)}. Use the keys "
                 "of the model's config.json."
             )
-        values = config.to_dict() | dict(self.kwargs)
+        values = config.to_dict() | dict(self.kwargs) | head_kwargs
         values |= {"architectures": config.architectures or [], "return_dict": True}
-        if "num_labels" in self.kwargs:
+        if "num_labels" in self.kwargs | head_kwargs:
             del values["id2label"], values["label2id"]
         return type(config)(**values)
 
@@ -219,7 +258,8 @@ class TransformersModel:
             return None, {}
         try:
             processor_class = getattr(transformers, task.processor_class)
-            processor = processor_class.from_pretrained(self._location, **self._hub_options)
+            location = self._locate("preprocessor_config.json", "processor_config.json")
+            processor = processor_class.from_pretrained(location, **self._hub_options)
         except Exception as error:
             if task.reads_text:
                 raise UsageError(
@@ -256,7 +296,9 @@ class TransformersModel:
                 f"{prefix}: The model needs code from its repository, which is never run. If you "
                 "trust that code, load the model in a function of your own and use model=module."
             )
-        if self.weights == "hub" and "safetensors" in str(error):
+        if not self._is_directory and "model_type" in str(error):
+            fix = "If the repository holds a LoRA adapter, download it and give its directory."
+        elif self.weights == "hub" and "safetensors" in str(error):
             fix = "If the repository has a .bin file, load that with model.weights=pickled."
         else:
             fix = "Check that model.name is a hub repository or a directory with config.json."

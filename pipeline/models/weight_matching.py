@@ -25,7 +25,49 @@ MAX_LISTED_NAMES = 3
 MAX_PREFIX_ATTEMPTS = 3
 """The number of prefixes that are tried for a transformers model, including the empty prefix."""
 
+OWN_CLASS_ADVICE = (
+    "build the network in a class or function of your own, and give model=module "
+    "model.name=<package>.<name> with the same model.weights"
+)
+
 StateDict = Mapping[str, Tensor]
+
+
+class WeightsMismatchError(UsageError):
+    """The tensors of a file do not fit a network.
+
+    Args:
+        message: The differences and their fix.
+        expected: The tensors of the network.
+        provided: The tensors of the file, under the names that they would have in the network.
+
+    Attributes:
+        file_shapes: The shapes of `provided`.
+    """
+
+    def __init__(
+        self, message: str, expected: StateDict | None = None, provided: StateDict | None = None
+    ):
+        super().__init__(message)
+        self.file_shapes = {name: tuple(tensor.shape) for name, tensor in (provided or {}).items()}
+        self._head_rows = _compare_head_rows(expected or {}, provided or {})
+
+    def infer_class_count(self, n_classes: int) -> int | None:
+        """Work out for how many classes the file's head was made.
+
+        Args:
+            n_classes: The number of classes for which the network was built.
+
+        Returns:
+            The number, or None unless the shapes differ only in the outputs of the last layers.
+        """
+        if self._head_rows is None or n_classes < 1:
+            return None
+        network_rows, file_rows = self._head_rows
+        # A detector may have several rows for each class, or an extra row for the background.
+        rows_per_class, n_extra_rows = divmod(network_rows, n_classes)
+        count, remainder = divmod(file_rows - n_extra_rows, max(1, rows_per_class))
+        return count if count > 0 and not remainder else None
 
 
 def load_matching_weights(module: nn.Module, state: StateDict, *, match: str, source: str) -> None:
@@ -41,18 +83,19 @@ def load_matching_weights(module: nn.Module, state: StateDict, *, match: str, so
         source: The value of `model.weights`, for messages.
 
     Raises:
-        UsageError: If tensors are missing, unknown or of a different shape, or if the checkpoint
-            holds several such networks.
+        WeightsMismatchError: If tensors are missing, unknown or of a different shape.
+        UsageError: If the checkpoint holds several such networks.
     """
     expected = _drop_step_counters(module.state_dict())
     provided = _drop_step_counters(state)
     ignored_names: list[str] = []
+    if match != "order" or len(expected) != len(provided):
+        provided, ignored_names = _strip_prefix(expected, provided, source)
     if match == "order" and len(expected) == len(provided):
         provided = dict(zip(expected, provided.values(), strict=True))
-    else:
-        provided, ignored_names = _strip_prefix(expected, provided, source)
     if mismatch := _describe_mismatch(module, expected, provided, ignored_names):
-        raise UsageError(f"model.weights={source!r} does not fit the model. {mismatch}")
+        message = f"model.weights={source!r} does not fit the model. {mismatch}"
+        raise WeightsMismatchError(message, expected, provided)
     if ignored_names:
         logger.warning(
             "model.weights=%s: Ignoring %s that the model does not have: %s.",
@@ -90,6 +133,38 @@ def load_transformers_weights(network: Any, state: StateDict, source: str) -> No
     raise errors[1] if len(errors) > 1 else errors[0]
 
 
+def has_all_tensors(module: nn.Module, state: StateDict) -> bool:
+    """Check whether a checkpoint has every tensor name of a network, under any prefix.
+
+    Args:
+        module: The network.
+        state: The tensors from a checkpoint.
+
+    Returns:
+        True if no name is missing. Shapes are not compared.
+
+    Raises:
+        UsageError: If the checkpoint holds several such networks.
+    """
+    expected = _drop_step_counters(module.state_dict())
+    return expected.keys() <= _strip_prefix(expected, state, "<file>")[0].keys()
+
+
+def _compare_head_rows(expected: StateDict, provided: StateDict) -> tuple[int, int] | None:
+    """Return the head's rows in the network and in the file, if only numbers of outputs differ.
+
+    Only the last layers can differ in this way, because no other layer reads their outputs.
+    """
+    shape_pairs = [
+        (tensor.shape, provided[name].shape)
+        for name, tensor in expected.items()
+        if name in provided and tensor.shape != provided[name].shape
+    ]
+    if any(len(own) != len(other) or own[1:] != other[1:] for own, other in shape_pairs):
+        return None
+    return next(((own[0], other[0]) for own, other in shape_pairs if len(own) > 1), None)
+
+
 def _drop_step_counters(state: StateDict) -> dict[str, Tensor]:
     """Remove the step counters of batch norms, which have no effect in eval mode."""
     return {
@@ -104,7 +179,16 @@ def _strip_prefix(
     provided = {_remove_compile_marker(name): tensor for name, tensor in provided.items()}
     prefix = _find_prefix(expected, provided, source)
     other_names = [name for name in provided if not name.startswith(prefix)]
-    return _select_below_prefix(provided, prefix), other_names
+    selected = _select_below_prefix(provided, prefix)
+    own_names = (_find_own_name(name, expected, selected) for name in selected)
+    return dict(zip(own_names, selected.values(), strict=True)), other_names
+
+
+def _find_own_name(name: str, expected: StateDict, provided: StateDict) -> str:
+    """Remove `module` from within a name, where DataParallel wrapped only a part of the network."""
+    plain_name = name.replace(".module.", ".")
+    is_wrapped = name not in expected and plain_name in expected and plain_name not in provided
+    return plain_name if is_wrapped else name
 
 
 def _remove_compile_marker(name: str) -> str:
@@ -176,10 +260,47 @@ def _describe_mismatch(
 
     if advice := _suggest_kwargs(module, expected, provided, reshaped):
         return " ".join([*advice, *differences])
-    fix = "Check model.name and model.kwargs"
-    if not hasattr(module, "config"):  # Models of transformers have no setting model.match.
-        fix += ", or set model.match=order if only the names differ"
-    return " ".join([*differences, f"{fix}."])
+    return " ".join([*differences, _suggest_other_fix(module, expected, provided)])
+
+
+def _suggest_other_fix(module: nn.Module, expected: StateDict, provided: StateDict) -> str:
+    """Return advice for a file that no `model.kwargs` is known to make fit."""
+    if any(".lora_" in name for name in provided):
+        return (
+            "The file holds LoRA layers. Merge them with peft's merge_and_unload(), and save the "
+            "state_dict() of the result."
+        )
+    missing = [name for name in expected if name not in provided]
+    head_prefix = f"{find_classifier_path(module)}."
+    lacks_only_head = bool(missing) and all(name.startswith(head_prefix) for name in missing)
+    if lacks_only_head and provided.keys() <= expected.keys():
+        return (
+            "The file has no classifier head. Use a checkpoint that has one, or explain the "
+            "encoder with model=dual_encoder."
+        )
+    # Models of transformers have no setting model.match.
+    can_match_by_order = not hasattr(module, "config") and _fits_by_order(expected, provided)
+    if lacks_only_head and can_match_by_order:
+        return (
+            "The file has a head of its own. If that is one linear layer with nothing but dropout "
+            f"beside it, set model.match=order. Otherwise {OWN_CLASS_ADVICE}."
+        )
+    if lacks_only_head:
+        return f"The file has a head of its own, so {OWN_CLASS_ADVICE}."
+    order_advice = ", or set model.match=order if only the names differ" * can_match_by_order
+    return (
+        f"Check model.name and model.kwargs{order_advice}. If you changed the architecture, "
+        f"{OWN_CLASS_ADVICE}."
+    )
+
+
+def _fits_by_order(expected: StateDict, provided: StateDict) -> bool:
+    """Return whether pairing by position gives equal shapes, apart from the number of classes."""
+    if len(expected) != len(provided):
+        return False
+    paired = dict(zip(expected, provided.values(), strict=True))
+    has_equal_shapes = all(expected[name].shape == paired[name].shape for name in expected)
+    return has_equal_shapes or _compare_head_rows(expected, paired) is not None
 
 
 def _suggest_kwargs(
@@ -199,7 +320,8 @@ def _suggest_kwargs(
             setting = "num_labels" if hasattr(module, "config") else "num_classes"
             advice.append(
                 f"The file has {file_shape[0]:,} classes, but the model has {model_shape[0]:,}. "
-                f"Add +model.kwargs.{setting}={file_shape[0]}."
+                f"If model.kwargs.{setting} or your own class sets that number, change it to "
+                f"{file_shape[0]}."
             )
         elif not hasattr(module, "pretrained_cfg"):  # The remaining settings exist only in timm.
             continue

@@ -12,6 +12,7 @@ from torch import Tensor
 
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
+from ..system.torch_files import find_adapter_directory
 from .checkpoint_files import load_checkpoint_file
 from .settings import Plugins
 
@@ -77,6 +78,12 @@ def read_checkpoint(source: str) -> dict[str, Tensor]:
     key = ""
     if not Path(source).exists():
         path, _, key = source.rpartition(":")
+    if find_adapter_directory(source):
+        raise UsageError(
+            f"model.weights={source!r} is a LoRA adapter, which can be added only to a model of "
+            "transformers or timm. Merge it with peft's merge_and_unload(), and save the "
+            "state_dict() of the result."
+        )
     if not Path(path).is_file():
         problem = "This is a directory" if Path(source).is_dir() else "There is no such file"
         raise UsageError(

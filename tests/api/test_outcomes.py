@@ -26,10 +26,10 @@ class Quadrants(nn.Module):
     ("method", "target", "words"),
     [
         ("moxi_insertion", 0, "1 of 4 patches is enough"),
-        ("moxi_deletion", 0, "2 of 4 patches have to go to change the prediction"),
-        ("undesirable_greedy", 1, "2 of 4 patches have to go to make it the prediction"),
-        ("undesirable_greedy", 2, "no set of patches was found"),
-        ("moxi_insertion", 2, "no set of patches was found"),
+        ("moxi_deletion", 0, "2 of 4 patches have to go for it to lose"),
+        ("undesirable_greedy", 1, "2 of 4 patches have to go for it to win"),
+        ("undesirable_greedy", 2, "no patches were found"),
+        ("moxi_insertion", 2, "no patches were found"),
     ],
 )
 def test_the_outcome_is_told_in_patches(method, target, words):

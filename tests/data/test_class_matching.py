@@ -46,6 +46,7 @@ def seen_by(named):
 
     def made(names, count, known=()):
         model = SimpleNamespace(class_names=known, n_classes=count, output="softmax")
+        model.has_imagenet_classes = count == 1000
         return match_classes(named(names), cast(Model, model))
 
     return made
@@ -121,7 +122,7 @@ def model() -> Model:
     module = timm.create_model("test_resnet").eval().requires_grad_(False)
     known = {"input_size": (3, 32, 32), "mean": (0.5,) * 3, "std": (0.5,) * 3}
     more = {"interpolation": "bilinear", "crop_pct": 1.0, "crop_mode": "center"}
-    return Model(module=module, preprocessing=known | more)
+    return Model(module=module, preprocessing=known | more, has_imagenet_classes=True)
 
 
 @pytest.mark.parametrize(("name", "noted"), [("resnet18.a1_in1k", "imagenet"), ("mine@1a", None)])

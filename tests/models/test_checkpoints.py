@@ -118,16 +118,9 @@ def test_of_several_networks_the_one_meant_is_named(net, tmp_path, caplog):
 
 def test_what_does_not_fit_is_named_with_the_setting(net, tmp_path):
     file, vit = str(tmp_path / "w.pth"), {"depth": 1, "num_classes": 5}
-    torch.save({"state_dict": under("module.", net)}, file)
-    with pytest.raises(
-        UsageError, match=r"has 5 classes, but the model has 1,000\. Add \+model\.kwargs\.num_c"
-    ):
-        TimmModel(name="test_resnet", weights=file).load()
     torch.save(torchvision.models.resnet18(num_classes=2).state_dict(), file)
-    with pytest.raises(
-        UsageError, match=r"2 classes, but the model has 1,000\. Add \+model.kwargs.num_classes=2"
-    ):
-        TorchvisionModel(name="resnet18", weights=file).load()
+    with pytest.raises(UsageError, match=r"2 classes, but the model has 5\. .*change it to 2"):
+        TorchvisionModel(name="resnet18", weights=file, kwargs=CLASSES).load()
     wide = timm.create_model("vit_tiny_patch16_224", img_size=96, in_chans=1, **vit)
     torch.save(wide.state_dict(), file)
     with pytest.raises(UsageError, match=r"96 pixels wide.*img_size=96.*1 channels.*in_chans=1"):

@@ -180,7 +180,7 @@ def test_files_keep_the_names_of_early_releases(family, tmp_path, caplog):
     for changes, said in (
         (
             {"num_labels": 7},
-            r"3 classes, but the model has 7\. Add \+model\.kwargs\.num_labels=3\. ",
+            r"3 classes, but the model has 7\. .*num_labels .* to 3\. ",
         ),
         ({"num_hidden_layers": 3}, r"is missing \S*layers?\.2\..*model\.kwargs\.$"),
     ):

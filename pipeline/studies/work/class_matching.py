@@ -50,7 +50,7 @@ class ClassMatch:
 def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) -> ClassMatch:
     """Match the classes of a dataset to the classes of a model by their names.
 
-    A model that has 1,000 outputs and no class names is assumed to be an ImageNet classifier.
+    A model without class names has ImageNet's only if its weights are known to predict them.
 
     Args:
         data: The dataset.
@@ -68,7 +68,7 @@ def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) 
         return ClassMatch(names=model_names or dataset_names)
 
     n_model_classes = len(model_names) or model.n_classes
-    assumes_imagenet = not model_names and n_model_classes == len(load_imagenet_spellings())
+    assumes_imagenet = not model_names and model.has_imagenet_classes
     names_are_numbers = all(name.isdecimal() for name in named_classes.values())
     # A number counts as a name only if the model calls its classes by the same numbers.
     if names_are_numbers and not set(named_classes.values()) <= set(model_names):
@@ -164,9 +164,11 @@ def _match_by_position(dataset_names: Sequence[str], n_model_classes: int) -> Cl
     warning = (
         f"The dataset has {len(dataset_names):,} classes ({_format_names(dataset_names)}), but the "
         f"model has {n_model_classes:,} classes without names, so labels are used as the model's "
-        "class indices. Set dataset.class_names=<file> to a file that lists the model's classes, "
-        "one name per line."
+        "class indices. If they are not, set dataset.class_names=<file> to a file that lists the "
+        "model's classes, one name per line."
     )
+    if n_model_classes == len(load_imagenet_spellings()):
+        warning += " If the model was trained on ImageNet, set dataset.class_names=imagenet."
     return ClassMatch(names=dataset_names, warning=warning)
 
 
@@ -188,7 +190,7 @@ def _match_by_name(
 
     n_named = len(named_classes)
     has_model_order = n_named >= MIN_NAMES_FOR_SAME_ORDER and 2 * n_same_index >= n_named
-    # A model with 1,000 outputs may have been trained on 1,000 classes other than ImageNet's.
+    # A dataset may give ImageNet's 1,000 classes names of its own.
     is_training_dataset = (
         not model_names and len(dataset_names) == len(spellings) and n_other_index <= n_same_index
     )

@@ -1,0 +1,73 @@
+"""Unpack the forms of `model` that also determine the transform or the meaning of the output."""
+
+import sys
+from dataclasses import fields, is_dataclass, replace
+from os import PathLike
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+from ..models import OUTPUT_KINDS, ImagePreprocessor, OutputKind
+from ..models.saved_program import SavedProgram
+from ..models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
+from .inputs import choose_device
+from .presets import build_model_component
+
+
+class ModelArguments(NamedTuple):
+    """The arguments of `explain` that describe the model.
+
+    Attributes:
+        model: A model component, a `Model`, a module or a function.
+        transform: The transform of the images, or None for the model's own preprocessing.
+        output: The meaning of the outputs, or None if it is detected or the component has it.
+    """
+
+    model: Any
+    transform: Any
+    output: OutputKind | None
+
+
+def unpack_model_arguments(model: Any, transform: Any, output: OutputKind | None) -> ModelArguments:
+    """Turn a name into a component, and a pipeline of transformers into its module and processor.
+
+    Args:
+        model: The caller's model, in any form.
+        transform: The caller's transform, which takes precedence over that of a pipeline.
+        output: The caller's `output`. A component gets it as its setting, because a network with a
+            single output cannot be loaded without it.
+
+    Returns:
+        The arguments for `resolve_model` and `prepare_model_and_stream`.
+
+    Raises:
+        UsageError: If a name does not describe a model.
+    """
+    pipelines: Any = sys.modules.get("transformers.pipelines.base")
+    if pipelines and isinstance(model, pipelines.Pipeline):
+        function = model._postprocess_params.get("function_to_apply")
+        output = output or (function if function in OUTPUT_KINDS else None)
+        return ModelArguments(model.model, transform or _get_pipeline_transform(model), output)
+    if isinstance(model, str | PathLike):
+        model = build_model_component(str(model))
+    if isinstance(model, SavedProgram) and transform is not None:
+        # The transform says more about the normalisation than the component's defaults do.
+        network = model.load_network(choose_device())
+        return ModelArguments(network, transform, output or model.output)
+    is_component = is_dataclass(model) and hasattr(model, "load")
+    settings = {item.name for item in fields(model)} if is_component else ()
+    if output in OUTPUT_KINDS and "output" in settings:
+        return ModelArguments(replace(model, output=output), transform, None)
+    return ModelArguments(model, transform, output)
+
+
+def _get_pipeline_transform(pipeline: Any) -> Any:
+    """Return the pipeline's processor in the form that `transform` takes for the model's task."""
+    task = find_network_task(pipeline.model)
+    processor = pipeline.image_processor
+    if task is not None and task.reads_text:
+        return pipeline.processor or SimpleNamespace(
+            tokenizer=pipeline.tokenizer, image_processor=processor
+        )
+    if task is None or task is CLASSIFICATION_TASK or processor is None:
+        return processor
+    return ImagePreprocessor(task.read_preprocessing(processor))

@@ -1,0 +1,141 @@
+"""Load a network that was saved together with its computation, by torch.export or TorchScript."""
+
+import hashlib
+import logging
+import os
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import nn
+from torch.export.passes import move_to_device_pass
+
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from ..system.torch_files import detect_torch_file_kind
+from .exported import ExportedNetwork
+from .loading import prepare_model
+from .model import Model
+from .own_network import DEFAULT_PREPROCESSING
+from .settings import Device, OutputKind, Plugins, check_model_settings
+
+logger = logging.getLogger(__name__)
+
+PROGRAM_PLUGIN = "torch"
+"""The entry of `plugins` that allows a saved program to be loaded."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SavedProgram:
+    """Loads a .pt2 file of `torch.export.save`, or a TorchScript file of `torch.jit.save`.
+
+    Such a file can run code when it is opened. It is therefore loaded only if the command line
+    names it, or if `plugins` contains torch.
+    """
+
+    # The path of the file.
+    name: str
+    # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
+    label: str | None = None
+    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
+    # ImageNet's mean and std, at the size of the export or else at 224 x 224 pixels.
+    preprocessing: dict[str, Any] = field(default_factory=dict)
+    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
+    # (one number). null infers it from the outputs.
+    output: OutputKind | None = None
+
+    def __post_init__(self):
+        output = self.output or "softmax"
+        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
+
+    def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
+        """Load the program, and prepare it like any other network.
+
+        Args:
+            device: The device to compute on.
+            precision: A value of `engine.precision`.
+            plugins: The packages that may run code. They must include `PROGRAM_PLUGIN`.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the file is not trusted, cannot be read, or is not an image classifier.
+        """
+        if PROGRAM_PLUGIN not in plugins:
+            raise UsageError(
+                f"model.name={self.name!r}: A saved program can run code when it is opened. If you "
+                f"trust the file, allow it with plugins=[{PROGRAM_PLUGIN}]."
+            )
+        network: Any = self.load_network(device)
+        with open(self._path, "rb") as file:
+            file_hash = hashlib.file_digest(file, "sha256").hexdigest()
+        # The hash covers the computation, so the fingerprint need not depend on the file's path.
+        network.pretrained_cfg = {"architecture": "saved program"}
+        return prepare_model(
+            network,
+            name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
+            weights_hash=file_hash,
+            preprocessing=self._build_preprocessing(network),
+            device=device,
+            precision=precision,
+            output=self.output,
+        )
+
+    def load_network(self, device: Device = "cpu") -> nn.Module:
+        """Open the file, which the caller must trust.
+
+        Args:
+            device: The device for the weights, and for the tensors that the program creates.
+
+        Returns:
+            An `ExportedNetwork` or a TorchScript module.
+
+        Raises:
+            UsageError: If the file is missing, damaged or of another kind.
+        """
+        prefix = f"model.name={self.name!r}"
+        if not os.path.isfile(self._path):
+            raise UsageError(f"{prefix}: There is no such file. Give the path of a .pt2 file.")
+        kind = detect_torch_file_kind(self._path)
+        if kind not in ("export", "torchscript"):
+            raise UsageError(
+                f"{prefix}: The file holds no program of torch.export.save or torch.jit.save. Save "
+                "the network with one of them. For a checkpoint, name the architecture, as in "
+                f"model=resnet50 model.weights={self.name}."
+            )
+        with translate_errors(
+            f"{prefix}: PyTorch {torch.__version__} cannot load this program",
+            "Export the network again with this version, on the CPU.",
+        ):
+            if kind == "torchscript":
+                return torch.jit.load(self._path, map_location=device)
+            with open(self._path, "rb") as file:
+                program = move_to_device_pass(torch.export.load(file), torch.device(device))
+            return ExportedNetwork(program.module())
+
+    @property
+    def _path(self) -> str:
+        """The path of the file, with a leading `~` expanded."""
+        return os.path.expanduser(self.name)
+
+    def _build_preprocessing(self, network: nn.Module) -> dict[str, Any]:
+        """Complete the user's preprocessing, and warn if the normalisation has to be assumed."""
+        preprocessing = dict(DEFAULT_PREPROCESSING)
+        if isinstance(network, ExportedNetwork):
+            preprocessing["input_size"] = network.input_size
+        n_channels = self.preprocessing.get("input_size", preprocessing["input_size"])[0]
+        if n_channels != 3:
+            for key in ("mean", "std"):
+                preprocessing[key] = (round(sum(preprocessing[key]) / 3, 6),) * n_channels
+        preprocessing |= self.preprocessing
+        if "mean" not in self.preprocessing:
+            logger.warning(
+                "model=%s: The file does not record its preprocessing, so images are cropped to "
+                "%d x %d pixels and normalised with ImageNet's mean and std. If the network was "
+                "trained differently, set model.preprocessing, or pass `transform` in Python.",
+                self.name,
+                *preprocessing["input_size"][1:],
+            )
+        return preprocessing

@@ -1,0 +1,99 @@
+"""Exported and scripted networks are explained like the networks that they were made from."""
+
+import numpy as np
+import pytest
+import timm
+import torch
+from torch import nn
+from torch.export import Dim
+
+from jobs import evaluate
+from pipeline.api import explain
+from pipeline.errors import UsageError
+from pipeline.models.saved_program import SavedProgram
+from pipeline.studies.work import load_configured_model
+
+pytestmark = [
+    pytest.mark.usefixtures("one_thread"),
+    pytest.mark.thorough,
+    pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::FutureWarning"),
+]
+
+IMAGES_BCHW = torch.randn(4, 3, 37, 43, generator=torch.Generator().manual_seed(0))
+
+
+class Small(nn.Sequential):
+    def __init__(self):
+        layers = [nn.Conv2d(3, 8, 5, 4), nn.BatchNorm2d(8), nn.ReLU(), nn.AdaptiveAvgPool2d(1)]
+        super().__init__(*layers, nn.Flatten(), nn.Linear(8, 3))
+
+
+class OneImageOnly(nn.Module):
+    def __init__(self, network):
+        super().__init__()
+        self.inner = network
+
+    def forward(self, x_BCHW):
+        return self.inner(x_BCHW).view(1, 3)
+
+
+def assert_same_explanations(model, network, methods):
+    for method in methods:
+        actual, expected = (
+            explain(item, IMAGES_BCHW, method=method, grid=3) for item in (model, network)
+        )
+        np.testing.assert_allclose(actual.scores, expected.scores, atol=1e-4)
+        np.testing.assert_allclose(actual.auc, expected.auc, atol=1e-4)
+
+
+@pytest.mark.filterwarnings("ignore:images")
+@pytest.mark.parametrize(
+    ("batch_size", "dynamic"),
+    [(1, None), (3, None), (3, Dim("batch")), (4, Dim("batch", min=3, max=5))],
+    ids=["one image", "fixed", "dynamic", "bounded"],
+)
+def test_a_pt2_file_is_explained_whatever_its_batch_size(batch_size, dynamic, tmp_path):
+    network = Small().eval()
+    shapes = ({0: dynamic},) if dynamic else None
+    program = torch.export.export(
+        network, (IMAGES_BCHW[:batch_size].clone(),), dynamic_shapes=shapes
+    )
+    torch.export.save(program, tmp_path / "net.pt2")
+    assert_same_explanations(str(tmp_path / "net.pt2"), network, ["moxi_insertion", "gradcam"])
+    assert_same_explanations(program, network, ["input_x_gradient"])
+
+
+@pytest.mark.filterwarnings("ignore:images")
+def test_grad_cam_of_a_network_that_reads_one_image_at_a_time():
+    network = Small().eval()
+    assert_same_explanations(OneImageOnly(network), network, ["gradcam"])
+
+
+def test_a_program_in_training_mode_is_refused():
+    with pytest.raises(UsageError, match=r"training mode.*Call eval\(\)"):
+        explain(torch.export.export(Small(), (IMAGES_BCHW,)), IMAGES_BCHW)
+
+
+@pytest.mark.filterwarnings("ignore:images")
+def test_cam_methods_name_the_format_that_hides_the_layers(tmp_path):
+    network = Small().eval()
+    scripted = torch.jit.trace(network, IMAGES_BCHW)
+    for model in (scripted, nn.Sequential(scripted)):
+        with pytest.raises(UsageError, match="TorchScript"):
+            explain(model, IMAGES_BCHW, method="gradcam")
+    scripted.save(tmp_path / "net.pt")
+    component = SavedProgram(name=f"{tmp_path}/net.pt", preprocessing={"input_size": (3, 37, 43)})
+    assert_same_explanations(component, network, ["integrated_gradients"])
+
+    vit = timm.create_model("test_vit", img_size=32, depth=1).eval()
+    x_BCHW = torch.randn(1, 3, 32, 32)
+    with pytest.raises(UsageError, match=r"torch\.export"):
+        explain(torch.export.export(vit, (x_BCHW,)), x_BCHW, method="gradcam")
+
+
+def test_only_the_command_line_makes_a_program_trusted(tmp_path):
+    torch.export.save(torch.export.export(Small().eval(), (IMAGES_BCHW,)), tmp_path / "net.pt2")
+    settings = evaluate.main.settings([f"model={tmp_path}/net.pt2", "dataset=demo", "out=unused"])
+    assert load_configured_model(settings, "cpu").input_hw == (37, 43)
+    with pytest.raises(UsageError, match=r"can run code.*plugins=\[torch\]"):
+        load_configured_model(settings | {"plugins": []}, "cpu")
