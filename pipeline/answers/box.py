@@ -14,7 +14,7 @@ from ..components.limits import at_least, between, setting
 from ..errors import UsageError
 from ..models import Model
 from ..models.detectors import BoxQuestion, Proposals, split_prompt
-from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from ..players.bounding_boxes import find_model_classes, rasterise_boxes, read_labelled_boxes
 from .base import AnswerInput, AnswerTarget
 
 
@@ -41,7 +41,8 @@ class Box:
     prompt: str = ""
     # For target=label: the field of the sample's JSON that lists the boxes, with four numbers each.
     field: str = "boxes"
-    # For target=label: the field that lists the class of each box, as the model's class index.
+    # For target=label: the field that lists the class of each box, as the model's class index or
+    # name. Boxes from annotation files bring their own classes.
     labels: str = "labels"
     # The format of labelled boxes: xyxy (left, top, right, bottom) or xywh (left, top, width,
     # height).
@@ -160,8 +161,10 @@ class Box:
                 "target: Labelled boxes exist only for the samples of a dataset. Use the "
                 "prediction or a class as the target."
             )
-        boxes = read_sample_boxes(sample, self.field, "answer")
-        labels = json.loads(sample.members["json"]).get(self.labels)
+        boxes = read_labelled_boxes(sample, self.field, self.form, "answer")
+        labels = [box.category for box in boxes]
+        if None in labels or self.labels != "labels":
+            labels = json.loads(sample.members["json"]).get(self.labels)
         if not isinstance(labels, list) or len(labels) != len(boxes):
             raise ValueError(
                 f"{sample.key}: The field {self.labels!r} of its JSON does not list one class for "
@@ -173,10 +176,12 @@ class Box:
                 f"{sample.key} has {len(boxes)} boxes, so there is none for "
                 f"answer.rank={self.rank}. {fix}"
             )
-        inside_HW = rasterise_boxes([boxes[self.rank]], self.form, sample, model.preprocessing)
+        inside_HW = rasterise_boxes([boxes[self.rank].corners], "xyxy", sample, model.preprocessing)
         rows, columns = inside_HW.nonzero().T
         corners = [columns.min(), rows.min(), columns.max() + 1, rows.max() + 1]
-        return torch.stack(corners).float(), int(labels[self.rank])
+        class_names = split_prompt(self.prompt) if self.prompt else model.class_names
+        label = _find_box_class(labels[self.rank], class_names or sample.class_names)
+        return torch.stack(corners).float(), label
 
     def _check_label(self, label: int, detector: Any) -> None:
         """Raise ValueError if a labelled box has a class that the detector does not have.
@@ -189,6 +194,20 @@ class Box:
                 f"The box is labelled {label}, but the model has classes 0 to "
                 f"{(n_classes or 1) - 1}. Label the boxes with the model's class indices."
             )
+
+
+def _find_box_class(category: str | float, class_names: Sequence[str]) -> int:
+    """Return the detector's index for the class of a labelled box, or raise ValueError."""
+    if not isinstance(category, str):
+        return int(category)
+    indices = find_model_classes(category, class_names)
+    if len(indices) != 1:
+        raise ValueError(
+            f"The box is labelled {category!r}, which is not the name of exactly one of the "
+            "model's classes. Use the model's class names in the annotations or in answer.prompt, "
+            "or use target=prediction."
+        )
+    return indices[0]
 
 
 def _is_relative_box(corners: Sequence[float]) -> bool:

@@ -128,18 +128,25 @@ def remap_sample_label(sample: Sample, mapping: ClassMapping) -> Sample:
         mapping: The new class indices for each of the dataset's classes.
 
     Returns:
-        The sample with its new label, which is None if its class has no match. If the label
-        changes, the content hash changes too, so that rows with the old label are not reused. An
-        unlabelled sample, or a sample whose label stays the same, is returned itself.
+        The sample with its new label, which is the first of its labels with a match, or None. If a
+        label changes, the content hash changes too, so that rows with the old label are not reused.
+        An unlabelled sample, or a sample whose labels stay the same, is returned itself.
     """
     if sample.label is None:
         return sample
-    labels = mapping.get(sample.label, ())
-    if labels == (sample.label,):
+    own_labels = (sample.label, *sample.other_labels)
+    matches = [mapping.get(label, ()) for label in own_labels]
+    if matches == [(label,) for label in own_labels]:
         return sample
-    content = blake2b(f"{sample.content} {labels}".encode(), digest_size=8).hexdigest()
-    label = labels[0] if labels else None
-    return replace(sample, label=label, same_name_labels=labels[1:], content=content)
+    text = " ".join(map(str, [sample.content, *matches]))
+    labels, *others = [match for match in matches if match] or [()]
+    return replace(
+        sample,
+        label=labels[0] if labels else None,
+        same_name_labels=labels[1:],
+        other_labels=tuple(label for match in others for label in match),
+        content=blake2b(text.encode(), digest_size=8).hexdigest(),
+    )
 
 
 def _simplify_name(name: str) -> str:

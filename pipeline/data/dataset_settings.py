@@ -34,8 +34,8 @@ def get_dataset_fingerprint_settings(node: Mapping[str, Any]) -> dict[str, Any]:
         node: The value of the setting `dataset`.
 
     Returns:
-        `name`, `label` and `exif`, and also `image` and `window` if they are set.
+        `name`, `label` and `exif`, and also `image`, `window` and `box_fit` if they are set.
     """
     always = {"name": node.get("name"), "label": node.get("label"), "exif": bool(node.get("exif"))}
-    optional = {name: node[name] for name in ("image", "window") if node.get(name)}
+    optional = {name: node[name] for name in ("image", "window", "box_fit") if node.get(name)}
     return always | optional

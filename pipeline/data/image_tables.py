@@ -4,6 +4,7 @@ The `datasets` library records the role of each column in the file's schema. Wit
 the image and label columns are recognised by their names and types.
 """
 
+import dataclasses
 import json
 import os
 from collections.abc import Mapping, Sequence
@@ -18,16 +19,22 @@ import pyarrow as pa
 from pyarrow import types
 
 from ..errors import UsageError
+from .annotations.coordinates import BoxConvention
+from .annotations.objects import find_field
+from .annotations.table_boxes import TableBoxes, find_declared_names
 from .byte_ranges import open_range_reader
+from .description import SourceDescription, join_examples
 from .file_types import IMAGE_EXTENSIONS
-from .labels import (
-    AmbiguousLabelError,
-    LabelColumn,
-    format_cell,
-    interpret_label_column,
+from .label_sets import (
+    LabelSets,
+    SeveralLabelsError,
+    advise_label_separator,
+    encode_label_members,
+    interpret_label_sets,
 )
+from .labels import AmbiguousLabelError, format_cell
 from .locations import to_local_path, translate_storage_errors
-from .members import TableCell
+from .members import ExtendedJson, TableCell
 from .packers.column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
@@ -63,11 +70,18 @@ class ImageTables:
         urls: The paths or URLs of the files. The first file defines the label column.
         image: The name of the image column, or None to detect it.
         labels: "names" treats every label as a class name, even a number.
+        label: The name of the label column, or of one column of zeros and ones per class. None
+            detects the label column.
+        label_separator: The text between several labels in one cell.
+        convention: The user's settings for the coordinates of boxes.
     """
 
     urls: Sequence[str]
     image: str | None = None
     labels: str | None = None
+    label: str | Sequence[str] | None = None
+    label_separator: str | None = None
+    convention: BoxConvention = dataclasses.field(default_factory=BoxConvention)
 
     def build_index(self, url: str, name: str) -> ShardIndex:
         """Index one table without reading its images.
@@ -78,7 +92,7 @@ class ImageTables:
 
         Returns:
             An index with one sample per row. A sample has its image, its label as the member
-            `cls`, and the row's other simple columns as the member `json`.
+            `cls`, and the row's boxes and other simple columns as the member `json`.
 
         Raises:
             UsageError: If the file cannot be read, or its image column or labels are ambiguous.
@@ -87,50 +101,93 @@ class ImageTables:
             file = TableFile(url)
             bytes_column, path_column = self._find_image_columns(file)
             json_columns = _list_json_columns(file.schema)
-            paths = _read_column(file, path_column) if path_column else []
+            paths = file.read_column(path_column) if path_column else []
+            box_fields = self._boxes.read_json_fields(file)
         rows = [(group, row) for group, size in enumerate(file.group_sizes) for row in range(size)]
         keys, extensions = _derive_keys_and_extensions(paths, len(rows))
-        labels = self._read_labels(file)
+        label_sets = self._read_labels(file)
+        labels = np.array([own[0] if own else -1 for own in label_sets], dtype=np.int64)
 
         def get_members(position: int) -> Mapping[str, Any]:
             """Return a row's image location, and its label and JSON location if it has them."""
             group, row = rows[position]
             image = TableCell(url, group, row, (bytes_column,))
             members: dict[str, Any] = {extensions[position]: image}
-            if labels[position] >= 0:
-                members["cls"] = str(labels[position]).encode()
+            members |= encode_label_members(label_sets[position])
             if json_columns:
                 members["json"] = TableCell(url, group, row, json_columns)
+            if box_fields:
+                members["json"] = ExtendedJson(members.get("json"), box_fields[position])
             return members
 
         stamp = reader.stamp or ""
+        if stamp and (box_fields or self.label_separator or any(own[1:] for own in label_sets)):
+            stamp += (
+                f" {self.convention.box_format} {self.convention.box_units} {self.label_separator}"
+            )
         return build_index_from_locations(name, url, stamp, keys, labels, extensions, get_members)
 
     @cached_property
     def class_names(self) -> list[str]:
         """The class names by index. The list is empty if the labels are numbers without names."""
+        if self._class_columns:
+            return list(self._class_columns)
         if declared := self._get_declared_class_names(self._first_file):
             return declared
-        if self._parsed_labels is not None and self._parsed_labels.names is not None:
-            return self._parsed_labels.names
-        for column in self._first_file.schema.names:
+        if self._parsed_labels is not None and self._parsed_labels.column.names is not None:
+            return self._parsed_labels.column.names
+        for column in [] if self.label else self._first_file.schema.names:
             if normalize_name(column) in CLASS_NAME_COLUMN_NAMES:
                 return self._read_class_name_column(column)
         return []
 
+    def describe(self) -> SourceDescription:
+        """Return the columns that the labels and the boxes come from. No boxes are counted."""
+        columns = join_examples(self._class_columns) or self._label_column
+        box_source, notes = self._boxes.describe()
+        return SourceDescription(
+            class_source=f"the column {columns}" if columns else "",
+            box_source=box_source,
+            notes=notes,
+        )
+
+    @cached_property
+    def _boxes(self) -> TableBoxes:
+        """The reader for the column with the boxes."""
+        return TableBoxes(
+            self._first_file, _parse_features(self._first_file.schema), self.convention
+        )
+
+    @cached_property
+    def _class_columns(self) -> list[str]:
+        """The columns that stand for one class each, if `label` is a list."""
+        names = [] if isinstance(self.label, str) else self.label or []
+        return [self._find_named_column(name) for name in names]
+
+    def _find_named_column(self, name: str) -> str:
+        """Return the column that the setting `label` names, or raise UsageError."""
+        names = self._first_file.schema.names
+        column = name if name in names else find_field(names, [normalize_name(name)])
+        if column is None:
+            raise UsageError(
+                f"dataset.label={name}: {self.urls[0]} has no such column. Use one of: "
+                f"{', '.join(names)}."
+            )
+        return column
+
     def _read_class_name_column(self, column: str) -> list[str]:
         """Collect the class names from a column that names the class of each row."""
         rows = (
-            (file.url, int(label), format_cell(name))
+            (file.url, labels[0], format_cell(name))
             for file in map(TableFile, self.urls)
-            for label, name in zip(self._read_labels(file), _read_column(file, column), strict=True)
+            for labels, name in zip(self._read_labels(file), file.read_column(column), strict=True)
+            if len(labels) == 1
         )
         return collect_class_names(rows, _build_value_error)
 
     def _get_declared_class_names(self, file: TableFile) -> list[str]:
         """Return the class names that `datasets` recorded in a file's schema, or an empty list."""
-        names = _parse_features(file.schema).get(self._label_column or "", {}).get("names")
-        return [str(name) for name in names] if isinstance(names, list) else []
+        return find_declared_names(_parse_features(file.schema).get(self._label_column or ""))
 
     @cached_property
     def _first_file(self) -> TableFile:
@@ -172,12 +229,19 @@ class ImageTables:
     def _label_column(self) -> str | None:
         """The name of the label column, or None if the tables have none."""
         schema = self._first_file.schema
+        if self.label:
+            return self._find_named_column(self.label) if isinstance(self.label, str) else None
         if declared := _list_declared_columns(schema, "ClassLabel"):
             return find_label_column(declared) or declared[0]
-        return find_label_column(field.name for field in schema if _is_scalar(field))
+        lists = (column.name for column in schema if _is_list_of_scalars(column))
+        scalars = (column.name for column in schema if _is_scalar(column))
+        # Beside boxes, a list of classes has one class per box.
+        return find_label_column(scalars) or (
+            None if self._boxes.column else find_label_column(lists)
+        )
 
     @cached_property
-    def _parsed_labels(self) -> LabelColumn | None:
+    def _parsed_labels(self) -> LabelSets | None:
         """The meaning of the labels in all files, or None if they are integer class indices.
 
         Raises:
@@ -192,7 +256,14 @@ class ImageTables:
             for cell in self._read_label_cells(TableFile(url)):
                 cells.setdefault(cell, len(cells) + 1)
         try:
-            return interpret_label_column(cells, names_only=self.labels == "names")
+            names_only = self.labels == "names"
+            return interpret_label_sets(cells, self.label_separator, names_only=names_only)
+        except SeveralLabelsError as error:
+            cell, separator = error.args
+            raise UsageError(
+                f"dataset.path: Expected one label in the column {self._label_column}, but found "
+                f"{cell!r}. {advise_label_separator(separator, 'dataset')}"
+            ) from None
         except AmbiguousLabelError as error:
             cell, expected = error.args
             raise UsageError(
@@ -203,23 +274,33 @@ class ImageTables:
     def _read_label_cells(self, file: TableFile) -> list[str]:
         """Return each row's label as text, from the label column or from a `label=` directory."""
         if self._label_column is not None:
-            return [format_cell(value) for value in _read_column(file, self._label_column)]
+            values = file.read_column(self._label_column)
+            return [
+                json.dumps(cell) if isinstance(cell, list) else format_cell(cell) for cell in values
+            ]
         directories = PurePosixPath(file.url).parts[:-1]
         label = next(filter(None, map(parse_label_directory, directories)), "")
         return [label] * sum(file.group_sizes)
 
-    def _read_labels(self, file: TableFile) -> np.ndarray:
-        """Return the class index of each row of a file, with -1 for no label."""
+    def _read_labels(self, file: TableFile) -> list[tuple[int, ...]]:
+        """Return the class indices of each row of a file."""
+        if self._class_columns:
+            rows = zip(*(file.read_column(name) for name in self._class_columns), strict=True)
+            return [tuple(n for n, flag in enumerate(row) if flag in (1, "1")) for row in rows]
         if self._parsed_labels is None:
-            labels = self._align_labels(file, _read_column(file, str(self._label_column)))
+            values = file.read_column(str(self._label_column))
+            labels = [() if value is None or value < 0 else (value,) for value in values]
         else:
-            labels = [self._parsed_labels.index[cell] for cell in self._read_label_cells(file)]
-        return np.array([-1 if label is None else label for label in labels], dtype=np.int64)
+            cells = self._read_label_cells(file)
+            labels = [self._parsed_labels.labels_by_cell[cell] for cell in cells]
+        return self._align_labels(file, labels) if self.labels is None else labels
 
-    def _align_labels(self, file: TableFile, labels: list[Any]) -> list[Any]:
+    def _align_labels(
+        self, file: TableFile, labels: list[tuple[int, ...]]
+    ) -> list[tuple[int, ...]]:
         """Renumber a file's labels if it declares its classes differently from the first file.
 
-        A renumbered label becomes None if it is not the index of one of the file's classes.
+        A label is dropped in renumbering if it is not the index of one of the file's classes.
 
         Raises:
             UsageError: If renumbering is needed and the file has a class that the first file lacks.
@@ -232,7 +313,7 @@ class ImageTables:
             if name not in first_names:
                 raise _build_value_error(file.url, name, f"a class that {self._first_file.url} has")
         new_labels = dict(enumerate(map(first_names.index, file_names)))
-        return [new_labels.get(label) for label in labels]
+        return [tuple(new_labels[label] for label in own if label in new_labels) for own in labels]
 
 
 def find_image_tables(path: str) -> list[str]:
@@ -306,15 +387,6 @@ def _build_value_error(url: str, value: str, expected: str) -> UsageError:
     )
 
 
-def _read_column(file: TableFile, column: str) -> list[Any]:
-    """Read all values of one column or struct field."""
-    return [
-        value
-        for group in range(len(file.group_sizes))
-        for value in file.read_group(group, [column]).column(0).to_pylist()
-    ]
-
-
 def _list_json_columns(schema: pa.Schema) -> tuple[str, ...]:
     """List the columns that form a sample's JSON member: texts, numbers and boxes."""
     scalars = [field.name for field in schema if _is_scalar(field)]
@@ -325,6 +397,12 @@ def _list_json_columns(schema: pa.Schema) -> tuple[str, ...]:
 def _is_scalar(field: pa.Field) -> bool:
     """Return whether a column holds single numbers, booleans or texts."""
     return any(is_type(field.type) for is_type in _SCALAR_TYPE_CHECKS)
+
+
+def _is_list_of_scalars(field: pa.Field) -> bool:
+    """Return whether a column holds lists of numbers, booleans or texts."""
+    is_list = types.is_list(field.type) or types.is_large_list(field.type)
+    return (is_list or types.is_fixed_size_list(field.type)) and _is_scalar(field.type.value_field)
 
 
 def _may_hold_images(field: pa.Field) -> bool:
@@ -340,7 +418,11 @@ def _parse_features(schema: pa.Schema) -> Mapping[str, Any]:
         features = metadata.get("info", {}).get("features") or {}
     except (ValueError, AttributeError):
         return {}
-    return {name: feature for name, feature in features.items() if isinstance(feature, dict)}
+    # Older versions of the library write a list column as a list with the feature of its items.
+    return {
+        name: feature if isinstance(feature, dict) else {"feature": feature}
+        for name, feature in features.items()
+    }
 
 
 def _list_declared_columns(schema: pa.Schema, feature_type: str) -> list[str]:

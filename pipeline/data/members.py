@@ -42,7 +42,19 @@ class TableCell(NamedTuple):
     columns: tuple[str, ...]
 
 
-MemberLocation = tuple[int, int] | WholeFile | TableCell | bytes
+class ExtendedJson(NamedTuple):
+    """The location of a JSON member to which annotations from another place are added.
+
+    Attributes:
+        original: The `MemberLocation` of the sample's own JSON, or None if it has none.
+        fields: A JSON object whose fields are added, and replace fields of the same name.
+    """
+
+    original: Any
+    fields: bytes
+
+
+MemberLocation = tuple[int, int] | WholeFile | TableCell | ExtendedJson | bytes
 """Where a member is: (offset, size) in the sample's tar, a file, a table cell, or its bytes."""
 
 
@@ -61,12 +73,17 @@ def read_sample_members(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes
         ValueError: If a file has become shorter since it was indexed, or a table cell is empty.
     """
     locations = {name: ref.members[name] for name in names if name in ref.members}
+    extended = {name: at for name, at in locations.items() if isinstance(at, ExtendedJson)}
+    locations |= {name: at.original or b"{}" for name, at in extended.items()}
     # `isinstance` would also match the named tuples.
     spans = {name: span for name, span in locations.items() if type(span) is tuple}
     from_tar = dict(zip(spans, read_tar_members(ref.url, list(spans.values())), strict=True))
-    return {
+    contents = {
         name: from_tar[name] if name in from_tar else read_external_member(location)
         for name, location in locations.items()
+    }
+    return contents | {
+        name: _add_fields(contents[name], at.fields) for name, at in extended.items()
     }
 
 
@@ -114,6 +131,19 @@ def read_external_member(location: WholeFile | TableCell | bytes) -> bytes:
     if isinstance(location, WholeFile):
         return read_with_retries(lambda: _read_whole_file(location.url), location.url)
     return _read_table_cell(location)
+
+
+def _add_fields(content: bytes, fields: bytes) -> bytes:
+    """Merge two JSON objects. An earlier `box_error` is dropped, as the boxes are replaced.
+
+    Raises:
+        ValueError: If `content` is not a JSON object.
+    """
+    record = json.loads(content)
+    if not isinstance(record, dict):
+        raise ValueError("The sample's JSON is not an object. Correct it, or remove it.")
+    record.pop("box_error", None)
+    return json.dumps(record | json.loads(fields), sort_keys=True, ensure_ascii=False).encode()
 
 
 def _merge_nearby_spans(spans: list[tuple[int, int]]) -> list[list[int]]:

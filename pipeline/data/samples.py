@@ -49,6 +49,9 @@ class Sample:
             uses the full range of the file's data type.
         same_name_labels: Other classes with the same name as `label`. ImageNet, for example, has
             two classes called "crane".
+        other_labels: The further class indices of a sample that has several labels.
+        box_fit: The setting `dataset.box_fit`.
+        class_names: The model's class names, among which the classes of boxes are looked up.
     """
 
     shard: str
@@ -60,15 +63,19 @@ class Sample:
     exif: bool | None = False
     window: Sequence[float] | None = None
     same_name_labels: tuple[int, ...] = ()
+    other_labels: tuple[int, ...] = ()
+    box_fit: str | None = None
+    class_names: Sequence[str] = field(default=(), repr=False)
 
     def resolve_label(self, prediction: int) -> int | None:
-        """Return the label to report, accepting any class with the label's name as correct.
+        """Return the label to report, accepting any of the sample's labels as correct.
 
         Args:
             prediction: The class that the model predicts for this image.
 
         Returns:
-            `prediction` if it is one of `same_name_labels`. Otherwise `label`, which is None for
-            an unlabelled sample.
+            `prediction` if it is one of `same_name_labels` or `other_labels`. Otherwise `label`,
+            which is None for an unlabelled sample.
         """
-        return prediction if prediction in self.same_name_labels else self.label
+        is_correct = prediction in self.same_name_labels or prediction in self.other_labels
+        return prediction if is_correct else self.label

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import takewhile
 from pathlib import PurePosixPath
-from typing import Any, ClassVar, NamedTuple, Self
+from typing import Any, ClassVar, Literal, NamedTuple, Self
 
 import numpy as np
 
@@ -19,14 +19,19 @@ from ..compat.old_members import serve_old_members
 from ..components.limits import above, at_least, check_limits, setting
 from ..errors import UsageError
 from . import selection
+from .annotations.attachment import AttachedBoxes, attach_named_boxes
+from .annotations.coordinates import BoxConvention
+from .annotations.sources import read_box_sources
 from .archives.cache import ArchiveCache
 from .archives.formats import expand_pipe, is_pipe, name_archive
 from .arrays import check_window
 from .class_matching import load_imagenet_spellings
 from .class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
+from .description import SourceDescription
 from .file_types import IMAGE_EXTENSIONS
 from .images import describe_decoding
 from .key_lists import KeyList
+from .label_sets import OTHER_LABELS_MEMBER
 from .labels import parse_label, parse_label_value
 from .locations import to_local_path
 from .members import read_sample_members
@@ -74,7 +79,8 @@ class ShardLocation(NamedTuple):
 class Shards:
     """A dataset made of WebDataset tars.
 
-    The samples are filtered in this order: `split` and `keys`, `per_class`, `limit`, `slice`. The
+    The samples are filtered in this order: `split` and `keys`, `only_with_boxes`,
+    `per_class`, `limit`, `slice`. The
     split of a sample comes from the directory's manifest (see `shard_listing`), or else from the
     sample's JSON, or else from the path of its tar (see `path_conventions`). `KeyList` describes
     the format of `keys`.
@@ -89,7 +95,9 @@ class Shards:
     # A directory, archive (tar, tar.gz, zip), glob, URL, brace pattern or pipe:<command>, or a list
     # of them. Quote braces in a shell.
     shards: str | list[str]
-    label: str = "cls"  # Where the class index is stored: cls, or json.<field>.
+    # Where the label is stored: cls, or json.<field>. For a list or table, the name of a column, or
+    # a list with one column of zeros and ones per class.
+    label: str | list[str] = "cls"
     # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
     class_names: str | None = None
     split: str | None = (
@@ -111,6 +119,20 @@ class Shards:
     cache_gb: float | None = setting(None, above(0), later=True)
     # Run the pipe:<command> in dataset.shards. Both count only if typed on the command line.
     allow_pipe: bool = setting(False, later=True)
+    # Bounding boxes: a COCO JSON file, a directory of VOC or YOLO files, a data.yaml, a CSV file
+    # with one row per box, or a list of these. null looks for them beside a directory of images,
+    # and none does not.
+    boxes: str | list[str] | None = setting(None, later=True)
+    # xyxy, xywh, cxcywh or yxyx. null decides by the kind of file and by the numbers.
+    box_format: str | None = setting(None, later=True)
+    # pixels, fractions or percent. null decides by the numbers.
+    box_units: str | None = setting(None, later=True)
+    # For boxes that were made for an image of another shape: stretch scales them to the image, and
+    # clip takes them as its pixels. With null, such an image fails.
+    box_fit: Literal["stretch", "clip"] | None = setting(None, later=True)
+    only_with_boxes: bool = setting(False, later=True)  # Use only the images that have a box.
+    _has_columns: ClassVar[bool] = False
+    """Whether `label` may name columns."""
     _model_class_names: ClassVar[Sequence[str]] = ()
     """The class names that `with_model_class_names` has set on this instance."""
 
@@ -125,7 +147,9 @@ class Shards:
             )
         if self.slice is not None:
             selection.parse_slice(self.slice)
-        if self.label != "cls" and not self.label.startswith("json."):
+        _ = self._box_convention  # Building it checks the settings.
+        names_member = self.label == "cls" or str(self.label).startswith("json.")
+        if not (names_member or self._has_columns):
             raise UsageError(f"dataset.label={self.label!r}: Use 'cls' or 'json.<field>'.")
 
     def urls(self) -> list[str]:
@@ -176,7 +200,7 @@ class Shards:
             text is empty if the storage cannot show whether the file has changed.
         """
         shards = [shard for shard in self._list_shards() if shard.name in names]
-        return {index.shard: self._extend_stamp(index) for index in self._load_indexes(shards)}
+        return {index.shard: self._extend_stamp(index) for index in self._load_with_boxes(shards)}
 
     def select_samples(self) -> Iterator[ShardSelection]:
         """Apply all settings that choose samples.
@@ -230,13 +254,22 @@ class Shards:
             raise ValueError(ref.error)
         extra_names = (*members, *unhashed_members)
         image_name = self._choose_image_member(ref, extra_names)
-        label_name = self.label.partition(".")[0]
+        label_name = self._label_member.partition(".")[0]
         ref = self._archive_cache.localize(ref)
-        contents = read_sample_members(ref, (image_name, label_name, *extra_names))
+        contents = read_sample_members(
+            ref, (image_name, label_name, OTHER_LABELS_MEMBER, *extra_names)
+        )
         encoded = contents[image_name]
         raw_label = contents.get(label_name)
-        label = -1 if raw_label is None else parse_label(raw_label, self.label, self._label_names)
+        label = (
+            -1
+            if raw_label is None
+            else parse_label(raw_label, self._label_member, self._label_names)
+        )
+        raw_others = contents.get(OTHER_LABELS_MEMBER) if label_name == "cls" else None
         hashed_members = {name: contents[name] for name in members if name in contents}
+        if raw_others:
+            hashed_members[OTHER_LABELS_MEMBER] = raw_others
         return Sample(
             shard=ref.shard,
             key=ref.key,
@@ -246,7 +279,63 @@ class Shards:
             members={name: contents[name] for name in extra_names if name in contents},
             exif=self.exif,
             window=self.window,
+            other_labels=tuple(json.loads(raw_others or "[]")),
+            box_fit=self.box_fit,
         )
+
+    def describe_boxes(self, description: SourceDescription) -> SourceDescription:
+        """Add the attached boxes to a description of the dataset.
+
+        Args:
+            description: What the source of the images says about itself.
+
+        Returns:
+            The description with the number and the source of the boxes, and what was left out.
+
+        Raises:
+            UsageError: If the annotations that `boxes` names cannot be used.
+        """
+        if self._attached_boxes is None:
+            return description
+        with_labels = self._is_labelled_by_boxes
+        return self._attached_boxes.extend_description(description, with_labels=with_labels)
+
+    @property
+    def _label_member(self) -> str:
+        """The place of the label in a sample: `cls` or `json.<field>`."""
+        return str(self.label)
+
+    @property
+    def _box_convention(self) -> BoxConvention:
+        """The settings for the coordinates of boxes."""
+        return BoxConvention(self.box_format, self.box_units)
+
+    @cached_property
+    def _attached_boxes(self) -> AttachedBoxes | None:
+        """The annotations that the setting `boxes` names, by sample, or None without any."""
+        return self._attach_named_boxes()
+
+    def _attach_named_boxes(self, encoding: str | None = None) -> AttachedBoxes | None:
+        """Read the setting `boxes`. All shards are indexed, as two may hold the same file name."""
+        if not self.boxes or self.boxes == "none":
+            return None
+        paths = [self.boxes] if isinstance(self.boxes, str) else self.boxes
+        box_set = read_box_sources(paths, self._box_convention, encoding)
+        return attach_named_boxes(box_set, self._load_indexes(self._list_shards()))
+
+    @property
+    def _is_labelled_by_boxes(self) -> bool:
+        """Whether the classes of an image's boxes are its labels."""
+        return False
+
+    def _load_with_boxes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
+        """Yield the indexes of shards, with the attached boxes in their samples' JSON members."""
+        attached = self._attached_boxes
+        for index in self._load_indexes(shards):
+            if attached is None:
+                yield index
+            else:
+                yield attached.extend_index(index, with_labels=self._is_labelled_by_boxes)
 
     def _list_shards(self) -> list[ShardLocation]:
         """Expand the setting `shards` into individual tars, keeping their order.
@@ -340,7 +429,7 @@ class Shards:
 
         logged_topics: set[str] = set()
         has_samples = False
-        for shard, index in zip(shards, self._load_indexes(shards), strict=True):
+        for shard, index in zip(shards, self._load_with_boxes(shards), strict=True):
             if key_list is None:
                 positions = np.arange(len(index))
             else:
@@ -348,6 +437,9 @@ class Shards:
             if not shard.is_within_split:
                 positions = positions[self._match_split(index, positions, n_shared_directories)]
             has_samples |= len(positions) > 0
+            if self.only_with_boxes:
+                boxes = _read_json_fields(index, positions, "boxes")
+                positions = positions[np.array(list(map(bool, boxes)), dtype=bool)]
             self._warn_about_unused_files(index, logged_topics)
             yield replace(index, stamp=self._extend_stamp(index)), positions
 
@@ -412,10 +504,10 @@ class Shards:
 
     def _read_labels(self, index: ShardIndex, positions: np.ndarray) -> np.ndarray:
         """Return the class indices of some samples, with -1 for a missing or malformed label."""
-        if self.label == "cls":
+        if self._label_member == "cls":
             return index.labels[positions]
         names = self._label_names
-        values = _read_json_fields(index, positions, self.label.partition(".")[2])
+        values = _read_json_fields(index, positions, self._label_member.partition(".")[2])
         return np.array([_parse_label_or_missing(value, names) for value in values], dtype=np.int64)
 
     @property

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import lru_cache
 from threading import Lock
+from typing import Any
 
 import fsspec
 import pyarrow as pa
@@ -80,6 +81,18 @@ class TableFile:
                 parquet = pq.ParquetFile(file, metadata=_read_parquet_footer(self.url))
                 table = parquet.read_row_group(group, columns=list(columns))
         return pa.table([_get_column(table, name) for name in columns], list(columns))
+
+    def read_column(self, column: str) -> list[Any]:
+        """Read one column of all row groups.
+
+        Args:
+            column: The name of a column, or of a field in a struct column.
+
+        Returns:
+            One Python value per row.
+        """
+        groups = (self.read_group(group, [column]) for group in range(len(self.group_sizes)))
+        return [value for group in groups for value in group.column(0).to_pylist()]
 
     def _read_arrow_batches(self) -> list[pa.RecordBatch]:
         """Read the batches of an Arrow stream, which `datasets` writes, or of an Arrow file."""

@@ -7,11 +7,14 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
+from ..components.limits import setting
 from ..errors import UsageError
+from .annotations.attachment import AttachedBoxes, attach_found_boxes, attach_named_boxes
+from .annotations.image_lists import AnnotatedImages, is_annotation_file
 from .class_matching import (
     ClassMapping,
     expand_class_spellings,
@@ -19,6 +22,7 @@ from .class_matching import (
     remap_sample_label,
 )
 from .image_tables import ImageTables, find_image_tables
+from .label_sets import encode_label_members
 from .locations import to_local_path
 from .members import WholeFile
 from .packers.csv_file import CsvFile
@@ -32,6 +36,9 @@ from .samples import Sample, SampleRef
 from .shard_index import ShardIndex, build_index_from_locations
 from .shard_listing import derive_shard_names
 from .shards import ShardLocation, Shards
+
+_OWN_JSON_LABELS = ("json.label", "json.class_name", "json.split", "json.identity")
+"""The fields that a reader writes into a sample's JSON. Any other field names a column."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,6 +60,13 @@ class Images(Shards):
     # directory names as class indices.
     labels: str | None = None
     encoding: str | None = None  # The code page of a list that is not Unicode, such as cp1252.
+    # The column of a list that holds the images' paths or IDs. null recognises the usual names.
+    path_column: str | None = setting(None, later=True)
+    # The directory of the images that a list or a COCO file names. null searches below that file.
+    image_root: str | None = setting(None, later=True)
+    # The text between several labels in one cell of a list or table, such as space or '|'.
+    label_separator: str | None = setting(None, later=True)
+    _has_columns: ClassVar[bool] = True
 
     def names(self) -> list[str] | None:
         """Return the names from `class_names`, or else the names in the data, or else None."""
@@ -85,8 +99,48 @@ class Images(Shards):
 
     @property
     def _data_class_names(self) -> list[str]:
-        """The class names that the directories, the list or the tables provide."""
-        return list(self._tables.class_names if self._tables else self._reader.class_names())
+        """The class names that the directories, the list, the tables or the boxes provide."""
+        names = list(self._tables.class_names if self._tables else self._reader.class_names())
+        if not names and self._attached_boxes and self._is_labelled_by_boxes:
+            return self._attached_boxes.class_names
+        return names
+
+    @property
+    def _label_columns(self) -> str | list[str] | None:
+        """The label columns that `label` names, or None if it names a member of the samples."""
+        if not isinstance(self.label, str):
+            return list(self.label)
+        if self.label == "cls" or self.label in _OWN_JSON_LABELS:
+            return None
+        return self.label.removeprefix("json.")
+
+    @property
+    def _label_member(self) -> str:
+        """The place of the label in a sample. The labels of a named column are indexed as `cls`."""
+        is_json = str(self.label).startswith("json.")
+        return str(self.label) if is_json and (self._tables or not self._label_columns) else "cls"
+
+    @cached_property
+    def _attached_boxes(self) -> AttachedBoxes | None:
+        """The annotations that `boxes` or `path` names, or else those beside a directory."""
+        if self.boxes is not None:
+            return self._attach_named_boxes(self.encoding)
+        if self._tables:
+            return None
+        if isinstance(self._reader, AnnotatedImages):
+            return attach_named_boxes(self._reader.box_set, [self._file_index])
+        folder = to_local_path(self._paths[0]) or ""
+        has_own_boxes = getattr(self._reader, "has_boxes", False)
+        if len(self._paths) > 1 or has_own_boxes or not os.path.isdir(folder):
+            return None
+        return attach_found_boxes(
+            Path(folder), lambda: [self._file_index], self._box_convention, self.encoding
+        )
+
+    @property
+    def _is_labelled_by_boxes(self) -> bool:
+        """Whether image files without any label take the classes of their boxes as labels."""
+        return not self._tables and bool((self._file_index.labels < 0).all())
 
     def _list_shards(self) -> list[ShardLocation]:
         """Return one shard per table, or a single shard for all image files."""
@@ -137,7 +191,13 @@ class Images(Shards):
     def _tables(self) -> ImageTables | None:
         """The tables that `path` names, or None if the images are separate files."""
         urls = [url for path in self._paths for url in find_image_tables(path)]
-        return ImageTables(urls, self.image, self.labels) if urls else None
+        if not urls:
+            return None
+        # The JSON of a table's sample has all simple columns, and is read as the JSON in a tar.
+        label = None if str(self.label).startswith("json.") else self._label_columns
+        return ImageTables(
+            urls, self.image, self.labels, label, self.label_separator, self._box_convention
+        )
 
     @cached_property
     def _reader(self) -> Reader:
@@ -148,6 +208,10 @@ class Images(Shards):
         """
         path = to_local_path(self._paths[0]) or ""
         directory, _, name = path.rpartition("/")
+        if len(self._paths) == 1 and is_annotation_file(path):
+            return AnnotatedImages(
+                file=Path(path), convention=self._box_convention, image_root=self.image_root
+            )
         if name.lower().endswith((*LIST_SUFFIXES, ".parquet")) and not os.path.isdir(path):
             if len(self._paths) > 1:
                 raise UsageError(
@@ -161,11 +225,27 @@ class Images(Shards):
                 for subdirectory, list_name in lists.items()
             }
             return readers[""] if "" in readers else CombinedLists(readers=readers)
+        if self._label_columns:
+            raise UsageError(
+                f"dataset.label={self.label}: {self.path} has no list that could have this column. "
+                "Give the list itself as the dataset, or remove dataset.label."
+            )
         return ImageFiles(patterns=self._paths, labels=self.labels)
 
     def _build_list_reader(self, root: str, name: str) -> CsvFile:
         """Build the reader for the list `name` in the directory `root`."""
-        return _UnrestrictedList(root=root, file=name, labels=self.labels, encoding=self.encoding)
+        return _UnrestrictedList(
+            root=root,
+            file=name,
+            labels=self.labels,
+            encoding=self.encoding,
+            path_column=self.path_column,
+            label=self._label_columns,
+            label_separator=self.label_separator,
+            image_root=self.image_root,
+            box_format=self.box_format,
+            box_units=self.box_units,
+        )
 
     @cached_property
     def _file_index(self) -> ShardIndex:
@@ -217,12 +297,11 @@ def _locate_members(item: PlannedSample | Entry) -> dict[str, Any]:
     """Return the members of an image file's sample, with the image first.
 
     A bare `Entry` stands for a missing file, and has only the image. Otherwise, `json` follows,
-    after `cls` if there is a label.
+    after the members with the labels.
     """
     if isinstance(item, Entry):
         return {item.extension: WholeFile(str(item.image))}
     members: dict[str, Any] = {item.entry.extension: WholeFile(str(item.entry.image))}
-    if item.cls:
-        members["cls"] = item.cls
+    members |= encode_label_members(item.entry.all_labels)
     members["json"] = item.json
     return members

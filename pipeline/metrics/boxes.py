@@ -7,15 +7,16 @@ that lies in the boxes.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar, Literal
+from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
 from ..components.limits import Component, at_least, setting
+from ..data import Sample
 from ..errors import UsageError
 from ..game import Game, Objective
 from ..methods import Attribution
-from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from ..players.bounding_boxes import rasterise_boxes, read_labelled_boxes, select_boxes_of_class
 from .importance import compute_pixel_importance
 from .protocol import Verdict
 
@@ -38,6 +39,9 @@ class Boxes(Component, place="judge"):
     form: Literal["xyxy", "xywh"] = "xyxy"
     # For pointing: the allowed distance from a box, in pixels of the model's input.
     tolerance: int = setting(15, at_least(0))
+    # Which boxes count. target_or_all: those of the explained class, or all if it has none |
+    # target: those of the explained class, or the row fails | all: every box
+    classes: Literal["target_or_all", "target", "all"] = setting("target_or_all", later=True)
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"pointing": True, "energy": True}
 
@@ -69,14 +73,38 @@ class Boxes(Component, place="judge"):
                 "judge: This metric needs the boxes of a dataset's samples, but the image was "
                 "passed without a sample. Use `pixel-quorum evaluate`, or choose another metric."
             )
-        boxes = read_sample_boxes(view.sample, self.field)
-        inside_HW = rasterise_boxes(boxes, self.form, view.sample, view.preprocessing)
+        inside_HW = self.mark_object(view.sample, game.target, view.preprocessing)
         heatmap_HW = compute_pixel_importance(attribution, game)
         if self.measure == "energy":
             value = _compute_energy_inside(heatmap_HW, inside_HW)
         else:
             value = float(_is_maximum_near_box(heatmap_HW, inside_HW, self.tolerance))
         return {"measure": self.measure, "value": value}
+
+    def mark_object(self, sample: Sample, target: int, preprocessing: Mapping[str, Any]) -> Tensor:
+        """Mark the pixels of the model's input that lie in the boxes which count.
+
+        Args:
+            sample: A sample that was read together with its `json` member.
+            target: The index of the explained class.
+            preprocessing: The model's preprocessing.
+
+        Returns:
+            A boolean mask (H, W) at the model's input size.
+
+        Raises:
+            ValueError: If the sample has no such box, or the boxes are not in the model's input.
+        """
+        boxes = read_labelled_boxes(sample, self.field, self.form)
+        if self.classes != "all":
+            target_boxes = select_boxes_of_class(boxes, target, sample.class_names)
+            if not target_boxes and self.classes == "target":
+                raise ValueError(
+                    f"{sample.key}: No box has the explained class {target}. Use target=label, or "
+                    "set judge.classes=all."
+                )
+            boxes = target_boxes or boxes
+        return rasterise_boxes([box.corners for box in boxes], "xyxy", sample, preprocessing)
 
 
 def _compute_energy_inside(heatmap_HW: Tensor, inside_HW: Tensor) -> float:

@@ -1,20 +1,35 @@
 """Read the bounding boxes of a sample, and find the pixels of the model's input that they cover."""
 
 import json
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from ..data import Sample
+from ..data.annotations.frames import fit_boxes_to_image
+from ..data.class_matching import expand_class_spellings, match_class_names
 from ..data.images import orient_label_map, read_image_size
 from .label_transform import transform_label_map
 
 
+class LabelledBox(NamedTuple):
+    """A bounding box with the class of its object.
+
+    Attributes:
+        corners: Left, top, right and bottom in pixels, as `rasterise_boxes` takes them for `xyxy`.
+        category: The name of the class, its index if the annotations have no names, or None.
+    """
+
+    corners: list[float]
+    category: str | int | None
+
+
 def read_sample_boxes(sample: Sample, field: str, setting: str = "judge") -> list[list[float]]:
-    """Read the bounding boxes from a sample's JSON member.
+    """Read the bounding boxes from a sample's JSON member, without their classes.
 
     Args:
         sample: A sample that was read together with its `json` member.
@@ -22,26 +37,96 @@ def read_sample_boxes(sample: Sample, field: str, setting: str = "judge") -> lis
         setting: The group of settings in which the user gave `field`, for the error message.
 
     Returns:
-        At least one box of four numbers.
+        At least one box of four numbers, in pixels of the image.
 
     Raises:
-        ValueError: If the sample has no JSON member, or the field holds no valid boxes.
+        ValueError: If the sample has no valid boxes, or they do not fit its image.
+    """
+    return [box.corners for box in read_labelled_boxes(sample, field, setting=setting)]
+
+
+def read_labelled_boxes(
+    sample: Sample, field: str = "boxes", form: str = "xyxy", setting: str = "judge"
+) -> list[LabelledBox]:
+    """Read the bounding boxes and their classes from a sample's JSON member.
+
+    Args:
+        sample: A sample that was read together with its `json` member.
+        field: The JSON field that holds one box or a list of boxes.
+        form: `xyxy` or `xywh`. It is ignored for boxes that were read from annotation files.
+        setting: The group of settings in which the user gave `field`, for the error message.
+
+    Returns:
+        At least one box.
+
+    Raises:
+        ValueError: If the sample has no valid boxes, or they do not fit its image.
     """
     content = sample.members.get("json")
     if content is None:
         raise ValueError(
-            f"{sample.key} has no member json that could hold boxes. Pack the dataset with its "
-            "boxes."
+            f"{sample.key} has no member json that could hold boxes. Give the annotations with "
+            "dataset.boxes=<path>."
         )
-    boxes = json.loads(content).get(field)
+    record = json.loads(content)
+    boxes = record.get(field)
+    if not boxes and record.get("box_error"):
+        raise ValueError(f"{sample.key}: {record['box_error']}")
     if boxes and not isinstance(boxes[0], list):
         boxes = [boxes]
     if not boxes or any(len(box) != 4 for box in boxes):
         raise ValueError(
-            f"{sample.key}: The sample's JSON holds no box in the field {field!r}. Set "
-            f"{setting}.field to a field that holds boxes of four numbers."
+            f"{sample.key}: The sample's JSON holds no box in the field {field!r}. Give the "
+            "annotations with dataset.boxes=<path>, skip images without boxes with "
+            f"dataset.only_with_boxes=true, or set {setting}.field to a field that holds boxes of "
+            "four numbers."
         )
-    return boxes
+    own_fields: Mapping[str, Any] = record if field == "boxes" else {}
+    frame = own_fields.get("box_frame")
+    corners = [_convert_to_corners(box, "xyxy" if frame else form) for box in boxes]
+    categories = own_fields.get("box_classes") or [None] * len(boxes)
+    fitted = fit_boxes_to_image(corners, frame, sample)
+    return [LabelledBox(*pair) for pair in zip(fitted, categories, strict=True)]
+
+
+def find_model_classes(category: str | int | None, class_names: Sequence[str]) -> tuple[int, ...]:
+    """Look up the class of a box among the classes of a model.
+
+    Args:
+        category: The `category` of a `LabelledBox`.
+        class_names: The model's class names by index.
+
+    Returns:
+        The indices of the classes with that name. A number that is not a name is an index itself.
+    """
+    if category is None:
+        return ()
+    if isinstance(category, int):
+        return (category,)
+    indices = _match_class_name(category, tuple(class_names))
+    return indices or ((int(category),) if category.isdecimal() else ())
+
+
+def select_boxes_of_class(
+    boxes: Sequence[LabelledBox], label: int, class_names: Sequence[str]
+) -> list[LabelledBox]:
+    """Keep the boxes of one class of a model.
+
+    Args:
+        boxes: The boxes of an image.
+        label: The model's class index.
+        class_names: The model's class names by index, such as `Sample.class_names`.
+
+    Returns:
+        The boxes of that class, which may be none.
+    """
+    return [box for box in boxes if label in find_model_classes(box.category, class_names)]
+
+
+@lru_cache(maxsize=4096)
+def _match_class_name(name: str, class_names: tuple[str, ...]) -> tuple[int, ...]:
+    """Return the classes with a name. The result is cached, because every image asks again."""
+    return match_class_names([name], expand_class_spellings(class_names))[0] if class_names else ()
 
 
 def rasterise_boxes(

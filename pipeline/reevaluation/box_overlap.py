@@ -20,7 +20,7 @@ from .. import players
 from ..data.members import read_sample_members
 from ..methods import Attribution
 from ..metrics import compute_player_importance
-from ..players.bounding_boxes import rasterise_boxes, read_sample_boxes
+from ..players.bounding_boxes import rasterise_boxes, read_labelled_boxes
 from ..report.image_reader import RunImageReader, index_by_fingerprint
 from ..storage import RunDir
 
@@ -119,9 +119,9 @@ class _OverlapMeter:
         self.reader.read(*image, members=("json",))
         view = self.reader.view
         assert view.sample is not None
-        boxes = read_sample_boxes(view.sample, field)
+        boxes = [box.corners for box in read_labelled_boxes(view.sample, field, form)]
         self._image = image
-        self._inside_HW = rasterise_boxes(boxes, form, view.sample, view.preprocessing)
+        self._inside_HW = rasterise_boxes(boxes, "xyxy", view.sample, view.preprocessing)
         self._regions_by_fingerprint: dict[str, Tensor] = {}
 
     def measure_fraction_inside(self, fingerprint: str, objective: str) -> float | None:

@@ -11,6 +11,12 @@ from ..strings import flatten_whitespace, normalize_name
 
 PATH_COLUMN_NAMES = ("file", "filename", "filepath", "image", "imagefile", "imagename", "imagepath")
 """The other accepted names of the column `path`."""
+UNCERTAIN_PATH_COLUMN_NAMES = (
+    ("img", "imgfilename", "imgname", "imgpath", "imagefilename", "imageindex", "fname"),
+    ("imageid", "imgid", "isicid", "idcode"),
+    ("id",),
+)
+"""The names that stand for `path` in a list without a likelier column, in groups by likelihood."""
 CLASS_NAME_COLUMN_NAMES = ("classname", "labelname", "labeltext", "categoryname")
 """The accepted names of the column `class_name`."""
 LABEL_COLUMN_NAMES = (

@@ -1,69 +1,50 @@
-"""Read a list with one row per image. Columns without a known meaning become attributes."""
+"""Read a list of images. Columns without a known meaning become attributes."""
 
 import logging
-import os
-import unicodedata
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path, PurePosixPath
-from typing import ClassVar
+from typing import Any, ClassVar
 
-from ..labels import (
-    AmbiguousLabelError,
-    LabelColumn,
-    check_labels_setting,
-    group_similar_names,
-    interpret_label_column,
-)
-from ..number_parsing import detect_decimal_mark, is_missing_value, parse_number
+from ...components.limits import setting
+from ..annotations.box_columns import BoxColumns, find_box_columns
+from ..annotations.coordinates import BoxConvention, UnclearBoxesError, convert_to_corners
+from ..annotations.records import BoxClass, BoxSet
+from ..description import SourceDescription, join_examples
+from ..labels import check_labels_setting
+from ..number_parsing import is_missing_value
 from ..path_conventions import find_split_directory
-from .column_names import (
-    CLASS_NAME_COLUMN_NAMES,
-    PATH_COLUMN_NAMES,
-    collect_class_names,
-    find_label_column,
-)
 from .directories import require_directory
-from .entries import Box, Entry, derive_key
-from .lines import (
-    EXPECTED_UNAMBIGUOUS_NUMBERS,
-    UNAMBIGUOUS_NUMBERS_ADVICE,
-    build_line_error,
-)
-from .list_formats import read_as_csv_text
-from .table import SourceTable, parse_source_table
+from .entries import Entry, build_unrestricted_entry, derive_key
+from .image_locator import ImageLocator
+from .lines import build_line_error
+from .list_labels import ListLabels, read_list_labels
+from .list_tables import OPTIONAL_COLUMNS, read_list_table
+from .table import SourceTable
 
 logger = logging.getLogger(__name__)
 
-_BOX_COLUMNS = ("left", "top", "right", "bottom")
-_KNOWN_COLUMNS = {
-    "path": PATH_COLUMN_NAMES,
-    "label": (),
-    "class_name": CLASS_NAME_COLUMN_NAMES,
-    "split": (),
-    "identity": (),
-    **dict.fromkeys(_BOX_COLUMNS, ()),
-}
-"""The columns that have a meaning, each with its other accepted names."""
+_WATERBIRDS_COLUMNS = {"img_filename", "y", "split", "place"}
+_WATERBIRDS_SPLITS = {"0": "train", "1": "validation", "2": "test"}
 
 
 @dataclass(frozen=True, kw_only=True)
 class CsvFile:
     """The reader for a list of images in CSV, JSON, JSON lines, Parquet or `<path> <label>` lines.
 
-    The header needs the column `path`. It may have `label`, `class_name`, `split`, `identity`, and
-    a box in pixels as `left`, `top`, `right` and `bottom`. All other columns become attributes.
+    The header needs a column of paths or IDs. It may have `label`, `class_name`, `split`,
+    `identity` and box columns. All other columns become attributes. An image has one row, or one
+    row for each of its boxes or labels.
 
     Without a column `split`, the directories in the paths give the splits. Without a label column,
     `class_name` gives the labels. Labels that are not all integers are class names, which are
     numbered in alphabetical order.
 
+    The comment at each field describes its setting.
+
     Attributes:
         root: The directory to which `file` and the listed paths are relative.
-        file: The list.
-        labels: "names" treats every label as a class name, even a number.
-        encoding: The code page of a list that is not Unicode.
         anywhere: Subclasses set it to allow absolute paths, paths outside `root`, and URLs.
     """
 
@@ -73,229 +54,197 @@ class CsvFile:
     labels: str | None = None
     # The code page of the file, such as cp1252. UTF-8 and UTF-16 are detected automatically.
     encoding: str | None = None
+    # The column with the images' paths or IDs. null recognises the usual names.
+    path_column: str | None = setting(None, later=True)
+    # The label column, or a list with one column of zeros and ones per class. null detects it.
+    label: str | list[str] | None = setting(None, later=True)
+    # The text between several labels in one cell, such as space or '|'.
+    label_separator: str | None = setting(None, later=True)
+    # The directory of the listed images. null searches below `images`.
+    image_root: str | None = setting(None, later=True)
+    # xyxy, xywh, cxcywh or yxyx. null decides by the names and values of the box columns.
+    box_format: str | None = setting(None, later=True)
+    # pixels, fractions or percent. null decides by the values.
+    box_units: str | None = setting(None, later=True)
     anywhere: ClassVar[bool] = False
     _settings_group: ClassVar[str] = "source"
-    """The group under which messages name the settings `labels` and `encoding`."""
+    """The group under which messages name the settings."""
 
     def __post_init__(self):
         check_labels_setting("source.labels", self.labels)
+        _ = self._convention  # Building it checks the settings.
 
     def entries(self) -> Iterator[Entry]:
-        """Yield one entry per row, in the order of the file."""
-        root = require_directory(self.root)
-        columns = self._table.known_columns
-        other_columns = self._table.other_columns.items()
-        label_by_cell = self._parsed_labels.index
-        decimal_mark = self._detect_decimal_mark()
-        label_column = columns.get(self._label_column_name)
-        split_column = columns.get("split")
-        identity_column = columns.get("identity")
+        """Yield one entry per image, in the order of the file.
+
+        A row that repeats an image without adding a box or a label, or with another split, is
+        yielded as well, so that the caller reports the duplicate.
+        """
+        path_column = self._table.known_columns["path"]
+        cells = [fields[path_column] for _, fields in self._table]
+        base = require_directory(self.root)
+        locator = ImageLocator(self._path, cells, self.image_root, self._settings_group, base)
+        box_fields_by_cell = self._read_box_fields()
+        entry_by_cell: dict[str, Entry] = {}
+        duplicates = []
         for line_number, fields in self._table:
-            path = self._resolve_image_path(root, line_number, fields[columns["path"]])
-            if self.anywhere:
-                entry = _build_unrestricted_entry(root, path)
+            cell = fields[path_column]
+            entry = self._build_entry(locator, line_number, fields)
+            first = entry_by_cell.setdefault(cell, entry)
+            if first is entry:
+                continue
+            labels = tuple(dict.fromkeys((*first.all_labels, *entry.all_labels)))
+            if entry.split == first.split and (self.has_boxes or labels != first.all_labels):
+                entry_by_cell[cell] = first.with_labels(labels)
             else:
-                entry = Entry.of_file(root / path, derive_key(path))
-            if split_column is None:
-                split = find_split_directory(PurePosixPath(path))
-            else:
-                split = fields[split_column]
-            yield replace(
-                entry,
-                label=None if label_column is None else label_by_cell[fields[label_column]],
-                split="" if is_missing_value(split) else split,
-                boxes=self._parse_boxes(line_number, fields, decimal_mark),
-                identity=None if identity_column is None else fields[identity_column] or None,
-                attributes={name: fields[i] for name, i in other_columns if fields[i]},
-                origin=f"{self._path}:{line_number}",
-            )
+                duplicates.append(entry)
+        for cell, entry in entry_by_cell.items():
+            details = dict(box_fields_by_cell.get(cell, {}))
+            yield replace(entry, boxes=tuple(details.pop("boxes", ())), details=details)
+        yield from duplicates
 
     def class_names(self) -> list[str]:
         """Return the class names by index, from the labels or else the column `class_name`.
 
         The list is empty if the labels are numbers without names, or if there are no labels.
         """
-        if self._parsed_labels.names is not None:
-            return self._parsed_labels.names
-        columns = self._table.known_columns
-        if "label" not in columns or "class_name" not in columns:
-            return []
-        label_by_cell = self._parsed_labels.index
-        rows = (
-            (line_number, label_by_cell[fields[columns["label"]]], fields[columns["class_name"]])
-            for line_number, fields in self._table
+        return self._labels.class_names
+
+    def describe(self) -> SourceDescription:
+        """Return the columns that the labels and the boxes come from."""
+        names = [self._table.header[column] for column in self._labels.columns]
+        columns = f"the column{'s' if len(names) > 1 else ''} {join_examples(names)}"
+        box_set, problem = self._boxes
+        return SourceDescription(
+            form=f"the list {self._path.name}",
+            class_source=columns if names else "",
+            box_source=box_set.describe_source() if self.has_boxes else "",
+            left_out=box_set.left_out,
+            notes=[problem] if problem else [],
         )
-        return collect_class_names(rows, partial(build_line_error, self._path))
+
+    @property
+    def has_boxes(self) -> bool:
+        """Whether the list has box columns."""
+        return self._box_columns is not None
 
     @cached_property
     def _path(self) -> Path:
         """The path of the list."""
         return require_directory(self.root) / self.file
 
+    @property
+    def _convention(self) -> BoxConvention:
+        """The settings for the coordinates of boxes."""
+        return BoxConvention(self.box_format, self.box_units, self._settings_group)
+
     @cached_property
     def _table(self) -> SourceTable:
-        """The list as a table. A column such as `target` stands in for a missing `label`."""
-        text = read_as_csv_text(self._path, self.encoding, f"{self._settings_group}.encoding")
-        table = parse_source_table(self._path, text, _KNOWN_COLUMNS, "path")
-        if "label" not in table.known_columns and (name := find_label_column(table.other_columns)):
-            other_columns = dict(table.other_columns)
-            known_columns = {**table.known_columns, "label": other_columns.pop(name)}
-            table = replace(table, known_columns=known_columns, other_columns=other_columns)
-        _warn_about_unknown_columns(table)
-        return table
-
-    @property
-    def _label_column_name(self) -> str:
-        """The known column that gives the class of each image."""
-        return "label" if "label" in self._table.known_columns else "class_name"
+        """The list as a table."""
+        group = self._settings_group
+        return read_list_table(
+            self._path, path_column=self.path_column, encoding=self.encoding, group=group
+        )
 
     @cached_property
-    def _box_columns(self) -> list[int]:
-        """The indices of the box columns that the table has."""
-        columns = self._table.known_columns
-        return [columns[name] for name in _BOX_COLUMNS if name in columns]
+    def _labels(self) -> ListLabels:
+        """The labels of the rows."""
+        return read_list_labels(
+            self._table,
+            self.label,
+            separator=self.label_separator,
+            names_only=self.labels == "names",
+            group=self._settings_group,
+        )
 
     @cached_property
-    def _parsed_labels(self) -> LabelColumn:
-        """The class index of each distinct text in the label column, and the class names.
+    def _box_columns(self) -> BoxColumns | None:
+        """The columns that describe boxes, or None if there are none."""
+        return find_box_columns(self._table)
 
-        Without a label column, there are no indices and the names are None.
-
-        Raises:
-            UsageError: If the texts are neither clearly class indices nor clearly class names.
-        """
-        column = self._table.known_columns.get(self._label_column_name)
-        if column is None:
-            return LabelColumn({}, None, ())
-        first_lines: dict[str, int] = {}
-        for line_number, fields in self._table:
-            first_lines.setdefault(fields[column], line_number)
+    @cached_property
+    def _boxes(self) -> tuple[BoxSet, str]:
+        """The boxes, and the reason why they cannot be used, which is usually empty."""
+        if self._box_columns is None:
+            return BoxSet(source=""), ""
+        box_set = self._box_columns.read(self._get_box_class)
         try:
-            labels = interpret_label_column(first_lines, names_only=self.labels == "names")
-        except AmbiguousLabelError as error:
-            cell, expected = error.args
-            fix = (
-                f"Correct the cell, or set {self._settings_group}.labels=names to treat every cell "
-                "as a class name."
-            )
-            raise build_line_error(self._path, first_lines[cell], cell, expected, fix) from None
-        self._warn_about_doubtful_labels(labels)
-        return labels
+            convert_to_corners(box_set, self._box_columns.formats, self._convention)
+        except UnclearBoxesError as error:  # Most commands need only the images and the labels.
+            logger.warning("%s", error)
+            return box_set, str(error)
+        return box_set, ""
 
-    def _warn_about_doubtful_labels(self, labels: LabelColumn) -> None:
-        """Warn about texts that are taken as missing labels, and about nearly equal class names."""
-        if labels.unknown:
+    @cached_property
+    def _attribute_columns(self) -> dict[str, int]:
+        """The columns without a meaning. A warning names them, as one may be the label column."""
+        table = self._table
+        used = {
+            *self._labels.columns,
+            *(self._box_columns.coordinates if self._box_columns else ()),
+        }
+        columns = {name: i for name, i in table.other_columns.items() if i not in used}
+        if columns:
+            absent = [name for name in OPTIONAL_COLUMNS if name not in table.known_columns]
+            advice = f" Set {self._settings_group}.label=<column> if a column holds the labels."
             logger.warning(
-                "%s: Rows have no label where the column %s holds %s. Set %s.labels=names to "
-                "treat such a value as a class.",
-                self._path,
-                self._label_column_name,
-                ", ".join(map(repr, labels.unknown)),
-                self._settings_group,
+                "%s: These columns are kept as attributes: %s. These known columns are absent: "
+                "%s.%s",
+                table.path,
+                ", ".join(columns),
+                ", ".join(absent[1:] if self._labels.columns and "label" in absent else absent)
+                or "none",
+                "" if self._labels.columns else advice,
             )
-        for group in group_similar_names(labels.names or ()):
-            logger.warning(
-                "%s: %s count as %d classes. If they are one class, spell them the same way.",
-                self._path,
-                ", ".join(map(repr, group)),
-                len(group),
-            )
+        if not all(table.header):
+            logger.warning("%s: The column without a name is left out.", table.path)
+        return columns
 
-    def _detect_decimal_mark(self) -> str:
-        """Return the character before the decimals of the box coordinates.
+    def _get_box_class(self, fields: list[str]) -> BoxClass:
+        """Return the class name, or else the class index, of a row that has exactly one label."""
+        labels, names = self._labels.get_labels(fields), self._labels.class_names
+        if len(labels) != 1:
+            return None
+        return names[labels[0]] if labels[0] < len(names) else labels[0]
 
-        It is a point if the table has no box columns.
+    def _read_box_fields(self) -> dict[str, dict[str, Any]]:
+        """Return the JSON fields with the boxes of each image, by the cell of its path."""
+        box_set, problem = self._boxes
+        return {
+            image.names[0]: {"box_error": problem} if problem else image.to_json_fields()
+            for image in box_set.images
+            if image.boxes
+        }
+
+    def _build_entry(self, locator: ImageLocator, line_number: int, fields: list[str]) -> Entry:
+        """Build the entry of one row, without its boxes.
 
         Raises:
-            UsageError: If the numbers leave the decimal mark ambiguous.
+            UsageError: If the path is empty, or if it is a URL or may leave the root and
+                `anywhere` is off.
         """
-        columns = self._box_columns
-        if not columns:
-            return "."
-        cells = (fields[column] for _, fields in self._table for column in columns)
-        try:
-            return detect_decimal_mark(cells, points=self._table.separator == ",")
-        except ValueError as error:
-            (cell,) = error.args
-            line_number = next(
-                number
-                for number, fields in self._table
-                if any(fields[column] == cell for column in columns)
-            )
-            raise build_line_error(
-                self._path,
-                line_number,
-                cell,
-                EXPECTED_UNAMBIGUOUS_NUMBERS,
-                UNAMBIGUOUS_NUMBERS_ADVICE,
-            ) from None
-
-    def _resolve_image_path(self, root: Path, line_number: int, cell: str) -> str:
-        """Convert a listed path into the file's real spelling, relative to `root` if possible.
-
-        `cell` is the text in the table's path column.
-
-        Raises:
-            UsageError: If the path is empty, or if it is a URL or may leave `root` and `anywhere`
-                is off.
-        """
-        path = cell.removeprefix("./")
-        if "\\" in path and not os.path.lexists(root / path):  # The list was written on Windows.
-            path = path.replace("\\", "/").removeprefix("./")
-        if path.startswith("/") and Path(path).is_relative_to(root):
-            path = Path(path).relative_to(root).as_posix()
+        columns, root = self._table.known_columns, locator.root
+        cell = fields[columns["path"]]
+        path = locator.locate(cell)
         is_outside = "://" in path or path.startswith("/") or ".." in path.split("/")
         if not path or (is_outside and not self.anywhere):
             raise build_line_error(self._path, line_number, cell, f"a path below {root}")
-        if not path.isascii() and not os.path.lexists(root / path):
-            decomposed = unicodedata.normalize("NFD", path)  # macOS stores accents this way.
-            if os.path.lexists(root / decomposed):
-                return decomposed
-        return path
-
-    def _parse_boxes(self, line_number: int, fields: list[str], mark: str) -> tuple[Box, ...]:
-        """Return a tuple with the row's box, or an empty tuple if the row has no box.
-
-        Raises:
-            UsageError: If only some coordinates are missing, or a coordinate is not a number.
-        """
-        cells = [fields[column] for column in self._box_columns]
-        if all(map(is_missing_value, cells)):
-            return ()
-        try:
-            left, top, right, bottom = (parse_number(cell, mark) for cell in cells)
-        except ValueError:
-            expected = "four numbers in left, top, right and bottom"
-            box_text = self._table.separator.join(cells)
-            raise build_line_error(self._path, line_number, box_text, expected) from None
-        return ((left, top, right, bottom),)
-
-
-def _warn_about_unknown_columns(table: SourceTable) -> None:
-    """Warn about columns without a meaning, because such a column may be a misspelled label.
-
-    A second warning reports a column without a name, which is left out.
-    """
-    if table.other_columns:
-        absent = [name for name in _KNOWN_COLUMNS if name not in table.known_columns]
-        logger.warning(
-            "%s: These columns are kept as attributes: %s. These known columns are absent: %s.",
-            table.path,
-            ", ".join(table.other_columns),
-            ", ".join(absent) or "none",
+        if self.anywhere:
+            entry = build_unrestricted_entry(root, path)
+        else:
+            entry = Entry.of_file(root / path, derive_key(path))
+        if "split" in columns:
+            split = fields[columns["split"]]
+        else:
+            split = find_split_directory(PurePosixPath(path))
+        if split in _WATERBIRDS_SPLITS and _WATERBIRDS_COLUMNS.issubset(self._table.header):
+            split = _WATERBIRDS_SPLITS[split]
+        return replace(
+            entry.with_labels(self._labels.get_labels(fields)),
+            split="" if is_missing_value(split) else split,
+            identity=fields[columns["identity"]] or None if "identity" in columns else None,
+            attributes={
+                name: fields[i] for name, i in self._attribute_columns.items() if fields[i]
+            },
+            origin=f"{self._path}:{line_number}",
         )
-    if len(table.known_columns) + len(table.other_columns) < table.width:
-        logger.warning("%s: The column without a name is left out.", table.path)
-
-
-def _build_unrestricted_entry(root: Path, path: str) -> Entry:
-    """Build the entry of a URL or of any path. Outside `root`, the whole path forms the key."""
-    _, is_url, url_path = path.partition("://")
-    if is_url:
-        remote_file = PurePosixPath(url_path.partition("?")[0])
-        extension = remote_file.suffix[1:].lower()
-        return Entry(key=derive_key(remote_file), image=path, extension=extension, stat=(0, path))
-    file = Path(os.path.normpath(root / path))
-    if file.is_relative_to(root):
-        return Entry.of_file(file, derive_key(file.relative_to(root).as_posix()))
-    return Entry.of_file(file, derive_key(file.as_posix().lstrip("/")))

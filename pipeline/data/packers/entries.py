@@ -1,7 +1,8 @@
 """The interface between the reader of a dataset layout and the code that packs or indexes it."""
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Any, Protocol, Self
 
@@ -18,8 +19,10 @@ class Entry:
         image: The path or URL of the image file, or the encoded image itself.
         extension: The image's file extension, in lower case and without the dot.
         label: The class index, or None if the image has no label.
+        other_labels: The further class indices of an image that has several labels.
         split: The name of the split, or an empty string if the collection has no splits.
-        boxes: The bounding boxes of the objects in the image.
+        boxes: The bounding boxes of the objects in the image. They are in pixels unless
+            `details` has a `box_frame` that says otherwise.
         identity: The person or object that the image shows.
         attributes: Named annotations, which are stored under `attributes` in the sample's JSON.
         details: Further fields for the top level of the sample's JSON.
@@ -32,6 +35,7 @@ class Entry:
     image: str | bytes
     extension: str
     label: int | None = None
+    other_labels: tuple[int, ...] = ()
     split: str = ""
     boxes: tuple[Box, ...] = ()
     identity: str | None = None
@@ -54,6 +58,22 @@ class Entry:
             The entry. The file is not opened.
         """
         return cls(key=key, image=str(path), extension=path.suffix[1:].lower(), **annotations)
+
+    @property
+    def all_labels(self) -> tuple[int, ...]:
+        """The label followed by the other labels. It is empty for an unlabelled image."""
+        return () if self.label is None else (self.label, *self.other_labels)
+
+    def with_labels(self, labels: Sequence[int]) -> Self:
+        """Copy the entry with other labels.
+
+        Args:
+            labels: Any number of class indices.
+
+        Returns:
+            An entry whose `all_labels` are `labels`.
+        """
+        return replace(self, label=labels[0] if labels else None, other_labels=tuple(labels[1:]))
 
 
 class Reader(Protocol):
@@ -88,3 +108,24 @@ def derive_key(path: str | PurePosixPath) -> str:
     """
     file = PurePosixPath(path)
     return str(file.with_name(file.stem.replace(".", "_")))
+
+
+def build_unrestricted_entry(root: Path, path: str) -> Entry:
+    """Build the entry of a URL or of any path.
+
+    Args:
+        root: The directory to which a relative path and the key refer.
+        path: A URL, an absolute path or a relative path.
+
+    Returns:
+        The entry. Outside `root`, the whole path forms the key.
+    """
+    _, is_url, url_path = path.partition("://")
+    if is_url:
+        remote_file = PurePosixPath(url_path.partition("?")[0])
+        extension = remote_file.suffix[1:].lower()
+        return Entry(key=derive_key(remote_file), image=path, extension=extension, stat=(0, path))
+    file = Path(os.path.normpath(root / path))
+    if file.is_relative_to(root):
+        return Entry.of_file(file, derive_key(file.relative_to(root).as_posix()))
+    return Entry.of_file(file, derive_key(file.as_posix().lstrip("/")))

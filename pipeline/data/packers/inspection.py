@@ -13,6 +13,7 @@ from typing import Any
 from ...errors import UsageError
 from ...system.error_messages import format_one_line
 from ..file_types import IMAGE_EXTENSIONS
+from ..label_sets import OTHER_LABELS_MEMBER
 from ..tar_headers import TAR_BLOCK_BYTES, escape_member_name, pad_to_block
 from ..tar_scan import split_member_name
 from .entries import Entry, Reader
@@ -82,6 +83,9 @@ def inspect_entries(
             for entry, stat in zip(batch, pool.map(_stat_image, batch), strict=True):
                 if in_place and entry_by_key.get(entry.key, entry).image != entry.image:
                     entry = replace(entry, key=f"{entry.key}_{entry.extension}")
+                if entry.other_labels:
+                    others = {OTHER_LABELS_MEMBER: json.dumps(entry.other_labels).encode()}
+                    entry = replace(entry, members={**entry.members, **others})
                 _check_member_name(entry)
                 _register_key(entry, entry_by_key)
                 if stat is None:
@@ -154,7 +158,7 @@ def _encode_json_member(entry: Entry, class_names: Sequence[str]) -> bytes:
         record["label"] = entry.label
         if entry.label < len(class_names):
             record["class_name"] = class_names[entry.label]
-    for name in ("split", "boxes", "identity", "attributes"):
+    for name in ("other_labels", "split", "boxes", "identity", "attributes"):
         if value := getattr(entry, name):
             record[name] = value
     return json.dumps(record, sort_keys=True, ensure_ascii=False).encode()

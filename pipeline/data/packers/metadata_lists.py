@@ -61,20 +61,27 @@ class CombinedLists:
             names = self._names_by_directory[directory]
             default_split = find_split_directory(PurePosixPath(directory, "image"))
             for entry in reader.entries():
-                label = entry.label
-                if label is not None and label_by_name:
+                labels = entry.all_labels
+                if labels and label_by_name:
                     if not names:
                         raise UsageError(
                             f"{entry.origin}: This list has class indices, but other lists have "
                             "class names. Use the same kind of label in all lists."
                         )
-                    label = label_by_name[names[label]]
+                    labels = [label_by_name[names[label]] for label in labels]
                 key = f"{directory}/{entry.key}"
-                yield replace(entry, key=key, label=label, split=entry.split or default_split)
+                yield replace(
+                    entry.with_labels(labels), key=key, split=entry.split or default_split
+                )
 
     def class_names(self) -> list[str]:
         """Return the class names of all lists together, in alphabetical order."""
         return sorted({name for names in self._names_by_directory.values() for name in names})
+
+    @property
+    def has_boxes(self) -> bool:
+        """Whether any of the lists has box columns."""
+        return any(getattr(reader, "has_boxes", False) for reader in self.readers.values())
 
     @cached_property
     def _names_by_directory(self) -> Mapping[str, list[str]]:

@@ -2,7 +2,7 @@
 
 import csv
 import io
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
@@ -19,6 +19,10 @@ Row = tuple[int, list[str]]
 """The number of the line on which a row starts, and its fields without surrounding whitespace."""
 
 
+class MissingHeaderError(UsageError):
+    """No row near the start of a text has the required column."""
+
+
 @dataclass(frozen=True)
 class SourceTable:
     """A delimited text whose header has been found. Iterating over it yields the data rows.
@@ -31,6 +35,7 @@ class SourceTable:
         width: The number of columns.
         known_columns: The index of each column that the reader knows, by the reader's name for it.
         other_columns: The index of every other named column, by its name in the header.
+        header: The name of every column.
     """
 
     path: Path
@@ -40,6 +45,7 @@ class SourceTable:
     width: int
     known_columns: Mapping[str, int]
     other_columns: Mapping[str, int]
+    header: Sequence[str] = ()
 
     def __iter__(self) -> Iterator[Row]:
         """Yield the line number and fields of the non-empty rows below the header.
@@ -138,7 +144,9 @@ def parse_source_table(
     }
     if len(other_columns) + len(known_columns) < sum(map(bool, names)):
         raise build_line_error(path, line_number, header_text, "each column name only once")
-    return SourceTable(path, text, separator, line_number, len(names), known_columns, other_columns)
+    return SourceTable(
+        path, text, separator, line_number, len(names), known_columns, other_columns, names
+    )
 
 
 def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) -> _Header:
@@ -147,7 +155,7 @@ def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) 
     Only the first `MAX_HEADER_SEARCH_ROWS` rows are searched.
 
     Raises:
-        UsageError: If none of these rows has the column `needed` or a synonym of it.
+        MissingHeaderError: If none of these rows has the column `needed` or a synonym of it.
     """
     candidates: list[_Header] = []
     for separator in SEPARATORS:
@@ -162,7 +170,8 @@ def _find_header(path: Path, text: str, needed: str, synonyms: Collection[str]) 
     if not candidates:
         first_line = next((line for line in io.StringIO(text) if line.strip()), "")
         fix = f"Add a first line with the column names, or rename the right column to {needed}."
-        raise build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
+        expected = f"a header with the column {needed}"
+        raise MissingHeaderError(str(build_line_error(path, 1, first_line, expected, fix)))
     return max(candidates, key=lambda header: len(header.names))
 
 

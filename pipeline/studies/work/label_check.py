@@ -23,7 +23,7 @@ def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
     readable_refs = [ref for ref in refs if ref.error is None]
     if not readable_refs:
         return
-    labels_are_in_json = data.label.partition(".")[0] == "json"
+    labels_are_in_json = str(data.label).startswith("json.")
     detail = ""
     for ref in readable_refs:
         try:
@@ -36,7 +36,8 @@ def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
             detail = f"the JSON fields are {', '.join(_list_json_fields(ref)) or 'none'}"
     raise UsageError(
         f"dataset.label={data.label}: The first {len(readable_refs)} samples have no label there "
-        f"({detail}). Set dataset.label to 'cls' or 'json.<field>' to match the samples."
+        f"({detail}). Set dataset.label to 'cls' or 'json.<field>' to match the samples, or to "
+        "the label column of a list."
     )
 
 

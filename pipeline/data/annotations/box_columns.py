@@ -1,0 +1,211 @@
+"""Read the boxes of a list, which has one row per box or all boxes of an image in one cell."""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from ...errors import UsageError
+from ..description import LeftOutFile
+from ..label_sets import parse_literal
+from ..number_parsing import detect_decimal_mark, is_missing_value, parse_integer, parse_number
+from ..packers.lines import (
+    EXPECTED_UNAMBIGUOUS_NUMBERS,
+    UNAMBIGUOUS_NUMBERS_ADVICE,
+    build_line_error,
+)
+from ..packers.list_tables import read_list_table
+from ..packers.table import SourceTable
+from ..path_matching import find_split_in_path
+from ..strings import normalize_name
+from .coordinates import UNNAMED_FORMATS, BoxConvention, convert_to_corners
+from .objects import OBJECT_COLUMNS, SIZE_COLUMNS, add_objects
+from .records import CROWD_REASON, BoxClass, BoxSet, ImageBoxes, parse_image_size
+
+_EXTENTS = (("w", "h"), ("width", "height"))
+_CORNERS = (("left", "top"), ("xmin", "ymin"), ("x1", "y1"))
+_CENTRES = (("xcenter", "ycenter"), ("xcentre", "ycentre"), ("centerx", "centery"), ("cx", "cy"))
+_FORMATS_BY_COLUMNS = {
+    ("left", "top", "right", "bottom"): ("xyxy",),
+    ("xmin", "ymin", "xmax", "ymax"): ("xyxy",),
+    ("x1", "y1", "x2", "y2"): ("xyxy",),
+    ("x0", "y0", "x1", "y1"): ("xyxy",),
+    **{(*corner, *extent): ("xywh",) for corner in _CORNERS for extent in _EXTENTS},
+    **{(*at, *extent): ("cxcywh",) for at in (*_CENTRES, ("xc", "yc")) for extent in _EXTENTS},
+    **{("x", "y", *extent): ("xywh", "cxcywh") for extent in _EXTENTS},
+}
+"""The normalised names of four box columns, with the formats that they allow."""
+_CROWD_COLUMNS = ("iscrowd", "isgroupof")
+
+
+@dataclass(frozen=True)
+class BoxColumns:
+    """The columns of a list that describe boxes, by their indices.
+
+    Attributes:
+        table: The list.
+        coordinates: Four columns of numbers, or one column whose cells hold whole boxes.
+        formats: The formats that the names of these columns allow.
+        size: The columns with the width and height of the annotated image, or no columns.
+        crowd: The column that marks a box around a crowd, if any.
+    """
+
+    table: SourceTable
+    coordinates: Sequence[int]
+    formats: Sequence[str]
+    size: Sequence[int]
+    crowd: int | None
+
+    def read(self, get_class: Callable[[list[str]], BoxClass]) -> BoxSet:
+        """Collect the boxes by image, with the numbers that the list holds.
+
+        Args:
+            get_class: Returns the class of a row from its fields.
+
+        Returns:
+            One image for each distinct cell of the path column.
+
+        Raises:
+            UsageError: If a box is malformed.
+        """
+        table = self.table
+        box_set = BoxSet(source=f"the list {table.path.name}")
+        split = find_split_in_path(table.path.name)
+        mark = self._detect_decimal_mark()
+        image_by_path: dict[str, ImageBoxes] = {}
+        for line_number, fields in table:
+            path = fields[table.known_columns["path"]]
+            if path not in image_by_path:
+                size = parse_image_size(*(fields[i] for i in self.size)) if self.size else None
+                image_by_path[path] = ImageBoxes(names=(path,), split=split, size=size)
+            image = image_by_path[path]
+            cells = [fields[column] for column in self.coordinates]
+            if all(map(is_missing_value, cells)):
+                continue
+            if self.crowd is not None and fields[self.crowd].lower() in ("1", "1.0", "true"):
+                box_set.left_out.append(LeftOutFile(path, CROWD_REASON))
+                continue
+            try:
+                if len(cells) == 1:
+                    add_objects(box_set, image, _parse_cell(cells[0]), (), get_class(fields))
+                else:
+                    image.add_box([parse_number(cell, mark) for cell in cells], get_class(fields))
+            except (ValueError, TypeError):
+                names = ", ".join(table.header[column] for column in self.coordinates)
+                text = table.separator.join(cells)
+                expected = f"four numbers per box in {names}"
+                raise build_line_error(table.path, line_number, text, expected) from None
+        box_set.images = list(image_by_path.values())
+        return box_set
+
+    def _detect_decimal_mark(self) -> str:
+        """Return the character before the decimals, or raise UsageError if it is ambiguous."""
+        table, columns = self.table, self.coordinates
+        if len(columns) == 1:
+            return "."
+        cells = (fields[column] for _, fields in table for column in columns)
+        try:
+            return detect_decimal_mark(cells, points=table.separator == ",")
+        except ValueError as error:
+            (cell,) = error.args
+            line_number = next(
+                number for number, fields in table if any(fields[i] == cell for i in columns)
+            )
+            expected, fix = EXPECTED_UNAMBIGUOUS_NUMBERS, UNAMBIGUOUS_NUMBERS_ADVICE
+            raise build_line_error(table.path, line_number, cell, expected, fix) from None
+
+
+def find_box_columns(table: SourceTable) -> BoxColumns | None:
+    """Recognise the box columns of a list by their names, which may start with `bbox` or `box`.
+
+    Args:
+        table: The list.
+
+    Returns:
+        The columns, or None if the list has no boxes.
+    """
+    plain = {normalize_name(name): column for column, name in enumerate(table.header)}
+    prefixed = {re.sub("^b?box", "", name): i for name, i in plain.items() if "box" in name}
+    choices = [
+        ([columns[name] for name in names], formats)
+        for columns in (prefixed, plain)
+        for names, formats in _FORMATS_BY_COLUMNS.items()
+        if all(name in columns for name in names)
+    ]
+    choices += [
+        ([plain[name]], UNNAMED_FORMATS)
+        for name in OBJECT_COLUMNS
+        if name in plain and _holds_boxes(table, plain[name])
+    ]
+    if not choices:
+        return None
+    coordinates, formats = choices[0]
+    unused = {name: column for name, column in plain.items() if column not in coordinates}
+    crowd = next((plain[name] for name in _CROWD_COLUMNS if name in plain), None)
+    return BoxColumns(table, coordinates, formats, _find_size_columns(unused), crowd)
+
+
+def read_box_list(path: Path, convention: BoxConvention, encoding: str | None = None) -> BoxSet:
+    """Read a list that only supplies boxes for the images of another source.
+
+    Args:
+        path: A list in any format that `read_list_table` accepts.
+        convention: The user's settings for the coordinates.
+        encoding: The code page of a list that is not Unicode.
+
+    Returns:
+        The images with their boxes.
+
+    Raises:
+        UsageError: If the list is malformed or has no box columns.
+    """
+    table = read_list_table(path, encoding=encoding, group=convention.group)
+    columns = find_box_columns(table)
+    if columns is None:
+        raise UsageError(
+            f"{path} has no box columns, only {', '.join(table.header)}. Name them left, top, "
+            "right and bottom, or x, y, width and height."
+        )
+    known = table.known_columns
+    class_column = known.get("class_name", known.get("label"))
+    box_set = columns.read(
+        lambda fields: None if class_column is None else _parse_class(fields[class_column])
+    )
+    convert_to_corners(box_set, columns.formats, convention)
+    return box_set
+
+
+def _find_size_columns(columns: Mapping[str, int]) -> list[int]:
+    """Return the columns with the image's width and height, or an empty list."""
+    pairs = (pair for pair in SIZE_COLUMNS if all(name in columns for name in pair))
+    return [columns[name] for name in next(pairs, ())]
+
+
+def _holds_boxes(table: SourceTable, column: int) -> bool:
+    """Return whether the first filled cell of a column holds boxes rather than other data."""
+    cells = (fields[column] for _, fields in table)
+    cell = next((cell for cell in cells if not is_missing_value(cell) and cell != "[]"), None)
+    if cell is None:
+        return False
+    try:
+        add_objects(BoxSet(source=""), ImageBoxes(names=("",)), _parse_cell(cell))
+    except (ValueError, TypeError):
+        return False
+    return True
+
+
+def _parse_cell(cell: str) -> object:
+    """Parse a cell that holds JSON, a Python literal or plain numbers, or raise ValueError."""
+    if re.fullmatch(r"[\[(]?[-+0-9.eE,; ]+[\])]?", cell):
+        return [float(number) for number in re.findall(r"[-+0-9.eE]+", cell)]
+    return parse_literal(cell)
+
+
+def _parse_class(cell: str) -> BoxClass:
+    """Return the class index or class name in a cell, or None if it holds neither."""
+    if is_missing_value(cell):
+        return None
+    try:
+        return parse_integer(cell)
+    except ValueError:
+        return cell

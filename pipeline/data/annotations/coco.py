@@ -1,0 +1,110 @@
+"""Read the boxes of a COCO JSON file."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+from ...errors import UsageError
+from ..description import LeftOutFile
+from ..packers.lines import read_annotation_text
+from ..path_matching import find_split_in_path
+from ..strings import flatten_whitespace
+from .coordinates import BoxConvention, convert_to_corners
+from .records import CROWD_REASON, BoxSet, ImageBoxes, parse_image_size
+
+_SNIFFED_BYTES = 256 * 1024
+_USED_FIELDS = ("image_id", "bbox", "category_id", "iscrowd")
+
+
+def is_coco_file(path: Path) -> bool:
+    """Check by its first and last bytes whether a file holds COCO annotations with boxes.
+
+    Args:
+        path: Any local path.
+
+    Returns:
+        True for a `.json` file with a JSON object that mentions `bbox` and `image_id`.
+    """
+    if path.suffix.lower() != ".json":
+        return False
+    try:
+        with path.open("rb") as file:
+            head = file.read(_SNIFFED_BYTES)
+            file.seek(max(len(head), path.stat().st_size - _SNIFFED_BYTES))
+            text = (head + file.read()).replace(b"\0", b"")  # UTF-16 pads with zero bytes.
+    except OSError:
+        return False
+    is_object = text.lstrip(b"\xef\xbb\xbf\xff\xfe \t\r\n").startswith(b"{")
+    return is_object and b'"bbox"' in text and b'"image_id"' in text
+
+
+def read_coco(path: Path, convention: BoxConvention) -> BoxSet:
+    """Read a COCO file. Classes are known by their names, so gaps in the IDs do not matter.
+
+    Args:
+        path: A JSON file with `images`, `annotations` and `categories`.
+        convention: The user's settings for the coordinates.
+
+    Returns:
+        Every image of the file with its boxes. Crowd boxes are left out.
+
+    Raises:
+        UsageError: If the file is not valid COCO JSON.
+    """
+    box_set = BoxSet(source=f"the COCO file {path.name}")
+    try:
+        content = json.loads(read_annotation_text(path), object_hook=_drop_unused_fields)
+        _collect_boxes(content, path, box_set)
+    except UsageError:
+        raise
+    except (KeyError, TypeError, ValueError, AttributeError, RecursionError) as error:
+        cause = f"it lacks the field {error}" if isinstance(error, KeyError) else str(error)
+        raise UsageError(
+            f"{path} is not a valid COCO file ({cause}). It needs `images` with id and file_name, "
+            "`annotations` with image_id, category_id and a bbox of four numbers, and `categories`."
+        ) from None
+    convert_to_corners(box_set, ["xywh"], convention)
+    return box_set
+
+
+def _drop_unused_fields(record: dict[str, Any]) -> dict[str, Any]:
+    """Reduce an annotation as soon as it is parsed, because polygons fill most of a COCO file."""
+    if "image_id" in record and "file_name" not in record:
+        return {name: record[name] for name in _USED_FIELDS if name in record}
+    return record
+
+
+def _collect_boxes(content: dict[str, Any], path: Path, box_set: BoxSet) -> None:
+    """Fill `box_set` from a parsed file. IDs are compared as texts, as tools mix the two types."""
+    categories = sorted(content.get("categories") or [], key=_get_category_order)
+    name_by_id = {str(item["id"]): flatten_whitespace(str(item["name"])) for item in categories}
+    box_set.declared_classes = list(dict.fromkeys(name_by_id.values()))
+    split = find_split_in_path(f"{path.parent.name}/{path.name}")
+    image_by_id: dict[str, ImageBoxes] = {}
+    for item in content["images"]:
+        size = parse_image_size(item.get("width"), item.get("height"))
+        image = ImageBoxes(names=(str(item["file_name"]),), split=split, size=size)
+        if image_by_id.setdefault(str(item["id"]), image) is not image:
+            raise ValueError(f"two images have the id {item['id']}")
+    box_set.images = list(image_by_id.values())
+
+    for item in content["annotations"]:
+        image = image_by_id.get(str(item["image_id"]))
+        category = item.get("category_id")
+        if image is None:
+            name = f"{path.name}: image_id {item['image_id']}"
+            box_set.left_out.append(LeftOutFile(name, "a box of an image that is not listed"))
+        elif int(item.get("iscrowd") or 0):
+            box_set.left_out.append(LeftOutFile(image.names[0], CROWD_REASON))
+        elif not item.get("bbox"):
+            box_set.left_out.append(LeftOutFile(image.names[0], "an annotation without a box"))
+        elif name_by_id and str(category) not in name_by_id:
+            raise ValueError(f"the category_id {category} is not among its categories")
+        else:
+            image.add_box(item["bbox"], name_by_id.get(str(category), category))
+
+
+def _get_category_order(category: dict[str, Any]) -> tuple[int, str]:
+    """Return a key that sorts numeric IDs by value, even if they are written as texts."""
+    text = str(category["id"])
+    return len(text), text

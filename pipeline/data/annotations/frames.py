@@ -1,0 +1,112 @@
+"""Fit boxes to the image that was read, which may be resized or rotated since it was annotated."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from ..exif import TRANSPOSING_ORIENTATIONS, UPRIGHT, read_orientation
+from ..images import open_image, read_image_size
+from ..samples import Sample
+
+MAX_OVERHANG = 0.1
+"""The share of an image's width or height by which an annotated box may exceed it."""
+_FLIPPED_AXES = {2: [0], 3: [0, 1], 4: [1], 6: [0], 7: [0, 1], 8: [1]}
+"""For each EXIF orientation, the axes of the upright image that are reversed. 0 is the x axis."""
+_INVERSE_ORIENTATIONS = {6: 8, 8: 6}
+
+
+def fit_boxes_to_image(
+    boxes: Sequence[Sequence[float]], frame: Mapping[str, Any] | None, sample: Sample
+) -> list[list[float]]:
+    """Convert boxes to pixels of a sample's image.
+
+    Args:
+        boxes: Left, top, right and bottom of each box.
+        frame: The field `box_frame` that `ImageBoxes` wrote. Without it, the boxes are pixels of
+            the image, unless no number exceeds 1.
+        sample: The sample, for the size and the orientation of its image.
+
+    Returns:
+        The boxes in pixels of the stored image, or of the upright image if `sample.exif` is True.
+
+    Raises:
+        ValueError: If the boxes were made for another image size, and the way in which the image
+            has changed is unknown.
+    """
+    corners_N22 = np.array(boxes, dtype=float).reshape(-1, 2, 2)
+    if frame is None:
+        if np.abs(corners_N22).max() > 1:
+            return [list(box) for box in boxes]
+        frame = {"units": "fractions"}
+    orientation = _read_orientation(sample)
+    stored_2 = np.array(read_image_size(sample.encoded)[::-1], dtype=float)
+    upright_2 = stored_2[::-1] if orientation in TRANSPOSING_ORIENTATIONS else stored_2
+    wants_upright = sample.exif is True
+
+    is_upright = bool(frame.get("upright")) or wants_upright
+    if size := frame.get("size"):
+        fits_stored, fits_upright = (
+            _has_same_shape(size, stored_2),
+            _has_same_shape(size, upright_2),
+        )
+        is_upright = is_upright if fits_stored == fits_upright else fits_upright
+    if frame.get("units") != "fractions":
+        image_2 = upright_2 if is_upright else stored_2
+        corners_N22 /= _choose_reference_size(corners_N22, size, image_2, sample)
+    if is_upright != wants_upright:
+        turn = orientation if wants_upright else _INVERSE_ORIENTATIONS.get(orientation, orientation)
+        corners_N22 = _turn_fractions(corners_N22, turn)
+    # Rounding makes a box that was written with six decimals equal to the box in pixels.
+    return (
+        (corners_N22 * (upright_2 if wants_upright else stored_2)).reshape(-1, 4).round(2).tolist()
+    )
+
+
+def _read_orientation(sample: Sample) -> int:
+    """Return the EXIF orientation of a sample's image. An array has none, so it is upright."""
+    try:
+        with open_image(sample.encoded) as image:
+            return read_orientation(image, sample.encoded)
+    except ValueError:
+        return UPRIGHT
+
+
+def _has_same_shape(size: Sequence[float], image_2: np.ndarray) -> bool:
+    """Return whether two sizes have the same aspect ratio, up to the rounding of their sides."""
+    (width, height), (image_width, image_height) = size, image_2
+    return abs(width * image_height - height * image_width) <= max(*size, *image_2)
+
+
+def _choose_reference_size(
+    corners_N22: np.ndarray, size: Sequence[float] | None, image_2: np.ndarray, sample: Sample
+) -> np.ndarray:
+    """Return the width and height of which the boxes are pixels, or raise ValueError."""
+    if sample.box_fit == "clip":
+        return image_2
+    image_text = f"{image_2[0]:g} x {image_2[1]:g}"
+    if size and sample.box_fit != "stretch" and not _has_same_shape(size, image_2):
+        raise ValueError(
+            f"{sample.key}: The boxes were annotated on an image of {size[0]:g} x {size[1]:g} "
+            f"pixels, but the image has {image_text}. Set dataset.box_fit=stretch if it was "
+            "resized without cropping, or dataset.box_fit=clip if the stated size is wrong."
+        )
+    reference_2 = np.array(size, dtype=float) if size else image_2
+    if (corners_N22 > reference_2 * (1 + MAX_OVERHANG) + 1).any():
+        right, bottom = corners_N22.max(axis=(0, 1))
+        raise ValueError(
+            f"{sample.key}: The boxes reach to {right:g}, {bottom:g}, far beyond the "
+            f"{reference_2[0]:g} x {reference_2[1]:g} pixels of the image. They may be made for "
+            "another image size, have another dataset.box_format, or refer to the upright image "
+            "(dataset.exif=true). Set dataset.box_fit=clip to cut them at the image's edges."
+        )
+    return reference_2
+
+
+def _turn_fractions(corners_N22: np.ndarray, orientation: int) -> np.ndarray:
+    """Move boxes in fractions in the way that an EXIF orientation moves the pixels."""
+    is_transposing = orientation in TRANSPOSING_ORIENTATIONS
+    turned_N22 = (corners_N22[..., ::-1] if is_transposing else corners_N22).copy()
+    for axis in _FLIPPED_AXES.get(orientation, []):
+        turned_N22[..., axis] = 1 - turned_N22[:, ::-1, axis]
+    return turned_N22

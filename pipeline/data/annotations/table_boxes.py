@@ -1,0 +1,128 @@
+"""Read the boxes of Parquet and Arrow tables that contain images."""
+
+import json
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any
+
+from pyarrow import types
+
+from ..table_files import TableFile
+from .coordinates import UNNAMED_FORMATS, BoxConvention, UnclearBoxesError, convert_to_corners
+from .objects import CLASS_FIELDS, OBJECT_COLUMNS, SIZE_COLUMNS, add_objects, find_field
+from .records import BoxSet, ImageBoxes, parse_image_size
+
+
+class TableBoxes:
+    """The boxes in a column such as `objects`. The first file settles their convention.
+
+    Hugging Face datasets do not record whether `bbox` holds corners or a corner and a size. If the
+    numbers do not show it either, the samples get a message instead of boxes.
+
+    Args:
+        first_file: The file whose schema stands for all files.
+        features: What the `datasets` library recorded about each column of that file.
+        convention: The user's settings for the coordinates.
+
+    Attributes:
+        column: The name of the column with the boxes, or None if there is none.
+    """
+
+    def __init__(
+        self, first_file: TableFile, features: Mapping[str, Any], convention: BoxConvention
+    ):
+        self._first_file = first_file
+        self._given_convention = convention
+        nested = [field.name for field in first_file.schema if types.is_nested(field.type)]
+        self.column = find_field(nested, OBJECT_COLUMNS)
+        # A plain list of boxes has its classes in a second list.
+        holds_objects = self.column is None or self.column.lower() in ("objects", "annotations")
+        self._class_column = None if holds_objects else find_field(nested, CLASS_FIELDS)
+        self._class_names = find_declared_names(
+            features.get(self._class_column or self.column or "")
+        )
+
+    def read_json_fields(self, file: TableFile) -> list[bytes]:
+        """Read the boxes of a file.
+
+        Args:
+            file: One of the tables.
+
+        Returns:
+            For each row, a JSON object with the fields of its boxes. The list is empty if the
+            tables have no boxes.
+        """
+        if self.column is None:
+            return []
+        try:
+            box_set, convention = self._first_boxes
+            if file.url != self._first_file.url:
+                box_set, _ = self._read_boxes(file, convention)
+        except UnclearBoxesError as error:
+            return [json.dumps({"boxes": [], "box_error": str(error)}).encode()] * sum(
+                file.group_sizes
+            )
+        return [json.dumps(image.to_json_fields()).encode() for image in box_set.images]
+
+    def describe(self) -> tuple[str, list[str]]:
+        """Return the source of the boxes, and the reason why they cannot be used, if any."""
+        try:
+            return self._first_boxes[0].describe_source() if self.column else "", []
+        except UnclearBoxesError as error:
+            return "", [f"The boxes are not used. {error}"]
+
+    @cached_property
+    def _first_boxes(self) -> tuple[BoxSet, BoxConvention]:
+        """The boxes of the first file, and the convention that they have settled."""
+        return self._read_boxes(self._first_file, self._given_convention)
+
+    def _read_boxes(
+        self, file: TableFile, convention: BoxConvention
+    ) -> tuple[BoxSet, BoxConvention]:
+        """Read a file's boxes as corners, or raise UnclearBoxesError."""
+        box_set = BoxSet(source=f"the column {self.column}")
+        if self.column not in file.schema.names:  # A test split may come without annotations.
+            box_set.images = [ImageBoxes(names=("",))] * sum(file.group_sizes)
+            return box_set, convention
+        values = file.read_column(str(self.column))
+        if self._class_column:
+            pairs = zip(values, file.read_column(self._class_column), strict=True)
+            values = [{"bbox": boxes or [], "category": classes or []} for boxes, classes in pairs]
+        for row, (value, size) in enumerate(zip(values, _read_sizes(file), strict=True)):
+            image = ImageBoxes(names=(f"row {row}",), size=size)
+            box_set.images.append(image)
+            try:
+                add_objects(box_set, image, value, self._class_names)
+            except (ValueError, TypeError):
+                raise UnclearBoxesError(
+                    f"Expected a bbox of four numbers for each object in {box_set.source}, but "
+                    f"row {row} holds {str(value)[:80]}. Give the boxes with dataset.boxes=<path>."
+                ) from None
+        return box_set, convert_to_corners(box_set, UNNAMED_FORMATS, convention)
+
+
+def find_declared_names(feature: Any) -> list[str]:
+    """Find the class names in what the `datasets` library recorded about a column.
+
+    Args:
+        feature: A `ClassLabel`, a list of them, or objects that have such a field as their class.
+
+    Returns:
+        The names by class index, or an empty list if there are none.
+    """
+    if isinstance(feature, list):
+        return find_declared_names(feature[0]) if feature else []
+    if not isinstance(feature, Mapping):
+        return []
+    if isinstance(feature.get("names"), list):
+        return [str(name) for name in feature["names"]]
+    return find_declared_names(feature.get(find_field(feature, ("feature", *CLASS_FIELDS)) or ""))
+
+
+def _read_sizes(file: TableFile) -> list[tuple[float, float] | None]:
+    """Return the image size that each row states, or None for each row."""
+    for pair in SIZE_COLUMNS:
+        width, height = (find_field(file.schema.names, [name]) for name in pair)
+        if width and height:
+            return list(map(parse_image_size, file.read_column(width), file.read_column(height)))
+    return [None] * sum(file.group_sizes)

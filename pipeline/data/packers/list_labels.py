@@ -1,0 +1,174 @@
+"""Read the labels of a list, from one column or from one column of zeros and ones per class."""
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from ...errors import UsageError
+from ..label_sets import SeveralLabelsError, advise_label_separator, interpret_label_sets
+from ..labels import AmbiguousLabelError, LabelColumn, group_similar_names
+from ..number_parsing import is_missing_value
+from ..strings import normalize_name
+from .column_names import collect_class_names
+from .lines import build_line_error
+from .table import SourceTable
+
+logger = logging.getLogger(__name__)
+
+_PRESENT = frozenset({"1", "1.0", "1,0", "true"})
+_ABSENT = frozenset({"0", "0.0", "0,0", "false"})
+
+
+@dataclass(frozen=True)
+class ListLabels:
+    """The labels of a list.
+
+    Attributes:
+        get_labels: Returns the class indices of a row from its fields.
+        class_names: The names by class index. It is empty if the labels are unnamed numbers.
+        columns: The indices of the columns that the labels come from.
+    """
+
+    get_labels: Callable[[list[str]], tuple[int, ...]]
+    class_names: list[str]
+    columns: Sequence[int]
+
+
+def read_list_labels(
+    table: SourceTable,
+    label: str | Sequence[str] | None,
+    *,
+    separator: str | None,
+    names_only: bool,
+    group: str,
+) -> ListLabels:
+    """Find and interpret the label columns of a list.
+
+    Args:
+        table: The list.
+        label: The name of the label column, or the names of one column per class. None uses the
+            column `label` or `class_name`, or else recognises one-hot columns and CheXpert's.
+        separator: The text between the labels in a cell. See `interpret_label_sets`.
+        names_only: Whether every label is a class name, even a number.
+        group: The group under which messages name the settings.
+
+    Returns:
+        The labels. They have no columns if the list has no labels.
+
+    Raises:
+        UsageError: If a named column is missing, or the cells can be read in two ways.
+    """
+    known = table.known_columns
+    if label is not None and not isinstance(label, str):
+        return _read_class_columns(table, [_find_column(table, name, group) for name in label])
+    column = (
+        _find_column(table, label, group) if label else known.get("label", known.get("class_name"))
+    )
+    if column is None:
+        return _read_class_columns(table, _detect_class_columns(table))
+
+    first_lines: dict[str, int] = {}
+    for line_number, fields in table:
+        first_lines.setdefault(fields[column], line_number)
+    try:
+        labels_by_cell, parsed = interpret_label_sets(first_lines, separator, names_only=names_only)
+    except AmbiguousLabelError as error:
+        cell, expected = error.args
+        fix = f"Correct the cell, or set {group}.labels=names to treat every cell as a class name."
+        raise build_line_error(table.path, first_lines[cell], cell, expected, fix) from None
+    except SeveralLabelsError as error:
+        cell, mark = error.args
+        fix = advise_label_separator(mark, group)
+        raise build_line_error(table.path, first_lines[cell], cell, "one label", fix) from None
+    _warn_about_doubtful_labels(table, column, parsed, group)
+
+    names = parsed.names
+    if names is None and column == known.get("label") and "class_name" in known:
+        rows = (
+            (line_number, labels_by_cell[fields[column]][0], fields[known["class_name"]])
+            for line_number, fields in table
+            if len(labels_by_cell[fields[column]]) == 1
+        )
+        names = collect_class_names(rows, partial(build_line_error, table.path))
+    return ListLabels(lambda fields: labels_by_cell[fields[column]], names or [], [column])
+
+
+def _find_column(table: SourceTable, name: str, group: str) -> int:
+    """Return the index of a column that the user has named, or raise UsageError."""
+    normalized = [normalize_name(title) for title in table.header]
+    if name in table.header:
+        return table.header.index(name)
+    if normalized.count(normalize_name(name)) == 1:
+        return normalized.index(normalize_name(name))
+    raise UsageError(
+        f"{group}.label={name}: {table.path} has no such column. Use one of: "
+        f"{', '.join(filter(None, table.header))}."
+    )
+
+
+def _detect_class_columns(table: SourceTable) -> list[int]:
+    """Return the columns that are certain to stand for one class each, or an empty list.
+
+    These are CheXpert's findings, which start at `No Finding`, or else all columns without a
+    meaning if every row has a 1 in exactly one of them, as in ISIC's ground truth.
+    """
+    columns = list(table.other_columns.values())
+    is_chexpert = "No Finding" in table.other_columns
+    if is_chexpert:
+        columns = columns[columns.index(table.other_columns["No Finding"]) :]
+    rows = ([fields[column].lower() for column in columns] for _, fields in table)
+    row_fits = (all(map(_is_flag, row)) if is_chexpert else _is_one_hot(row) for row in rows)
+    return columns if len(columns) > 1 and all(row_fits) else []
+
+
+def _is_flag(cell: str) -> bool:
+    """Return whether a cell in lower case says present, absent or unknown."""
+    return cell in _PRESENT or cell in _ABSENT or is_missing_value(cell)
+
+
+def _is_one_hot(cells: Sequence[str]) -> bool:
+    """Return whether exactly one cell says present, and all other cells say absent."""
+    others = [cell for cell in cells if cell not in _ABSENT]
+    return len(others) == 1 and others[0] in _PRESENT
+
+
+def _read_class_columns(table: SourceTable, columns: Sequence[int]) -> ListLabels:
+    """Take each column as a class that a row has if its cell is 1. CheXpert's -1 is not a label.
+
+    Raises:
+        UsageError: If a cell is not 1, 0 or a missing value.
+    """
+    for line_number, fields in table if columns else ():
+        for column in columns:
+            if not _is_flag(fields[column].lower()):
+                expected = f"1 or 0 in the label column {table.header[column]}"
+                raise build_line_error(table.path, line_number, fields[column], expected)
+
+    def get_labels(fields: list[str]) -> tuple[int, ...]:
+        """Return the classes whose columns are set in a row."""
+        return tuple(label for label, i in enumerate(columns) if fields[i].lower() in _PRESENT)
+
+    return ListLabels(get_labels, [table.header[column] for column in columns], columns)
+
+
+def _warn_about_doubtful_labels(
+    table: SourceTable, column: int, labels: LabelColumn, group: str
+) -> None:
+    """Warn about texts that are taken as missing labels, and about nearly equal class names."""
+    if labels.unknown:
+        logger.warning(
+            "%s: Rows have no label where the column %s holds %s. Set %s.labels=names to "
+            "treat such a value as a class.",
+            table.path,
+            table.header[column],
+            ", ".join(map(repr, labels.unknown)),
+            group,
+        )
+    for names in group_similar_names(labels.names or ()):
+        logger.warning(
+            "%s: %s count as %d classes. If they are one class, spell them the same way.",
+            table.path,
+            ", ".join(map(repr, names)),
+            len(names),
+        )

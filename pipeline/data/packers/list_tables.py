@@ -1,0 +1,57 @@
+"""Open a list of images, and find the columns that have a meaning."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from .column_names import (
+    CLASS_NAME_COLUMN_NAMES,
+    PATH_COLUMN_NAMES,
+    UNCERTAIN_PATH_COLUMN_NAMES,
+    find_label_column,
+)
+from .lines import build_line_error
+from .list_formats import read_as_csv_text
+from .table import MissingHeaderError, SourceTable, parse_source_table
+
+OPTIONAL_COLUMNS = {"label": (), "class_name": CLASS_NAME_COLUMN_NAMES, "split": (), "identity": ()}
+"""The columns besides `path` that have a meaning, each with its other accepted names."""
+
+
+def read_list_table(
+    path: Path, *, path_column: str | None = None, encoding: str | None = None, group: str
+) -> SourceTable:
+    """Read a list of images as a table.
+
+    Args:
+        path: A file in any format that `read_as_csv_text` accepts.
+        path_column: The name of the column with the images' paths or IDs, or None to detect it.
+        encoding: The code page of a list that is not Unicode.
+        group: The group under which messages name these settings.
+
+    Returns:
+        A table with the known column `path`. A column such as `target` stands in for a missing
+        `label`.
+
+    Raises:
+        UsageError: If the file cannot be read, or has no path column.
+    """
+    text = read_as_csv_text(path, encoding, f"{group}.encoding")
+    needed = path_column or "path"
+    for synonyms in [()] if path_column else [PATH_COLUMN_NAMES, *UNCERTAIN_PATH_COLUMN_NAMES]:
+        try:
+            table = parse_source_table(path, text, {**OPTIONAL_COLUMNS, needed: synonyms}, needed)
+            break
+        except MissingHeaderError:
+            continue
+    else:
+        fix = (
+            f"Add a first line with the column names, rename the right column to {needed}, or "
+            f"name it with {group}.path_column."
+        )
+        first_line = text.lstrip().partition("\n")[0]
+        raise build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
+    known_columns, other_columns = dict(table.known_columns), dict(table.other_columns)
+    known_columns["path"] = known_columns.pop(needed)
+    if "label" not in known_columns and (name := find_label_column(other_columns)):
+        known_columns["label"] = other_columns.pop(name)
+    return replace(table, known_columns=known_columns, other_columns=other_columns)

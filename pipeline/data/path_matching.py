@@ -1,0 +1,121 @@
+"""Match the paths that annotations and lists give with the paths that images really have."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from functools import lru_cache
+
+from .file_types import IMAGE_EXTENSIONS
+from .path_conventions import normalize_split_words
+from .strings import compose_accents
+
+GENERIC_DIRECTORIES = frozenset(
+    {"images", "image", "imgs", "img", "jpegimages", "labels", "annotations", "obj_train_data"}
+)
+"""The directories that separate images from their annotations. Matching ignores them."""
+_SPLITS = frozenset({"train", "validation", "test"})
+
+
+class PathMatcher:
+    """An index of paths by their endings.
+
+    Paths are compared without their image extension and their generic directories, so
+    `labels/val/7` matches `/data/images/val/7.jpg`. All methods return indices into `paths`.
+
+    Args:
+        paths: The paths or keys of the images.
+    """
+
+    def __init__(self, paths: Sequence[str]):
+        self._paths = paths
+        self._by_ending: dict[str, list[int]] = defaultdict(list)
+        self._by_whole_path: dict[str, list[int]] = defaultdict(list)
+        parts_by_path = [_split_path(path) for path in paths]
+        for number, parts in enumerate(parts_by_path):
+            self._by_whole_path["/".join(parts)].append(number)
+            for start in range(len(parts)):
+                self._by_ending["/".join(parts[start:])].append(number)
+
+    def find_ending_in(self, name: str) -> list[int]:
+        """Find the paths that end in a name.
+
+        Args:
+            name: A file name or relative path, with or without its extension.
+
+        Returns:
+            The matching paths. If several match, those with the extension of `name` are preferred.
+        """
+        numbers = self._by_ending.get("/".join(_split_path(name)), [])
+        if len(numbers) > 1 and (extension := get_image_extension(name)):
+            same = [n for n in numbers if get_image_extension(self._paths[n]) == extension]
+            return same or numbers
+        return numbers
+
+    def find_ends_of(self, name: str) -> list[int]:
+        """Find the longest paths with which a name ends.
+
+        Args:
+            name: A path that may have more leading directories than the indexed paths.
+
+        Returns:
+            The matching paths.
+        """
+        parts = _split_path(name)
+        endings = ("/".join(parts[start:]) for start in range(len(parts)))
+        return next(filter(None, map(self._by_whole_path.get, endings)), [])
+
+    def narrow_by_split(self, numbers: list[int], split: str) -> list[int]:
+        """Break a tie between paths by the split that their directories name.
+
+        Args:
+            numbers: The tied paths.
+            split: A result of `find_split_in_path`.
+
+        Returns:
+            The paths in that split, or `numbers` if there are none.
+        """
+        if len(numbers) < 2 or not split:
+            return numbers
+        directories = ((n, self._paths[n].rpartition("/")[0]) for n in numbers)
+        return [
+            n for n, directory in directories if find_split_in_path(directory) == split
+        ] or numbers
+
+
+@lru_cache(maxsize=1024)
+def find_split_in_path(path: str) -> str:
+    """Find the split that the innermost part of a path mentions, as `instances_val2017.json` does.
+
+    Args:
+        path: A path or a file name.
+
+    Returns:
+        "train", "validation" or "test", or an empty string if no part mentions exactly one split.
+    """
+    for part in reversed(path.split("/")):
+        splits = _SPLITS.intersection(normalize_split_words(part))
+        if len(splits) == 1:
+            return min(splits)
+    return ""
+
+
+def get_image_extension(path: str) -> str:
+    """Return the extension of an image file.
+
+    Args:
+        path: A path, or an ID that may contain dots.
+
+    Returns:
+        The extension in lower case, or an empty string if it is not that of an image.
+    """
+    _, dot, extension = path.lower().rpartition(".")
+    return extension if dot and extension in IMAGE_EXTENSIONS else ""
+
+
+def _split_path(path: str) -> list[str]:
+    """Return the directories that matter and the file's stem, spelled as in a sample's key."""
+    *directories, name = compose_accents(path).replace("\\", "/").split("/")
+    stem = name.rpartition(".")[0] if get_image_extension(name) else name
+    kept = [
+        part for part in directories if part.strip(".") and part.lower() not in GENERIC_DIRECTORIES
+    ]
+    return [*kept, stem.replace(".", "_")]

@@ -1,0 +1,137 @@
+"""Lists are read as well-known datasets distribute them, with any number of labels per image."""
+
+import io
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from PIL import Image
+
+from pipeline.data.packers.csv_file import CsvFile
+from pipeline.data.packers.inspection import inspect_entries
+from pipeline.data.unpacked import Images
+from pipeline.errors import UsageError
+from tests.support.annotation_files import write_text
+
+
+def write_images(folder: Path, *paths: str) -> None:
+    for path in paths:
+        (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        Image.new("RGB", (8, 8)).save(folder / path)
+
+
+def read_labels(path: Path, **settings) -> dict[str, list]:
+    """The labels of each sample, as names if the dataset has names."""
+    data = Images(name="x", path=str(path), **settings)
+    names, found = data.names(), {}
+    for sample in map(data.read, data.index()):
+        labels = [] if sample.label is None else [sample.label, *sample.other_labels]
+        found[sample.key] = [names[label] if names else label for label in labels]
+    return found
+
+
+def test_waterbirds(tmp_path):
+    write_images(tmp_path, "001.Albatross/a.jpg", "002.Crow/b.jpg")
+    write_text(
+        tmp_path / "metadata.csv",
+        "img_id,img_filename,y,split,place,place_filename\n"
+        "1,001.Albatross/a.jpg,1,2,1,/o/ocean/1.jpg\n2,002.Crow/b.jpg,0,0,1,/l/lake/2.jpg\n",
+    )
+    assert read_labels(tmp_path, split="test") == {"001.Albatross/a": [1]}
+    assert read_labels(tmp_path, split="train", label="place") == {"002.Crow/b": [1]}
+
+
+def test_chexpert(tmp_path):
+    root = tmp_path / "renamed"
+    keys = [f"valid/patient{number}/study1/view1_frontal" for number in (1, 2)]
+    write_images(root, *(f"{key}.jpg" for key in keys))
+    file = write_text(
+        root / "valid.csv",
+        "Path,Sex,Age,Frontal/Lateral,AP/PA,No Finding,Edema,Pleural Effusion,Fracture\n"
+        f"CheXpert-v1.0-small/{keys[0]}.jpg,Male,1,Frontal,AP,,1.0,-1.0,1.0\n"
+        f"CheXpert-v1.0-small/{keys[1]}.jpg,Female,0,Frontal,PA,1.0,,0.0,0.0\n",
+    )
+    assert read_labels(file) == {keys[0]: ["Edema", "Fracture"], keys[1]: ["No Finding"]}
+    assert read_labels(file, label="Pleural Effusion") == {keys[0]: [], keys[1]: [0]}
+    assert read_labels(file, label=["fracture", "Edema"])[keys[0]] == ["Fracture", "Edema"]
+
+
+def test_isic(tmp_path):
+    write_images(tmp_path / "Task3_Input", "ISIC_1.jpg", "ISIC_2.jpg")
+    text = "image,MEL,NV,BCC\nISIC_1,0.0,1.0,0.0\nISIC_2,0.0,0.0,1.0\n"
+    file = write_text(tmp_path / "Task3_GroundTruth/Task3_GroundTruth.csv", text)
+    assert read_labels(file) == {"ISIC_1": ["NV"], "ISIC_2": ["BCC"]}
+    assert Images(name="x", path=str(file)).names() == ["MEL", "NV", "BCC"]
+
+
+def test_kaggle_ids_are_found_in_the_directory_of_their_split(tmp_path):
+    write_images(tmp_path, "train_images/007.png", "test_images/007.png", "train_images/1.2.jpg")
+    file = write_text(tmp_path / "train.csv", "id_code,diagnosis\n007,4\n1.2,0\n")
+    for label in ("diagnosis", "json.diagnosis"):
+        assert read_labels(file, label=label) == {"train_images/007": [4], "train_images/1_2": [0]}
+    with pytest.raises(UsageError, match=r"dataset.label=grade: .* id_code, diagnosis"):
+        read_labels(file, label="grade")
+
+    file = write_text(tmp_path / "graded.csv", "Foto;target\n007;4\n")
+    with pytest.raises(UsageError, match=r"dataset\.path_column"):
+        read_labels(file)
+    with pytest.raises(UsageError, match=r"fits several files .* dataset.image_root"):
+        read_labels(file, path_column="Foto")
+    root = str(tmp_path / "test_images")
+    assert read_labels(file, path_column="Foto", image_root=root) == {"007": [4]}
+
+
+def test_a_deleted_image_is_not_replaced_by_a_namesake(tmp_path):
+    write_images(tmp_path, "a.jpg", "backup/b.jpg")
+    data = Images(name="x", path=str(write_text(tmp_path / "list.csv", "path\na.jpg\nb.jpg")))
+    assert [(ref.key, bool(ref.error)) for ref in data.index()] == [("a", False), ("b", True)]
+
+
+@pytest.mark.parametrize(
+    ("cells", "separator", "expected"),
+    [
+        (["[2]", "[1, 2]", "[]"], None, [[2], [1, 2], []]),
+        (["2", "1 2", ""], None, [[2], [1, 2], []]),
+        (["[0, 0, 1]", "[0. 1. 1.]", "[0, 0, 0]"], None, [[2], [1, 2], []]),
+        (["['b']", "['a c', 'b']", "[]"], None, [["b"], ["a c", "b"], []]),
+        (["b", "a c|b", ""], "|", [["b"], ["a c", "b"], []]),
+        (["b", "a b", "a"], "space", [["b"], ["a", "b"], ["a"]]),
+        (["dog", "hot dog", "sea lion"], None, [["dog"], ["hot dog"], ["sea lion"]]),
+    ],
+)
+def test_several_labels_in_a_cell(tmp_path, cells, separator, expected):
+    write_images(tmp_path, "0.png", "1.png", "2.png")
+    rows = "".join(f'{number}.png,"{cell}"\n' for number, cell in enumerate(cells))
+    file = write_text(tmp_path / "list.csv", f"path,labels\n{rows}")
+    assert list(read_labels(file, label_separator=separator).values()) == expected
+
+
+def test_names_that_may_be_several_labels_are_asked_about(tmp_path):
+    write_images(tmp_path, "0.png", "1.png", "2.png")
+    file = write_text(tmp_path / "list.csv", "path,label\n0.png,rust\n1.png,scab\n2.png,scab rust")
+    with pytest.raises(UsageError, match=r"csv:4: .*label_separator=space .*labels=names"):
+        read_labels(file)
+    assert read_labels(file, labels="names")["2"] == ["scab rust"]
+
+
+def test_any_label_of_an_image_is_a_correct_prediction_after_renumbering(tmp_path):
+    write_images(tmp_path, "0.png")
+    file = write_text(tmp_path / "list.csv", "path,label\n0.png,ant\n0.png,cat\n0.png,dog\n")
+    names = write_text(tmp_path / "names.txt", "dog\nox\ncat\n")
+    data = Images(name="x", path=str(file), class_names=str(names))
+    (sample,) = map(data.read, data.index())
+    assert [sample.resolve_label(prediction) for prediction in range(3)] == [0, 2, 2]
+    (planned,) = inspect_entries(CsvFile(root=str(tmp_path), file="list.csv"), [])
+    assert planned.entry.members == {"other_labels.json": b"[1, 2]"}
+
+
+def test_label_columns_of_tables_with_images(tmp_path):
+    buffer = io.BytesIO()
+    Image.new("RGB", (8, 8)).save(buffer, "PNG")
+    columns = {"labels": [[2, 0], []], "breed": ["pug", "lab"], "old": [1, 0], "wet": [1, 1]}
+    file = tmp_path / "train.parquet"
+    pq.write_table(pa.table({"image": [buffer.getvalue()] * 2, **columns}), file)
+    assert list(read_labels(file).values()) == [[2, 0], []]
+    assert list(read_labels(file, label="breed").values()) == [["pug"], ["lab"]]
+    assert list(read_labels(file, label=["old", "wet"]).values()) == [["old", "wet"], ["wet"]]
