@@ -9,7 +9,6 @@ the networks that already have a result.
 """
 
 import argparse
-import csv
 import json
 import subprocess
 import sys
@@ -30,6 +29,7 @@ from benchmarks.planted import (
     measure_reliance,
     train_network,
 )
+from pipeline.system.csv_text import parse_csv
 
 IMAGES_PER_CLASS = 50
 MEMORY_POLL_INTERVAL_S = 0.25
@@ -59,7 +59,7 @@ def search_for_shortcut(task: ShortcutTask, n_images: int, directory: Path) -> d
     )
     findings_cost = run_and_measure_job("findings", *common_overrides, f"to={directory}/curated")
 
-    rows = list(csv.DictReader((directory / "curated" / "findings.csv").read_text().splitlines()))
+    rows = parse_csv((directory / "curated" / "findings.csv").read_text())
     first_finding_images = [int(row["key"]) for row in rows if row["finding"] == rows[0]["finding"]]
     n_hits = has_shortcut_n[first_finding_images].sum()
     return {

@@ -24,3 +24,4 @@ fail_if:  # The exit status is 3 if any game, method and objective violates a th
   loss: null  # The maximum mean loss, which is a falling insertion AUC or a rising deletion AUC.
   change: null  # The maximum mean difference of the metric, in either direction.
 plugins: []  # Other packages whose classes the stored settings may name, such as plugins=[mypkg].
+rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

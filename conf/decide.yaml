@@ -14,3 +14,4 @@ margin: 0.0  # The largest difference at which the two methods count as equally 
 alpha: 0.05  # The accepted probability of a wrong decision.
 seed: 0  # The seed of the random order of the images.
 orders: 1  # If above 1, repeat the test for this many random orders, and report how many images each needed.
+rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

@@ -11,3 +11,4 @@ to: null  # The destination directory or fsspec URL. null means <out>/maps/<what
 size: input  # input (the size of the model's input) or image (the original size, with NaN or transparency where the model saw nothing).
 workers: 4  # The number of threads.
 plugins: []  # Other packages whose classes the stored settings may name, such as plugins=[mypkg].
+rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

@@ -10,3 +10,4 @@ only: []  # The methods to draw, such as only=[gradcam]. An empty list draws all
 file: null  # The path of the PNG file. null uses <out>/shown/<key>.png.
 dpi: 130  # The resolution of the figure.
 plugins: []  # Packages whose classes the stored rows may refer to, such as plugins=[mypkg].
+rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all

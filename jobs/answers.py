@@ -94,9 +94,13 @@ def main(settings: dict[str, Any]) -> None:
         evaluations[kind] = shared_settings | overrides
     outcomes = _run_evaluations(evaluations)
 
-    rows = run.read([*hit_rates.ORDER_COLUMNS, *hit_rates.ANSWER_COLUMNS]).to_pylist()
+    columns = [*hit_rates.ORDER_COLUMNS, *hit_rates.ANSWER_COLUMNS]
     counts = {
-        kind: hit_rates.count_hits(rows, test_images, outcome.fingerprints)
+        kind: hit_rates.count_hits(
+            outcome.scope.open(run.out, CURVES).read(columns).to_pylist(),
+            test_images,
+            outcome.fingerprints,
+        )
         for kind, outcome in outcomes.items()
     }
     print(f"\n{hit_rates.format_hit_rates(counts, config.confidence)}\n")

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
-from pixel_quorum.components.limits import at_least, between, inside, setting
+from pixel_quorum.components.limits import ROW_CHOICES, at_least, between, inside, one_of, setting
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
 
@@ -53,6 +53,7 @@ class CompareConfig:
     gallery: int = setting(12, at_least(0))
     fail_if: FailIfConfig = field(default_factory=FailIfConfig)
     plugins: list[str] = field(default_factory=list)
+    rows: str = setting("current", one_of(*ROW_CHOICES))
 
 
 @entry_point("compare", CompareConfig)
@@ -73,16 +74,18 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.evaluation.report.image_figure import build_panels
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.report.page import write_report
-    from pixel_quorum.storage import RunDir
+    from pixel_quorum.storage import open_rows
 
     config = read_options(CompareConfig, settings)
-    run = RunDir(config.out, CURVES)
-    against_run = RunDir(config.against, CURVES)
+    run = open_rows(config.out, CURVES, config.rows)
+    against_run = open_rows(config.against, CURVES, config.rows)
     filters = (config.where, config.against_where)
     pairs = match_rows(run, against_run, across=config.across, where=filters)
     drift = compute_drift(pairs, config.top)
     agreements = agreement.summarize_agreement(drift, confidence=config.confidence)
     notes = pairs.format_notes((f"out={run.out}", f"against={against_run.out}"))
+    outdated_notes = [run.describe_outdated_rows(), against_run.describe_outdated_rows()]
+    notes = [*notes, *filter(None, dict.fromkeys(outdated_notes))]
 
     agreement.save_comparison(run, drift, agreements)
     section = build_comparison_section(

@@ -17,6 +17,7 @@ from omegaconf import MISSING
 from pixel_quorum.components.limits import (
     AUC_COLUMNS,
     OBJECTIVES,
+    ROW_CHOICES,
     at_least,
     between,
     inside,
@@ -43,6 +44,7 @@ class DecideConfig:
     alpha: float = setting(0.05, inside(0, 1))
     seed: int = setting(0, at_least(0))
     orders: int = setting(1, at_least(1))
+    rows: str = setting("current", one_of(*ROW_CHOICES))
 
 
 @entry_point("decide", DecideConfig)
@@ -60,11 +62,11 @@ def main(settings: dict[str, Any]) -> None:
         shuffle_images,
     )
     from pixel_quorum.statistics.directions import read_metric_directions
-    from pixel_quorum.storage import RunDir
+    from pixel_quorum.storage import open_rows
 
     config = read_options(DecideConfig, settings)
     question = read_options(DecisionQuestion, settings)
-    run = RunDir(config.out, CURVES)
+    run = open_rows(config.out, CURVES, config.rows)
     directions = read_metric_directions(run.read_all_metadata())
     results = PairedResults(question=question, directions=directions)
     results.add_rows(run.read(question.columns))
@@ -73,6 +75,8 @@ def main(settings: dict[str, Any]) -> None:
     decision = results.decide(shuffle_images(images, config.seed))
     comparison = f"{question.method} against {question.against}, {question.objective}"
     print(f"{comparison}: {decision.format_text()}")
+    if note := run.describe_outdated_rows():
+        print(note)
     n_failed = results.count_failed(images)
     record = dict(build_decision_record(question, config.seed, n_failed, decision))
 

@@ -14,7 +14,14 @@ from functools import partial
 from typing import Any
 
 from omegaconf import MISSING
-from pixel_quorum.components.limits import EXPORT_FORMATS, EXPORT_SIZES, at_least, one_of, setting
+from pixel_quorum.components.limits import (
+    EXPORT_FORMATS,
+    EXPORT_SIZES,
+    ROW_CHOICES,
+    at_least,
+    one_of,
+    setting,
+)
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
 from pixel_quorum.config.schema import WRITABLE_DIRECTORY
@@ -37,6 +44,7 @@ class ExportConfig:
     size: str = setting("input", one_of(*EXPORT_SIZES))
     workers: int = setting(4, at_least(1))
     plugins: list[str] = field(default_factory=list)
+    rows: str = setting("current", one_of(*ROW_CHOICES))
 
 
 @entry_point("export", ExportConfig)
@@ -62,6 +70,7 @@ def main(settings: dict[str, Any]) -> None:
         size=config.size,
         workers=config.workers,
         plugins=config.plugins,
+        rows=config.rows,
         progress=partial(show_progress, "exported", unit="maps"),
     )
     if result.failed:

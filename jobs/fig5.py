@@ -33,7 +33,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.reproductions.composites import Composites
     from pixel_quorum.run.session import run_study
-    from pixel_quorum.storage import RunDir, Storage
+    from pixel_quorum.storage import Storage
 
     config = read_options(EvaluateConfig, settings)
     shard_directory = Storage(str(Path(config.dataset["shards"]).parent))
@@ -41,7 +41,7 @@ def main(settings: dict[str, Any]) -> None:
     # The source is stored with the shards and compared later, so its wording must not change.
     pack_shards(plan, shard_directory, source={"composites": "of the demo's photographs"})
     outcome = run_study("curves", settings, record=record_command)
-    rows = RunDir(config.out, CURVES).read().to_pylist()
+    rows = outcome.scope.open(config.out, CURVES).read().to_pylist()
     _print_results([row for row in rows if row["method"] == "class_targeted"])
     print(outcome.row_counts)
     # Failed rows do not fail this command, because the model may recognise neither half's class.

@@ -74,9 +74,12 @@ def main(settings: dict[str, Any]) -> None:
     evaluation["retry"] = config.retry
     run = RunDir(config.out, EVIDENCE)
     with listen_for_stop(evaluation) as stop:
-        with RunSession("curves", stop, record=_keep_recorded_settings) as session:
+        open_session = partial(
+            RunSession, stop=stop, record=_keep_recorded_settings, record_scope=False
+        )
+        with open_session("curves") as session:
             report_row_counts(session.complete(evaluation))
-        with RunSession("evidence", stop, record=_keep_recorded_settings) as session:
+        with open_session("evidence") as session:
             run_steps(
                 run,
                 evaluation | {"boxes": asdict(config.boxes)},
@@ -108,13 +111,18 @@ def _read_evaluation_settings(
         raise UsageError(
             f"out={run.out}: This directory has no results. Run pixel-quorum evaluate first."
         )
+    last = read_last_accepted_settings(run)
+    if last:  # The findings are about the model of the last command.
+        stored = [settings for settings in stored if _has_same_model(settings, last[-1])]
     # Later entries win, so the settings of the last command take precedence.
     settings_by_method = {
-        name: evaluation
-        for evaluation in [*stored, *read_last_accepted_settings(run)]
-        for name in evaluation["methods"]
+        name: evaluation for evaluation in [*stored, *last] for name in evaluation["methods"]
     }
-    name = _choose_method(method, sorted(settings_by_method), run.out)
+    last_methods = [name for evaluation in last for name in evaluation["methods"]]
+    has_default = not method and any(name in last_methods for name in PREFERRED_METHODS)
+    name = _choose_method(
+        method, sorted(last_methods if has_default else settings_by_method), run.out
+    )
     evaluation = settings_by_method[name]
     if evaluation.get("answer") or evaluation.get("model", {}).get("output") == "scalar":
         raise UsageError(
@@ -130,6 +138,12 @@ def _read_evaluation_settings(
         "out": run.out,
         "methods": {name: evaluation["methods"][name]},
     }
+
+
+def _has_same_model(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:
+    """Return whether two runs agree on the model settings that both have, as releases add some."""
+    names = first["model"].keys() & second["model"].keys() - {"label"}
+    return all(first["model"][name] == second["model"][name] for name in names)
 
 
 def _choose_method(requested: str | None, available: Sequence[str], out: str) -> str:

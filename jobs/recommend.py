@@ -11,8 +11,9 @@ only the missing rows. `pixel-quorum aggregate` turns the rows into a report.
     pixel-quorum recommend thorough=true dataset.limit=300 ...  # every method on every image
 """
 
+from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.components.limits import between, inside, one_of, setting
@@ -24,6 +25,7 @@ from .evaluate import EvaluateConfig
 
 if TYPE_CHECKING:
     from pixel_quorum.recommendation import Recommendation
+    from pixel_quorum.run.outcome import Outcome
     from pixel_quorum.run.session import RunSession
 
 MIN_FIRST_ROUND_IMAGES = 8
@@ -53,6 +55,7 @@ def main(settings: dict[str, Any]) -> None:
 
     Raises:
         UsageError: If `dataset.slice` is set, or fewer than two methods are usable.
+        RunError: If too many rows have failed. The remaining methods are compared first.
     """
     from pixel_quorum.recommendation import save_recommendation
     from pixel_quorum.run.session import RunSession
@@ -79,13 +82,15 @@ def main(settings: dict[str, Any]) -> None:
             confidence=config.confidence,
             thorough=config.thorough,
         )
-        spent_forwards = session.compute_total_outcome().counters.forwards
+        total = replace(session.compute_total_outcome(), max_failed=config.max_failed)
     print(f"\n{recommendation.build_table().to_text()}\n\n{recommendation.format_advice()}\n")
     print(
-        f"forwards: {spent_forwards:,}; every method on every image would take about "
+        f"forwards: {total.counters.forwards:,}; every method on every image would take about "
         f"{exhaustive_forwards:,}"
     )
     save_recommendation(config.out, recommendation)
+    if total.failure is not None:
+        raise total.failure
 
 
 def _drop_unselected_budgets(methods: Mapping[str, Any]) -> dict[str, Any]:
@@ -122,7 +127,8 @@ def find_recommendation(
 
     Raises:
         UsageError: If fewer than two methods are usable.
-        RunError: If rows are missing or too many rows failed in a round.
+        RunError: If rows are missing, or if too many rows failed for all methods but one. Any other
+            method with too many failed rows is left out.
     """
     from pixel_quorum.data import build_dataset
     from pixel_quorum.evaluation.rows import CURVES
@@ -134,20 +140,30 @@ def find_recommendation(
         collect_measurements,
         list_undecided_methods,
     )
-    from pixel_quorum.storage import RunDir
+    from pixel_quorum.storage import RowScope
 
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
     candidates = Candidates.from_settings(settings, objectives)
     n_images = sum(1 for _ in build_dataset(settings).index())
     n_rounds = 1 if thorough else max(1, (n_images // MIN_FIRST_ROUND_IMAGES).bit_length())
     race = Race(names=candidates.names, margin=margin, alpha=1 - confidence, rounds=n_rounds)
-    run = RunDir(settings["out"], CURVES)
+    scope = RowScope()
+    refused = dict(candidates.refused)
     undecided_methods = list(candidates.names)
     fingerprints: dict[str, str] = {}
     for remaining_rounds in reversed(range(n_rounds)):
-        fingerprints |= _evaluate_round(settings, session, undecided_methods, 2**remaining_rounds)
-        measurements = collect_measurements(run.read([*RESULT_COLUMNS]), fingerprints, objectives)
-        race.names = measurements.sort_by_cost(candidates.names)
+        outcome = _evaluate_round(settings, session, undecided_methods, 2**remaining_rounds)
+        refused |= _find_failing_methods(settings["out"], outcome)
+        names = [name for name in race.names if name not in refused]
+        have_all_failed = refused.keys() >= set(undecided_methods)
+        if outcome.failure is not None and (have_all_failed or len(names) < 2):
+            raise outcome.failure
+        fingerprints = {name: {**fingerprints, **outcome.fingerprints}[name] for name in names}
+        # Rows that an earlier command stored for later rounds must not decide this round.
+        scope |= outcome.scope
+        rows = scope.open(settings["out"], CURVES).read([*RESULT_COLUMNS])
+        measurements = collect_measurements(rows, fingerprints, objectives)
+        race.names = measurements.sort_by_cost(names)
         comparisons = race.compare_methods(measurements.get_quality_arrays())
         undecided_methods = list_undecided_methods(comparisons)
         if not undecided_methods:
@@ -158,28 +174,45 @@ def find_recommendation(
         measurements=measurements,
         margin=margin,
         confidence=confidence,
-        refused=candidates.refused,
+        refused=refused,
     )
     forwards_per_image = sum(
         measurements.compute_mean_forwards(name) + candidates.metric_forwards[name]
-        for name in candidates.names
+        for name in race.names
     )
     return recommendation, round(n_images * forwards_per_image)
 
 
 def _evaluate_round(
     settings: Mapping[str, Any], session: "RunSession", method_names: list[str], stride: int
-) -> Mapping[str, str]:
-    """Run some methods on every `stride`-th image, and return the fingerprint of each method.
+) -> "Outcome":
+    """Run some methods on every `stride`-th image, and return the outcome.
 
-    The run's `UsageError` or `RunError` is raised if it did not succeed.
+    The run's `UsageError` or `RunError` is raised if it ended early.
     """
     methods = {name: settings["methods"][name] for name in method_names}
     dataset = {**settings["dataset"], "slice": f"0/{stride}" if stride > 1 else None}
     outcome = session.complete({**settings, "dataset": dataset, "methods": methods})
-    if outcome.failure is not None:
-        raise outcome.failure
-    return outcome.fingerprints
+    if outcome.error is not None:
+        raise outcome.error
+    return outcome
+
+
+def _find_failing_methods(out: str, outcome: "Outcome") -> dict[str, str]:
+    """Return the errors of each method whose failed rows make a round fail, by its name."""
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.system.failures import format_failure_summary
+
+    if outcome.failure is None:
+        return {}
+    rows = outcome.scope.open(out, CURVES).read(["method", "status", "error"]).to_pylist()
+    reasons = {}
+    for name in outcome.fingerprints:
+        own_rows = [row for row in rows if row["method"] == name]
+        errors = Counter(str(row["error"]) for row in own_rows if row["status"] != "ok")
+        if errors.total() > outcome.max_failed * len(own_rows):
+            reasons[name] = format_failure_summary(errors, len(own_rows))
+    return reasons
 
 
 if __name__ == "__main__":

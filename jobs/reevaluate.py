@@ -118,7 +118,12 @@ def main(settings: dict[str, Any]) -> None:
     evaluation_settings = build_evaluation_settings(settings, baseline)
     outcome = complete_study("curves", resolve_stored_orders(evaluation_settings))
     result, is_new = compare_with_baseline(
-        _build_nightly_options(config), baseline, dict(outcome.fingerprints), CURVES, build_panels
+        _build_nightly_options(config),
+        baseline,
+        dict(outcome.fingerprints),
+        CURVES,
+        build_panels,
+        outcome.scope,
     )
     if is_new:
         tracking.log_verdict(settings, result.to_dict(), result.format_summary())
@@ -141,10 +146,10 @@ def promote_baseline(settings: dict[str, Any]) -> None:
     """
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.reevaluation import baselines, nightly
-    from pixel_quorum.storage import RunDir
+    from pixel_quorum.storage import open_rows
 
     config = read_options(ReevaluateConfig, settings)
-    run = RunDir(config.out, CURVES)
+    run = open_rows(config.out, CURVES)
     where = config.where or nightly.select_latest_checkpoint(run)
     baseline = baselines.build_baseline(run, where, config.baseline)
     # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point, history
-from pixel_quorum.errors import RunError, UsageError
+from pixel_quorum.errors import RunError, UnusableMethodError, UsageError
 
 from . import aggregate, evaluate
 
@@ -40,6 +40,8 @@ PREVIEW_THRESHOLD_S = 120.0
 MAX_CHECKED_PARAMETERS = 200_000_000
 """A larger model is neither checked nor timed, because that is too slow on the driver's CPU."""
 PARTIAL_REPORT_PREFIX = "so far: "
+OPTIONAL_METHOD = "gradcam"
+"""The default method that does not suit every model. It is left out unless the user asks for it."""
 
 
 @entry_point("run", evaluate.EvaluateConfig, positional_setting="dataset")
@@ -52,6 +54,28 @@ def main(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If the settings cannot work.
         RunError: If the run ends early, or too many rows have failed.
+    """
+    try:
+        compute_and_report(settings)
+    except UnusableMethodError as error:
+        methods = {name: node for name, node in settings["methods"].items() if name != error.method}
+        is_chosen = any(word.lstrip("+").startswith("methods") for word in history.CURRENT_COMMAND)
+        if error.method != OPTIONAL_METHOD or is_chosen or not methods:
+            raise
+        print(f"warning: {OPTIONAL_METHOD} is left out. {error}", flush=True)
+        compute_and_report(settings | {"methods": methods})
+
+
+def compute_and_report(settings: dict[str, Any]) -> None:
+    """Compute the missing rows of all methods in the settings, and report the requested rows.
+
+    Args:
+        settings: The validated settings; see `EvaluateConfig`.
+
+    Raises:
+        UsageError: If the settings cannot work.
+        RunError: If the run ends early, or too many rows have failed. The rows that succeeded are
+            reported first.
     """
     from pixel_quorum.data import build_dataset
     from pixel_quorum.evaluation.rows import CURVES
@@ -93,7 +117,6 @@ def main(settings: dict[str, Any]) -> None:
         raise
     if outcome.failure is None:
         evaluate.print_failed_rows(outcome)
-    # The rows that succeeded are reported even if too many others have failed.
     counts = outcome.row_counts
     if outcome.failure is None or counts.failures.total() < counts.present:
         write_report(settings, scope=outcome.scope)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
-from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.limits import ROW_CHOICES, at_least, one_of, setting
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
 from pixel_quorum.errors import UsageError
@@ -31,6 +31,7 @@ class SelectConfig:
     per_class: int = setting(1, at_least(1))
     classes: list[int] | None = None
     mistakes: bool = False
+    rows: str = setting("current", one_of(*ROW_CHOICES))
 
 
 @entry_point("select", SelectConfig)
@@ -46,11 +47,11 @@ def main(settings: dict[str, Any]) -> None:
     import fsspec
     from pixel_quorum.data.key_lists import format_key_list
     from pixel_quorum.evaluation.rows import CURVES
-    from pixel_quorum.storage import RunDir
+    from pixel_quorum.storage import open_rows
 
     config = read_options(SelectConfig, settings)
     columns = ["shard", "key", "label", "prediction", "status"]
-    rows = RunDir(config.out, CURVES).read(columns).to_pylist()
+    rows = open_rows(config.out, CURVES, config.rows).read(columns).to_pylist()
     labels = choose_images(
         rows, per_class=config.per_class, classes=config.classes, mistakes=config.mistakes
     )

@@ -67,7 +67,6 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.run.session import run_study
     from pixel_quorum.storage import RunDir
-    from pixel_quorum.studies import build_work
 
     config = read_options(SetSumConfig, settings)
     run = RunDir(config.out, CURVES)
@@ -79,7 +78,9 @@ def main(settings: dict[str, Any]) -> None:
             f"{outcome.computed_images} composites in {outcome.seconds:.0f} s, "
             f"{forwards_per_s:.0f} forward passes/s"
         )
-    _report_accuracy(config, run, digits_n4, build_work("curves", settings).fingerprints)
+    _report_accuracy(
+        config, outcome.scope.open(config.out, CURVES), digits_n4, outcome.fingerprints
+    )
     report_row_counts(outcome)
 
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
-from pixel_quorum.components.limits import at_least, setting
+from pixel_quorum.components.limits import ROW_CHOICES, at_least, one_of, setting
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
 from pixel_quorum.errors import UsageError
@@ -27,6 +27,7 @@ class ShowConfig:
     file: str | None = None
     dpi: int = setting(130, at_least(20))
     plugins: list[str] = field(default_factory=list)
+    rows: str = setting("current", one_of(*ROW_CHOICES))
 
 
 @entry_point("show", ShowConfig)
@@ -44,11 +45,11 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.report.file_names import key_to_file_name
     from pixel_quorum.report.gallery import Gallery
     from pixel_quorum.report.image_rows import read_image_rows
-    from pixel_quorum.storage import RunDir, Storage
+    from pixel_quorum.storage import Storage, open_rows
     from pixel_quorum.studies.titles import build_group_names
 
     config = read_options(ShowConfig, settings)
-    run = RunDir(config.out, CURVES)
+    run = open_rows(config.out, CURVES, config.rows)
     rows = _select_methods(read_image_rows(run, config.key, config.shard), config.only, config.key)
     gallery = Gallery(run, build_group_names(rows, run.read_all_metadata()), config.plugins)
     entry = gallery.build_entry(rows, build_panels)

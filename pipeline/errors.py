@@ -1,4 +1,4 @@
-"""The two kinds of errors that commands report in one line instead of with a traceback."""
+"""The errors that are reported in one line instead of with a traceback."""
 
 
 class UsageError(ValueError):
@@ -6,6 +6,19 @@ class UsageError(ValueError):
 
     A command that raises it exits with status 2.
     """
+
+
+class UnusableMethodError(UsageError):
+    """A method would fail on every image, for example because it does not suit the model.
+
+    Args:
+        message: The cause and the fix.
+        method: The name of the method in the settings.
+    """
+
+    def __init__(self, message: str, method: str = ""):
+        super().__init__(message)
+        self.method = method
 
 
 class RunError(RuntimeError):

@@ -15,7 +15,7 @@ import numpy as np
 import torch
 
 from ..engine import Engine, ForwardCounter, ProgramWrapper
-from ..errors import UsageError
+from ..errors import UnusableMethodError, UsageError
 from ..game import Query
 from ..game.program import BatchReadout, CoalitionProgram, CoalitionRows
 from ..game.session import EngineCoroutine, ImageSession
@@ -121,7 +121,10 @@ def run_dry_run(
     if prior is not None:
         _run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
     for name, method in methods.items():
-        _run_for_setting(f"methods.{name}", engine, start(method.explain, game))
+        try:
+            _run_for_setting(f"methods.{name}", engine, start(method.explain, game))
+        except UsageError as error:
+            raise UnusableMethodError(str(error), name) from error.__cause__
 
     if check_methods_fit := getattr(judge, "fits", None):
         check_methods_fit(methods, game.n_players)

@@ -252,11 +252,10 @@ class CurvesWork(Explainer, Work):
             return sample
         return add_inputs(sample, {PLAYERS_INPUT: external_file})
 
-    @cached_property
-    def reading_stamp(self) -> str:
-        """The stamp of the class names, and of any files from which the players are read."""
+    def _describe_reading(self) -> list[Any]:
+        """Return the class names, and the stamp of any files from which the players are read."""
         stamp_external_files = getattr(self.players, "stamp_external_files", None)
-        return super().reading_stamp + (stamp_external_files() if stamp_external_files else "")
+        return [*super()._describe_reading(), stamp_external_files and stamp_external_files()]
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows

@@ -11,7 +11,7 @@ import numpy as np
 from ..components.limits import EXPORT_FORMATS, EXPORT_SIZES
 from ..errors import UsageError
 from ..evaluation.rows import CURVES
-from ..storage import RunDir, Storage
+from ..storage import RunDir, Storage, open_rows
 from .drawing import REQUIRED_COLUMNS, MapRenderer
 from .index import MapIndex
 from .selection import RowSelection, select_rows
@@ -80,6 +80,7 @@ def maps(
     only: Sequence[str] = (),
     size: str = "input",
     plugins: Sequence[str] = (),
+    rows: str = "current",
 ) -> Iterator[Map]:
     """Compute the full-size maps of a run from its stored rows, one map at a time.
 
@@ -91,6 +92,7 @@ def maps(
             "image", pixels that the model did not see are NaN in `heat`, -1 in `order`, and
             transparent in `overlay`, which then has four channels.
         plugins: Other packages whose classes the run's provenance may name.
+        rows: The stored rows to use: "current", "last" or "all". See `storage.open_rows`.
 
     Returns:
         An iterator over the maps. A map that cannot be drawn is skipped with a logged warning.
@@ -100,7 +102,8 @@ def maps(
             also raises it if the run's dataset is needed and cannot be opened.
     """
     _resolve_format(what, None, size)
-    selection, renderer = _open_run(out, what, only, size, plugins)
+    run = open_rows(out, CURVES, rows)
+    selection, renderer = _open_run(run, what, only, size, plugins)
     return _iter_maps(selection, renderer)
 
 
@@ -114,9 +117,12 @@ def export(
     size: str = "input",
     workers: int = 4,
     plugins: Sequence[str] = (),
+    rows: str = "current",
     progress: Callable[[int], AbstractContextManager[ProgressCallback]] = _ignore_progress,
 ) -> Exported:
     """Write the maps of a run that are missing or outdated, and a Parquet index of all maps.
+
+    Earlier maps of images that have since been removed or changed are deleted.
 
     Args:
         out: The path or URL of the run directory.
@@ -127,6 +133,7 @@ def export(
         size: "input" for the size of the model's input, or "image" for the original size.
         workers: The number of threads that draw and write maps.
         plugins: Other packages whose classes the run's provenance may name.
+        rows: The stored rows to use: "current", "last" or "all". See `storage.open_rows`.
         progress: A function that receives the total number of maps and returns a context manager.
             The context's value is called with the number of newly finished maps.
 
@@ -140,7 +147,8 @@ def export(
         RunError: If a file cannot be written.
     """
     format = _resolve_format(what, format, size)
-    selection, renderer = _open_run(out, what, only, size, plugins)
+    run = open_rows(out, CURVES, rows)
+    selection, renderer = _open_run(run, what, only, size, plugins)
     default_name = f"{what}_{format}_image" if size == "image" else f"{what}_{format}"
     destination = Storage(to or f"{out.rstrip('/')}/maps/{default_name}")
     description = {"what": what, "format": format, "size": size}
@@ -149,6 +157,8 @@ def export(
     index = MapIndex(destination, description)
     sink = ZarrSink(destination, what, index) if format == "zarr" else FileSink(destination, format)
     writer = MapWriter(renderer, index, sink)
+    if run.outdated:
+        writer.remove_outdated_maps(run.outdated)
     with progress(selection.n_maps) as report_progress:
         writer.run(selection.iter_images(REQUIRED_COLUMNS), workers, report_progress)
     return Exported(
@@ -186,10 +196,9 @@ def _resolve_format(what: str, format: str | None, size: str) -> str:
 
 
 def _open_run(
-    out: str, what: str, only: Sequence[str], size: str, plugins: Sequence[str]
+    run: RunDir, what: str, only: Sequence[str], size: str, plugins: Sequence[str]
 ) -> tuple[RowSelection, MapRenderer]:
     """Select the rows of a run that become maps, and create the renderer for them."""
-    run = RunDir(out, CURVES)
     metadata = run.read_all_metadata()
     selection = select_rows(run, metadata, only, split_by_metric=what == "overlay")
     return selection, MapRenderer(metadata, what, size, plugins)

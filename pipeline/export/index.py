@@ -7,7 +7,7 @@ up to date if its file exists and it was drawn from the row that the run contain
 import posixpath
 import time
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -143,6 +143,15 @@ class MapIndex:
             for entry in entries
             if posixpath.basename(entry.path) in names_by_directory[posixpath.dirname(entry.path)]
         }
+
+    def iter_entries(self) -> Iterator[IndexEntry]:
+        """Yield the entry of every map. Its shard is the current shard while it is handled."""
+        destination = self._destination
+        for name in destination.list_names(INDEX_DIRECTORY):
+            path = destination.path(INDEX_DIRECTORY, name)
+            for shard in parts.read_table(destination.fs, path, ["shard"])["shard"].unique():
+                self.open_shard(shard.as_py())
+                yield from list(self._entries.values())
 
     def get_entry(self, path: str, key: str) -> IndexEntry | None:
         """Look up a map of the current shard.

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import numpy as np
 
+from ..storage import OutdatedRows
 from .drawing import MapRenderer
 from .index import IndexEntry, MapIndex
 from .selection import Row
@@ -42,6 +43,18 @@ class MapWriter:
         self.n_written = 0
         self.total_bytes = 0
         self.problems: list[str] = []
+
+    def remove_outdated_maps(self, outdated: OutdatedRows) -> None:
+        """Delete the maps that an earlier export drew from rows that are now outdated.
+
+        Args:
+            outdated: The outdated rows of the run.
+        """
+        for entry in self._index.iter_entries():
+            if outdated.includes(entry.dataset, entry.shard, entry.key, entry.fingerprint):
+                self._sink.remove(entry)
+                self._index.remove(entry)
+        self._index.save()
 
     def run(
         self, images: Iterable[list[Row]], workers: int, report_progress: ProgressCallback

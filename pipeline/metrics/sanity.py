@@ -56,26 +56,30 @@ class Sanity(Component):
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Return as `value` the rank correlation with the explanation of the shuffled model.
 
-        The value is 0 if either explanation is constant, or if the method raises ValueError on the
-        shuffled model.
+        The value is 0 if the method gives all players the same importance only on the shuffled
+        model, because nothing of the original explanation is left.
 
         Raises:
             UsageError: If the attribution has no method or the game has no image.
+            ValueError: If the original explanation is constant, or if the method fails on the
+                shuffled model.
         """
         if attribution.method is None or game.view is None:
             raise UsageError(
                 "judge: The sanity metric explains the image again, so it needs the method and the "
                 "image. Pass a method instead of a finished heatmap, or choose another metric."
             )
+        original_N = compute_player_importance(attribution, game.n_players).numpy()
+        if np.ptp(original_N) == 0:
+            raise ValueError(
+                "The explanation gives all players the same importance, so the sanity metric has "
+                "nothing to compare. Use another method for this image."
+            )
         cache_key = (self, attribution.method, game.target)
         explain_again = partial(self._explain_with_shuffled_weights, attribution)
-        try:
-            explanation = yield from play_once(game.view, cache_key, explain_again)
-        except ValueError:  # For example, the shuffled model gives a constant heatmap.
-            return {"measure": "sanity", "value": 0.0}
-        original_N = compute_player_importance(attribution, game.n_players).numpy()
+        explanation = yield from play_once(game.view, cache_key, explain_again)
         shuffled_N = compute_player_importance(explanation[objective], game.n_players).numpy()
-        if np.ptp(original_N) == 0 or np.ptp(shuffled_N) == 0:
+        if np.ptp(shuffled_N) == 0:
             return {"measure": "sanity", "value": 0.0}
         result: Any = spearmanr(original_N, shuffled_N)
         return {"measure": "sanity", "value": float(result.statistic)}
@@ -84,12 +88,20 @@ class Sanity(Component):
         self, attribution: Attribution
     ) -> Generator[Query, Any, Explanation]:
         """Run the attribution's method again, with all forward passes on the shuffled model."""
-        assert attribution.method is not None
+        method = attribution.method
+        assert method is not None
+
+        def explain(game: Game) -> Generator[Query, Any, Explanation]:
+            """Run the method, and say in its errors that they concern the shuffled model."""
+            try:
+                return (yield from method.explain(game))
+            except UsageError:
+                raise
+            except ValueError as error:
+                raise ValueError(f"The method failed on the shuffled model: {error}") from error
+
         wrap_program = partial(ShuffledWeightsProgram, seed=self.seed)
-        query = VariantGameQuery(
-            attribution.method.explain, masking=attribution.masking, through=wrap_program
-        )
-        return (yield query)
+        return (yield VariantGameQuery(explain, masking=attribution.masking, through=wrap_program))
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from ..errors import UsageError
 from ..report import Section, page
 from ..report.gallery import DrawItems
 from ..report.templates import render_template
-from ..storage import RowKind, RunDir
+from ..storage import RowKind, RowScope, RunDir
 from .baselines import Baseline, build_baseline
 from .box_overlap import add_box_overlap
 from .history import (
@@ -71,6 +71,7 @@ def compare_with_baseline(
     fingerprints: Mapping[str, str],
     kind: RowKind,
     draw: DrawItems,
+    scope: RowScope | None = None,
 ) -> tuple[NightlyResult, bool]:
     """Test a checkpoint's rows against a baseline, and write all result files and the report.
 
@@ -80,6 +81,8 @@ def compare_with_baseline(
         fingerprints: The fingerprint of each method's rows of the checkpoint in `options.out`.
         kind: The kind of rows to compare.
         draw: The function that draws orders, as `build_comparison_section` takes it.
+        scope: The rows that the checkpoint's evaluation has requested. None uses all stored rows
+            with these fingerprints.
 
     Returns:
         The result, and whether the history did not contain this re-evaluation before.
@@ -88,7 +91,7 @@ def compare_with_baseline(
         UsageError: If the two runs have no rows in common, or the history directory contains a
             JSON file that is not a record.
     """
-    run = RunDir(options.out, kind)
+    run = scope.open(options.out, kind) if scope else RunDir(options.out, kind)
     runs = (run, RunDir(baseline.run, kind))
     checkpoint_filter = {"fingerprint": list(fingerprints.values())}
     baseline_filter = {"fingerprint": list(baseline.fingerprints.values())}

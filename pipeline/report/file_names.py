@@ -27,21 +27,16 @@ def slugify(title: str) -> str:
 def key_to_file_name(key: str) -> str:
     """Turn an image's key into a file name without an extension.
 
-    Keys like "cat (1)" and "cat 1" stay distinct. Keys that differ only in case or in separators,
-    like "Cat-1" and "cat/1", get the same name.
+    Different keys get different names, even on a file system that ignores case.
 
     Args:
         key: The key of an image.
 
     Returns:
-        The key's slug. A hash is appended if the key is too long or has unusual characters.
+        The key's slug. A hash of the key is appended unless the slug is the key itself.
     """
-    slug = slugify(key)
-    truncated = slug.encode()[:MAX_FILE_NAME_BYTES].decode(errors="ignore")
-    has_unusual_characters = re.search(r"[^\w\s/.-]", key)
-    if truncated != slug or has_unusual_characters:
-        return f"{truncated}_{_hash_text(key)}"
-    return slug
+    truncated = slugify(key).encode()[:MAX_FILE_NAME_BYTES].decode(errors="ignore")
+    return key if truncated == key else f"{truncated}_{_hash_text(key)}"
 
 
 def _hash_text(text: str) -> str:

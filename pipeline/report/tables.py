@@ -1,11 +1,11 @@
 """Format numbers for table cells, and tables as plain text, CSV, Markdown and LaTeX."""
 
-import csv
-import io
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
+
+from ..system.csv_text import format_csv
 
 MAX_DECIMALS = 6
 LATEX_ESCAPES = {
@@ -131,11 +131,7 @@ class Table:
         """Return the records, or else the formatted cells, as CSV with a header line."""
         records = self.records or [dict(zip(self.heads, row, strict=True)) for row in self.rows]
         columns = list(dict.fromkeys(column for record in records for column in record))
-        buffer = io.StringIO()
-        writer = csv.DictWriter(buffer, columns or self.heads, lineterminator="\n")
-        writer.writeheader()
-        writer.writerows(records)
-        return buffer.getvalue()
+        return format_csv(columns or self.heads, records)
 
     def to_markdown(self) -> str:
         """Return the table in GitHub's Markdown, below its title in bold."""

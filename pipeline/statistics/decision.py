@@ -263,7 +263,7 @@ class PairedResults:
                 f"The run has rows of {method} with several settings. If they differ in the "
                 "masking of the curves or in the metric, select one with `pixel-quorum decide` and "
                 "curve_masking=<name> or judge=<name>. "
-                "Otherwise evaluate the two methods in a new run directory."
+                "Otherwise evaluate the two methods with one command, and add rows=last."
             )
         value = row[question.quantity] if row["status"] == "ok" else np.nan
         if value is None:

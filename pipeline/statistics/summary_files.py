@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.csv
 import pyarrow.parquet as pq
 
 from ..storage import Storage
+from ..system.csv_text import format_arrow_csv
 from .groups import LABEL_COLUMNS
 
 TEXT_COLUMNS = {*LABEL_COLUMNS, "measure", "published_source", "against", "other"}
@@ -36,10 +36,8 @@ def save_summary(
             it has the same schema as the files of other runs.
     """
     table = build_typed_table(rows, optional_columns)
-    csv_buffer = io.BytesIO()
-    pyarrow.csv.write_csv(table.select(_list_columns(rows)), csv_buffer)
     run.write(run.path(f"{name}.parquet"), _encode_parquet(table))
-    run.write(run.path(f"{name}.csv"), csv_buffer.getvalue())
+    run.write(run.path(f"{name}.csv"), format_arrow_csv(table.select(_list_columns(rows))))
 
 
 def replace_table(run: Storage, name: str, table: pa.Table | None) -> None:

@@ -104,7 +104,8 @@ class _SweepRunner:
                 if result.failure is not None or result.outcome is None:
                     return None
                 _save_records([result])
-                return strategy.compute_trial_value(run, result.outcome.fingerprints)
+                trial_rows = result.outcome.scope.open(run.out, self.kind)
+                return strategy.compute_trial_value(trial_rows, result.outcome.fingerprints)
 
             for line in strategy.search(run.out, self.sweep.axes, settings, evaluate_cell):
                 print(line, flush=True)

@@ -124,11 +124,11 @@ def test_tables_are_written_as_people_paste_them():
 
 
 def test_each_image_has_a_file_of_its_own():
-    assert (
-        key_to_file_name("n01440764_10026") == "n01440764_10026"
-        and key_to_file_name("a/b 1") == "a_b_1"
-    )
+    assert key_to_file_name("n01440764_10026") == "n01440764_10026"
+    assert key_to_file_name("a/b 1").startswith("a_b_1_")
+    alike = ["Cat-1", "cat/1", "cat-1", "cat_1", "CAT_1", "cat.1", "cat__1", "_cat_1", "", "table"]
+    assert len({key_to_file_name(key).casefold() for key in alike}) == len(alike)
     keys = ["写真", "猫", "犬", "Café", "cafe", "cat 1", "cat (1)", "cat #1", "🐱", "🐶", "é" * 200]
     names = [key_to_file_name(key) for key in [*keys, "é" * 201]]
     assert len(set(names)) == len(names) and all(names)
-    assert names[:4] == ["写真", "猫", "犬", "café"] and max(len(n.encode()) for n in names) < 200
+    assert names[:3] == ["写真", "猫", "犬"] and max(len(n.encode()) for n in names) < 200

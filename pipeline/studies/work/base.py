@@ -84,23 +84,27 @@ class Work(ABC):
         """Whether more is better, by measure name. It is empty for a study without a metric."""
         return {}
 
-    @property
+    @cached_property
     def reading_stamp(self) -> str:
         """A text that changes with everything outside the shards that `read_sample` depends on.
 
         When it changes, the stored rows are compared with their samples.
         """
-        mapping = sorted((self.classes.model_indices or {}).items())
-        return compute_fingerprint([self._class_names_hash, mapping])
+        return compute_fingerprint(self._describe_reading())
 
-    @cached_property
-    def _class_names_hash(self) -> str:
-        """The hash of the class names of the model and of the dataset."""
+    def _describe_reading(self) -> list[Any]:
+        """Return the plain values from which `reading_stamp` is computed."""
         try:
             dataset_names = self.data.names()
         except UsageError:  # Code that needs the names reports this error.
             dataset_names = None
-        return compute_fingerprint([list(self.classes.names), dataset_names])
+        mapping = sorted((self.classes.model_indices or {}).items())
+        return [self._class_names_hash, dataset_names, mapping]
+
+    @cached_property
+    def _class_names_hash(self) -> str:
+        """The hash of the names of the model's classes."""
+        return compute_fingerprint(list(self.classes.names))
 
     @abstractmethod
     def check_settings(self) -> None:

@@ -1,0 +1,44 @@
+"""Let commands compute their rows in this process, so that a test needs no Ray."""
+
+from concurrent.futures import Future
+
+import pytest
+
+from pipeline.engine import Engine
+from pipeline.run.image_pipeline import read_stored_orders
+from pipeline.run.outcome import Outcome
+from pipeline.run.session import RunSession
+from pipeline.run.worker_cache import WorkerCache
+from pipeline.storage import Writer
+from pipeline.storage.writer import register_writer
+from pipeline.studies.work import build_provenance
+
+
+def use_inline_workers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Replace the driver and its workers. Everything before and after them stays as it is."""
+    no_pool: Future = Future()
+    no_pool.set_result(None)
+    monkeypatch.setattr(WorkerCache, "start", lambda *_: no_pool)
+    monkeypatch.setattr(RunSession, "_compute_missing_rows", _compute_missing_rows)
+
+
+def _compute_missing_rows(session, run, worklist, early_stopping) -> Outcome:
+    """Compute and store the rows of a worklist, one image after another."""
+    while not worklist.is_scanned:
+        worklist.wait_for_missing_rows()
+    work = worklist.work
+    engine = Engine(work.model)
+    provenance = build_provenance(run.settings, work)
+    writer = Writer(run.directory, register_writer(run.directory), provenance)
+    leases = list(worklist.build_leases(worklist.take_spans()))
+    for lease in leases:
+        known = read_stored_orders(work, lease)
+        try:
+            image = work.prepare_image(lease.ref, lease.missing_rows, known)
+        except ValueError as error:
+            rows = work.build_failed_rows(lease.ref.shard, lease.ref.key, lease.missing_rows, error)
+        else:
+            (rows,) = engine.run([work.compute_rows(image, lease.missing_rows, known)], in_flight=1)
+        writer.stage(rows)
+    writer.close()
+    return Outcome(computed_images=len(leases))
