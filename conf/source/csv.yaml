@@ -1,3 +1,3 @@
-# A list with the column path, and optionally label, class_name, split, identity, left, top, right, bottom and attributes.
+# A list with a column of paths or IDs, and optionally labels, class_name, split, identity, boxes and attributes.
 _target_: pipeline.data.packers.csv_file.CsvFile
 root: ${images}
