@@ -8,7 +8,7 @@ of many images share a batch.
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, ClassVar, Literal
 
@@ -194,7 +194,7 @@ class Work(ABC):
         Raises:
             ValueError: If the sample cannot be read.
         """
-        sample = self.data.read(ref, *members)
+        sample = replace(self.data.read(ref, *members), class_names=self.classes.names)
         if self.classes.model_indices is not None:
             sample = remap_sample_label(sample, self.classes.model_indices)
         metric_members = members[1] if len(members) > 1 else ()
