@@ -218,7 +218,8 @@ def test_any_history_gives_the_answer_of_a_new_directory(form, seed, capsys):
         assert any(row["status"] == "ok" for row in expected_rows), history
         assert read_rows("kept") == expected_rows, history
         assert answers[0] == answers[1], history
-    assert read_summary("kept") == read_summary("new9"), history
+    for kept, new in zip(read_summary("kept"), read_summary("new9"), strict=True):
+        assert kept == pytest.approx(new, abs=1e-6), history  # Sums depend on the order of files.
     assert RunDir("kept", CURVES).read(["key"]).num_rows > len(expected_rows)
 
 
