@@ -299,6 +299,18 @@ def _list_class_directories(path: Directory, directories: list[str]) -> list[str
     return [name for name in directories if not _GENERIC_DIRECTORY.fullmatch(name)]
 
 
+def is_layout_directory(name: str) -> bool:
+    """Check whether a directory is a usual part of a dataset, rather than the dataset itself.
+
+    Args:
+        name: The name of a directory.
+
+    Returns:
+        True for a split, and for `images` and `JPEGImages`.
+    """
+    return is_split_name(name) or name.casefold() in ("images", "jpegimages")
+
+
 def is_split_name(name: str) -> bool:
     """Check whether a name is a split and nothing else.
 

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import logging
+import os
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -22,10 +23,17 @@ from . import selection
 from .annotations.attachment import AttachedBoxes, attach_named_boxes
 from .annotations.coordinates import BoxConvention
 from .annotations.sources import read_box_sources
+from .archives.archived_folder import ArchivedFolder, find_archived_folder
 from .archives.cache import ArchiveCache
 from .archives.formats import expand_pipe, is_pipe, name_archive
 from .arrays import check_window
-from .class_matching import load_imagenet_spellings
+from .class_matching import (
+    ClassMapping,
+    expand_class_spellings,
+    load_imagenet_spellings,
+    match_class_names,
+    remap_sample_label,
+)
 from .class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
 from .description import SourceDescription
 from .file_types import IMAGE_EXTENSIONS
@@ -114,6 +122,12 @@ class Shards:
     image: str | None = None
     # [level, width] of the value range from black to white, such as [40, 400] for CT.
     window: list[float] | None = None
+    # names treats every label or directory as a class name, even 7 or none. numbers treats
+    # directory names as class indices.
+    labels: str | None = setting(None, later=True)
+    # Which of several nested directories is the class, counted from 1. 0 gives no labels.
+    class_level: int | None = setting(None, at_least(0), later=True)
+    all_images: bool = setting(False, later=True)  # Read masks and thumbnails as images too.
     # The most GB that archives may take in the cache after unpacking. null allows 100 GB, but no
     # archive may then grow beyond both 1 GB and 100 times its size.
     cache_gb: float | None = setting(None, above(0), later=True)
@@ -165,13 +179,14 @@ class Shards:
 
         Returns:
             The names by class index, from `class_names` or else from the file that packing left
-            beside the tars. None if there are no names.
+            beside the tars, or else from the class directories inside the archives. None if there
+            are no names.
 
         Raises:
             UsageError: If the file with the names is malformed, or is named but missing.
         """
         if self.class_names is None:
-            return self._read_packed_class_names()
+            return self._read_packed_class_names() or self._data_class_names or None
         if self.class_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]
         return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
@@ -270,7 +285,7 @@ class Shards:
         hashed_members = {name: contents[name] for name in members if name in contents}
         if raw_others:
             hashed_members[OTHER_LABELS_MEMBER] = raw_others
-        return Sample(
+        sample = Sample(
             shard=ref.shard,
             key=ref.key,
             encoded=encoded,
@@ -282,6 +297,28 @@ class Shards:
             other_labels=tuple(json.loads(raw_others or "[]")),
             box_fit=self.box_fit,
         )
+        # The label in a tar's own member is an index into `class_names` already.
+        if type(ref.members.get("cls")) is tuple or self._class_mapping is None:
+            return sample
+        return remap_sample_label(sample, self._class_mapping)
+
+    def describe_archives(self, description: SourceDescription) -> SourceDescription:
+        """Add an archived folder and the copies in the cache to a description of the dataset.
+
+        Args:
+            description: What the dataset says about itself as WebDataset tars.
+
+        Returns:
+            The description of the archived folder if there is one, and otherwise `description`.
+            Either has notes on the copies that have been used so far.
+
+        Raises:
+            UsageError: If an archive cannot be read.
+        """
+        if self._archived_folder is not None:
+            description = self._archived_folder.describe()
+        notes = [*description.notes, *self._archive_cache.describe_copies()]
+        return replace(description, notes=notes)
 
     def describe_boxes(self, description: SourceDescription) -> SourceDescription:
         """Add the attached boxes to a description of the dataset.
@@ -382,6 +419,9 @@ class Shards:
         """
         if not shards:
             return
+        if self._archived_folder is not None:
+            yield from (self._archived_folder.build_index(shard.name) for shard in shards)
+            return
         cache = self._archive_cache
         n_threads = _count_read_threads(shards[0].url)
         pool = ThreadPoolExecutor(n_threads, thread_name_prefix="index")
@@ -409,6 +449,38 @@ class Shards:
     def _archive_cache(self) -> ArchiveCache:
         """The local copies of the shards that cannot be read by byte range."""
         return ArchiveCache(self.cache_gb, self.allow_pipe)
+
+    @cached_property
+    def _archived_folder(self) -> ArchivedFolder | None:
+        """The folder of images that the archives hold, or None if they hold WebDataset samples."""
+        if self.label != "cls" or self.image is not None:
+            return None
+        shards = self._list_shards()
+        first_path = None if is_pipe(shards[0].url) else to_local_path(shards[0].url)
+        if first_path and not os.path.exists(first_path):  # It is reported if it is needed.
+            return None
+        sources = {shard.name: shard.url for shard in shards}
+        settings = {name: getattr(self, name) for name in ("labels", "class_level", "all_images")}
+        return find_archived_folder(sources, self._archive_cache, settings)
+
+    @property
+    def _data_class_names(self) -> list[str]:
+        """The names of the class directories inside the archives."""
+        return self._archived_folder.layout.class_names if self._archived_folder else []
+
+    @cached_property
+    def _class_mapping(self) -> ClassMapping | None:
+        """The indices in `class_names` of the data's classes.
+
+        It is None if no name matches, in which case `class_names` only renames the classes.
+
+        It is also None if `class_names` is not set, or the data has no class names.
+        """
+        if self.class_names is None or not self._data_class_names:
+            return None
+        listed = expand_class_spellings(self.names() or [])
+        matches = match_class_names(self._data_class_names, listed)
+        return dict(enumerate(matches)) if any(matches) else None
 
     def _select_by_split_and_keys(self) -> Iterator[ShardSelection]:
         """Yield each relevant shard with the positions of its samples in `keys` and `split`.

@@ -15,12 +15,6 @@ from ..components.limits import setting
 from ..errors import UsageError
 from .annotations.attachment import AttachedBoxes, attach_found_boxes, attach_named_boxes
 from .annotations.image_lists import AnnotatedImages, is_annotation_file
-from .class_matching import (
-    ClassMapping,
-    expand_class_spellings,
-    match_class_names,
-    remap_sample_label,
-)
 from .image_tables import ImageTables, find_image_tables
 from .label_sets import encode_label_members
 from .locations import to_local_path
@@ -32,7 +26,7 @@ from .packers.inspection import PlannedSample, format_missing_images, inspect_en
 from .packers.list_formats import LIST_SUFFIXES
 from .packers.metadata_lists import CombinedLists, find_metadata_lists
 from .patterns import expand_braces
-from .samples import Sample, SampleRef
+from .samples import SampleRef
 from .shard_index import ShardIndex, build_index_from_locations
 from .shard_listing import derive_shard_names
 from .shards import ShardLocation, Shards
@@ -74,28 +68,10 @@ class Images(Shards):
             return super().names()
         return self._data_class_names or None
 
-    def read(
-        self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()
-    ) -> Sample:
-        """Read a sample, and renumber its label if `class_names` lists the data's classes."""
-        sample = super().read(ref, members, unhashed_members)
-        if self._class_mapping is None:
-            return sample
-        return remap_sample_label(sample, self._class_mapping)
-
     @cached_property
-    def _class_mapping(self) -> ClassMapping | None:
-        """The indices in `class_names` of the data's classes.
-
-        It is None if no name matches, in which case `class_names` only renames the classes.
-
-        It is also None if `class_names` is not set, or the data has no class names.
-        """
-        if self.class_names is None or not self._data_class_names:
-            return None
-        listed = expand_class_spellings(super().names() or [])
-        matches = match_class_names(self._data_class_names, listed)
-        return dict(enumerate(matches)) if any(matches) else None
+    def _archived_folder(self) -> None:
+        """None, because these images are not in an archive."""
+        return None
 
     @property
     def _data_class_names(self) -> list[str]:

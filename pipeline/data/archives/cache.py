@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,10 +27,10 @@ from ...system.files import write_atomically
 from ...system.pipe_permission import get_allowed_pipes
 from ..byte_ranges import NotSeekableError, open_range_reader
 from ..cache_files import get_cache_directory
-from ..locations import to_local_path
+from ..locations import to_local_path, translate_storage_errors
 from ..samples import SampleRef, StorageUnavailableError
 from ..shard_index import ShardIndex
-from ..tar_headers import detect_compression
+from ..tar_headers import TarBreak, detect_compression, walk_tar
 from ..tar_index import load_tar_index
 from .conversion import DAMAGE_ERRORS, CopyWriter, check_complete_tar, convert_stream, convert_zip
 from .formats import expand_pipe, hash_text, is_pipe, name_archive
@@ -114,6 +115,39 @@ class ArchiveCache:
         path = self.fetch(source).path
         index = load_tar_index(str(path), shard, by_file=by_file)
         return replace(index, source=source, stamp=path.stem)
+
+    def peek_names(self, source: str, count: int) -> list[str]:
+        """Read the first file names of a source without indexing it, streaming it if necessary.
+
+        Args:
+            source: A path, URL or command.
+            count: The largest number of names.
+
+        Returns:
+            The paths of the files inside the archive.
+
+        Raises:
+            UsageError: If the source cannot be read.
+            RunError: See `fetch`.
+        """
+        if not self.is_known_stream(source):
+            with suppress(NotSeekableError):
+                return _read_first_names(source, count)
+        return _read_first_names(str(self.fetch(source).path), count)
+
+    def describe_copies(self) -> list[str]:
+        """Return sentences about the copies in use, and about changes that cannot be noticed."""
+        notes = []
+        if self.copies:
+            directory = get_cache_directory("archives")
+            notes.append(f"The images are read from unpacked copies in {directory}.")
+        if unchecked := [source for source, copy in self.copies.items() if not copy.source_stamp]:
+            copy = self.copies[unchecked[0]]
+            notes.append(
+                f"{_describe(unchecked[0])} was streamed at {copy.created}, and later changes of "
+                f"it cannot be noticed. To stream it again, delete {copy.path.parent}."
+            )
+        return notes
 
     def is_known_stream(self, source: str) -> bool:
         """Check, without opening it, whether a source is known to need a copy.
@@ -229,6 +263,13 @@ class ArchiveCache:
         return copy
 
 
+def _read_first_names(url: str, count: int) -> list[str]:
+    """Return the names of the first members of a plain tar."""
+    with translate_storage_errors("dataset.shards", url), open_range_reader(url) as file:
+        members = (item for item in walk_tar(url, file) if not isinstance(item, TarBreak))
+        return [member.name for member in islice(members, count)]
+
+
 def _download_by_range(source: str, path: Path, limit: SizeLimit) -> bool:
     """Download a remote file resumably, and return whether its storage allows that."""
     if is_pipe(source) or to_local_path(source):
@@ -319,9 +360,10 @@ def _translate_transfer_errors(source: str, directory: Path) -> Iterator[None]:
         yield
     except (StreamFailedError, StorageUnavailableError) as error:
         cause = error.__cause__ if isinstance(error, StorageUnavailableError) else error
+        reason = format_one_line(cause or error)
         raise RunError(
-            f"dataset.shards: The transfer of {name} broke off ({format_one_line(cause or error)}). "
-            f"Fix the cause and run the command again. {resume}"
+            f"dataset.shards: The transfer of {name} broke off ({reason}). Fix the cause and run "
+            f"the command again. {resume}"
         ) from None
     except DAMAGE_ERRORS as error:
         if getattr(error, "errno", None) in _CACHE_DISK_ERRNOS:

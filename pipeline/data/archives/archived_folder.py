@@ -1,0 +1,306 @@
+"""Read archives that hold a folder of images, with the keys and labels of the unpacked folder."""
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import takewhile
+from typing import Any
+
+import numpy as np
+
+from ..description import LeftOutFile, SourceDescription, join_examples
+from ..file_types import IMAGE_EXTENSIONS, is_junk
+from ..folder_layout import FolderLayout
+from ..packers.entries import Entry
+from ..packers.inspection import PlannedSample, inspect_entries
+from ..path_conventions import is_layout_directory
+from ..samples import SampleRef
+from ..shard_index import ShardIndex, build_index_from_locations
+from ..tar_scan import split_member_name
+from .cache import ArchiveCache
+from .formats import name_archive, remove_archive_suffix
+
+PEEKED_MEMBERS = 8
+"""So many names usually reveal a WebDataset, which spares each worker the index of a shard."""
+_IMAGE_EXTENSIONS = frozenset(IMAGE_EXTENSIONS)
+_FOLDER_EXTENSIONS = _IMAGE_EXTENSIONS | {"txt", "xml"}
+"""The types of files that also share an image's name in ordinary folders."""
+_ANNOTATION_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".parquet", ".xml", ".yaml")
+
+
+@dataclass(frozen=True, kw_only=True)
+class ArchivedFolder:
+    """One or more archives, read as if they had been unpacked into one directory.
+
+    Attributes:
+        listings: For each shard name, an index in which each file is a sample.
+        layout_settings: The settings of the `FolderLayout`, other than its paths.
+    """
+
+    listings: Mapping[str, ShardIndex]
+    layout_settings: Mapping[str, Any]
+
+    @cached_property
+    def layout(self) -> FolderLayout:
+        """The images among the files of all archives, with their splits and classes."""
+        paths = {path for files in self._files.values() for path in files}
+        return FolderLayout(paths=paths, **self.layout_settings)
+
+    def build_index(self, shard: str) -> ShardIndex:
+        """Index the images of one archive.
+
+        Args:
+            shard: The name of the archive in result rows.
+
+        Returns:
+            An index with the members that the images would have in a folder. Its stamp also
+            changes with their keys, labels and splits.
+
+        Raises:
+            UsageError: If the name of an image cannot be a key.
+        """
+        listing, files = self.listings[shard], self._files[shard]
+        reader = _ListedImages(self.layout, files)
+        inspected = inspect_entries(reader, reader.class_names(), in_place=True)
+        samples = [item for item in inspected if isinstance(item, PlannedSample)]
+        entries = [sample.entry for sample in samples]
+        digest = hashlib.blake2b(digest_size=8)
+        for sample in samples:
+            digest.update(sample.entry.key.encode() + sample.json)
+        errors = (files[str(entry.image)].error for entry in entries)
+        labels = [-1 if entry.label is None else entry.label for entry in entries]
+        index = build_index_from_locations(
+            shard=shard,
+            url=listing.url,
+            stamp=listing.stamp and f"{listing.stamp}-{digest.hexdigest()}",
+            keys=[entry.key for entry in entries],
+            labels=np.array(labels, dtype=np.int64),
+            extensions=[entry.extension for entry in entries],
+            get_members=lambda position: _locate_members(samples[position], files),
+            errors={position: error for position, error in enumerate(errors) if error},
+        )
+        return replace(index, problems=listing.problems, source=listing.source)
+
+    def describe(self) -> SourceDescription:
+        """Return the origin of the classes, the files that were left out, and remarks."""
+        description = self.layout.describe()
+        notes = list(description.notes)
+        names = [file.name for file in description.left_out]
+        if annotations := [name for name in names if name.lower().endswith(_ANNOTATION_SUFFIXES)]:
+            notes.append(
+                f"Labels and boxes are not read from files inside an archive "
+                f"({join_examples(annotations)}). To use them, unpack it and give the folder."
+            )
+        outside = [
+            LeftOutFile(name, "a path that leads out of the archive")
+            for listing in self.listings.values()
+            for name in listing.keys.to_pylist()
+            if ".." in name.split("/")
+        ]
+        n_archives = len(self.listings)
+        return replace(
+            description,
+            form="a folder in an archive"
+            if n_archives == 1
+            else f"folders in {n_archives} archives",
+            left_out=[*description.left_out, *outside, *self._empty_images],
+            notes=notes,
+        )
+
+    @cached_property
+    def _files(self) -> dict[str, dict[str, SampleRef]]:
+        """The files of each archive by their paths below the root, without empty images."""
+        return {
+            shard: {path: ref for path, ref in files.items() if not _is_empty_image(ref)}
+            for shard, files in self._all_files.items()
+        }
+
+    @property
+    def _empty_images(self) -> list[LeftOutFile]:
+        """The image files without content, which are left out as they are in a folder."""
+        return [
+            LeftOutFile(path, "an empty file")
+            for files in self._all_files.values()
+            for path, ref in files.items()
+            if _is_empty_image(ref)
+        ]
+
+    @cached_property
+    def _all_files(self) -> dict[str, dict[str, SampleRef]]:
+        """The files of each archive, by their paths below the folder that was archived."""
+        files_by_shard = {
+            shard: {
+                ref.key.lstrip("/"): ref
+                for ref in listing.iter_refs(np.arange(len(listing)))
+                if ".." not in ref.key.split("/")
+            }
+            for shard, listing in self.listings.items()
+        }
+        first = next(iter(self.listings.values()))
+        root = find_archived_root(
+            [path for files in files_by_shard.values() for path in files],
+            remove_archive_suffix(name_archive(first.source or first.url)),
+        )
+        return {
+            shard: {path.removeprefix(root): ref for path, ref in files.items()}
+            for shard, files in files_by_shard.items()
+        }
+
+
+@dataclass(frozen=True)
+class _ListedImages:
+    """The `Reader` for the images of a layout that are among the files of one archive."""
+
+    layout: FolderLayout
+    files: Mapping[str, SampleRef]
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the images sorted by path, each with its path inside the archive."""
+        for image in self.layout.images:
+            if image.path in self.files:
+                yield Entry(
+                    key=image.key,
+                    image=image.path,
+                    extension=image.extension,
+                    label=image.label,
+                    split=image.split,
+                    stat=(_get_span(self.files[image.path])[1], ""),
+                )
+
+    def class_names(self) -> list[str]:
+        """Return the names of the class directories of all archives."""
+        return self.layout.class_names
+
+
+def find_archived_folder(
+    sources: Mapping[str, str], cache: ArchiveCache, layout_settings: Mapping[str, Any]
+) -> ArchivedFolder | None:
+    """Decide whether archives hold a folder of images rather than WebDataset samples.
+
+    Images with a `.cls` or `.json` member are WebDataset samples. Other images are a folder if that
+    gives them classes, or keeps apart names such as `cat.0.jpg` and `cat.1.jpg`. Directories in a
+    streamed archive are a folder in any case. In a plain tar they otherwise remain part of the
+    keys, under which runs have stored their rows.
+
+    Args:
+        sources: The path, URL or command of each archive, by its name in result rows.
+        cache: The cache for the archives that have to be streamed.
+        layout_settings: The settings of the `FolderLayout`, other than its paths.
+
+    Returns:
+        The folder, or None for a WebDataset. Only the first archive is read to rule a folder out.
+
+    Raises:
+        UsageError: If an archive cannot be read.
+        RunError: If a transfer breaks off.
+    """
+
+    def list_files(shard: str) -> ShardIndex:
+        """Index an archive file by file."""
+        index = cache.index_in_place(sources[shard], shard, by_file=True)
+        return cache.index_copy(sources[shard], shard, by_file=True) if index is None else index
+
+    first, *others = sources
+    if _has_samples(_group_images(cache.peek_names(sources[first], PEEKED_MEMBERS)), min_count=2):
+        return None
+    listings = {first: list_files(first)}
+    groups = _group_images(listings[first].keys.to_pylist())
+    if _has_samples(groups):
+        return None
+    folder = ArchivedFolder(listings=listings, layout_settings=layout_settings)
+    has_dotted_names = any(map(_IMAGE_EXTENSIONS.isdisjoint, groups.values()))
+    has_streamed_directories = bool(listings[first].source) and any("/" in key for key in groups)
+    if not (has_dotted_names or has_streamed_directories or folder.layout.class_names):
+        return None
+    if not others:
+        return folder
+    listings = dict(listings)
+    for shard in others:
+        listings[shard] = list_files(shard)
+        if _has_samples(_group_images(listings[shard].keys.to_pylist())):
+            return None
+    return replace(folder, listings=listings)
+
+
+def find_archived_root(paths: Collection[str], archive_name: str) -> str:
+    """Find the folder that was put into an archive, whose own name is not part of the keys.
+
+    Args:
+        paths: The paths of all files inside the archive.
+        archive_name: The name of the archive without its suffix.
+
+    Returns:
+        A prefix of the images' paths that is empty or ends in a slash. Among the directories that
+        all images share, it reaches to the one that is named like the archive. Otherwise it is the
+        top directory, unless that is a split or has a name such as `images`.
+    """
+    directories = {
+        tuple(path.split("/")[:-1]) for path in paths if _is_image(path) and not _is_hidden(path)
+    }
+    levels = map(set, zip(*directories, strict=False))
+    shared = [min(names) for names in takewhile(lambda names: len(names) == 1, levels)]
+    if archive_name in shared:
+        depth = shared.index(archive_name) + 1
+    else:
+        depth = int(bool(shared) and not is_layout_directory(shared[0]))
+    return "".join(f"{name}/" for name in shared[:depth])
+
+
+def _group_images(names: Iterable[str]) -> dict[str, set[str]]:
+    """Return the extensions of each WebDataset key that has an image, such as `jpg` or `0.jpg`."""
+    groups: dict[str, set[str]] = defaultdict(set)
+    for name in names:
+        if not _is_hidden(name.removeprefix("./")):
+            key, extension = split_member_name(name)
+            groups[key].add(extension)
+    return {
+        key: extensions
+        for key, extensions in groups.items()
+        if any(_is_image(f".{extension}") for extension in extensions)
+    }
+
+
+def _has_samples(groups: Mapping[str, set[str]], min_count: int = 1) -> bool:
+    """Return whether any image has a `cls`, or most images and `min_count` have other members."""
+    n_annotated = sum(
+        "json" in extensions
+        or not (_IMAGE_EXTENSIONS.isdisjoint(extensions) or extensions <= _FOLDER_EXTENSIONS)
+        for extensions in groups.values()
+    )
+    has_labels = any("cls" in extensions for extensions in groups.values())
+    return has_labels or (n_annotated >= min_count and 2 * n_annotated > len(groups))
+
+
+def _locate_members(sample: PlannedSample, files: Mapping[str, SampleRef]) -> dict[str, Any]:
+    """Return the members of an image: itself, its label, its JSON, and any caption."""
+    path = str(sample.entry.image)
+    members: dict[str, Any] = {sample.entry.extension: _get_span(files[path])}
+    if sample.cls:
+        members["cls"] = sample.cls
+    members["json"] = sample.json
+    if caption := files.get(f"{path.rpartition('.')[0]}.txt"):
+        members["txt"] = _get_span(caption)
+    return members
+
+
+def _get_span(file: SampleRef) -> tuple[int, int]:
+    """Return the offset and size of a file in its tar. A broken link has no bytes."""
+    return next(iter(file.members.values()), (0, 0))
+
+
+def _is_empty_image(file: SampleRef) -> bool:
+    """Return whether an intact file has an image's extension but no content."""
+    return not file.error and _get_span(file)[1] == 0 and _is_image(file.key)
+
+
+def _is_image(path: str) -> bool:
+    """Return whether a path ends in the extension of an image."""
+    _, dot, extension = path.rpartition(".")
+    return bool(dot) and extension.lower() in _IMAGE_EXTENSIONS
+
+
+def _is_hidden(path: str) -> bool:
+    """Return whether any part of a path is hidden or was left by an operating system."""
+    return any(map(is_junk, path.split("/")))
