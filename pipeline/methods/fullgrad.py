@@ -9,6 +9,7 @@ from torch import Tensor
 from ..errors import UsageError
 from ..models import Model
 from ..models.bias_contributions import record_bias_contributions
+from ..models.function_overrides import check_functions_can_be_overridden
 from .feature_layer import upsample_maps
 from .gradients import require_gradient
 from .heatmaps import HeatMap
@@ -35,8 +36,10 @@ class FullGrad(HeatMap):
         """Accumulate the contributions of all layers during one backward pass.
 
         Raises:
-            UsageError: If the layers of the model output tokens instead of feature maps.
+            UsageError: If the layers of the model output tokens instead of feature maps, or are
+                part of a saved program.
         """
+        check_functions_can_be_overridden(model.module)
         heat_BHW = torch.zeros(len(targets), *model.input_hw, device=images_BCHW.device)
 
         def add_contribution(contribution_BDhw: Tensor) -> None:

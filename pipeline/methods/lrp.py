@@ -7,6 +7,7 @@ from torch import Tensor
 
 from ..components.limits import above, at_least, setting
 from ..models import Model
+from ..models.function_overrides import check_functions_can_be_overridden
 from ..models.relevance import propagate_relevance
 from .gradients import compute_input_gradients
 from .heatmaps import HeatMap
@@ -33,6 +34,7 @@ class Lrp(HeatMap, place="lrp"):
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return each pixel's relevance. Without biases, a heatmap sums to the target's logit."""
+        check_functions_can_be_overridden(model.module)
         with propagate_relevance(self.gamma, self.epsilon):
             # Under these rules, the "gradient" is the relevance divided by the activation.
             gradients_BCHW = compute_input_gradients(model, images_BCHW, targets, "logit")

@@ -21,7 +21,12 @@ from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
 from ..errors import UsageError
-from .function_overrides import FunctionOverrides, Override, TensorFunction
+from .function_overrides import (
+    FunctionOverrides,
+    Override,
+    TensorFunction,
+    check_functions_can_be_overridden,
+)
 from .layers import enter_all
 
 BalanceRule = Literal["libragrad", "attnlrp"]
@@ -42,7 +47,11 @@ def balance_gradients(module: nn.Module, rule: BalanceRule = "libragrad") -> Ite
 
     Yields:
         Nothing.
+
+    Raises:
+        UsageError: If the network is a saved program, whose backward pass cannot be changed.
     """
+    check_functions_can_be_overridden(module)
     hooks = (
         layer.register_forward_pre_hook(_halve_input_gradient)
         for layer in _find_gated_mlp_output_layers(module)

@@ -291,4 +291,4 @@ def test_results_print_in_a_line():
         repr(value_function(network(), PIXELS, grid=2, transform=READ)),
     ]
     assert all(len(one) < 200 and "\n" not in one for one in said)
-    assert "9 images" in said[0] and "class 1: auc_probability 0." in said[0]
+    assert "9 images" in said[0] and "class 1: no patches were found" in said[0]

@@ -91,6 +91,18 @@ def test_cam_methods_name_the_format_that_hides_the_layers(tmp_path):
         explain(torch.export.export(vit, (x_BCHW,)), x_BCHW, method="gradcam")
 
 
+@pytest.mark.filterwarnings("ignore:images")
+@pytest.mark.parametrize("method", ["lrp", "fullgrad", "attnlrp"])
+def test_a_changed_backward_pass_is_refused_and_not_replaced_by_plain_gradients(method):
+    network = Small().eval()
+    for model in (
+        torch.jit.trace(network, IMAGES_BCHW),
+        torch.export.export(network, (IMAGES_BCHW,)),
+    ):
+        with pytest.raises(UsageError, match="changes the backward pass"):
+            explain(model, IMAGES_BCHW, method=method)
+
+
 def test_only_the_command_line_makes_a_program_trusted(tmp_path):
     torch.export.save(torch.export.export(Small().eval(), (IMAGES_BCHW,)), tmp_path / "net.pt2")
     settings = evaluate.main.settings([f"model={tmp_path}/net.pt2", "dataset=demo", "out=unused"])

@@ -182,7 +182,7 @@ def test_files_keep_the_names_of_early_releases(family, tmp_path, caplog):
             {"num_labels": 7},
             r"3 classes, but the model has 7\. .*num_labels .* to 3\. ",
         ),
-        ({"num_hidden_layers": 3}, r"is missing \S*layers?\.2\..*model\.kwargs\.$"),
+        ({"num_hidden_layers": 3}, r"is missing \S*layers?\.2\..*model\.kwargs\. If you changed"),
     ):
         with pytest.raises(UsageError, match=said):
             TransformersModel(**given, kwargs=changes, weights=f"{tmp_path}/last.ckpt").load()
