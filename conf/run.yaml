@@ -3,3 +3,6 @@ defaults:
   - evaluate
   - _self_
   - override tracking: disabled
+
+engine:
+  ranking: auto  # The arithmetic in which searches rank candidates, which the model then verifies in fp32: auto (the fastest that passes a check) | int8 | bf16 | fp16 | fp32

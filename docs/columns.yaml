@@ -20,7 +20,8 @@ order: players, most important first
 scores: importance of each player, where the method gives one
 interaction: for each place of the order, interaction of that player with those before it, in log-odds
 pairs: "of `pairwise`: interaction of each pair i < j, row by row"
-details: "JSON of what only this method knows: `reached`, `phase_a`, `phase_b` of `class_targeted`; `tail`, `front`, `rival` of cheaper searches; `delta`, `recomputed` with `engine.precision=verified`"
+details: "JSON of what only this method knows: `reached`, `phase_a`, `phase_b` of `class_targeted`; `tail`, `front`, `rival` of cheaper searches; if a fast copy ranked the candidates, its error bound `delta` and the fraction `recomputed` in fp32"
+ranking_precision: "arithmetic in which the run's searches ranked their candidates: fp32, int8, bf16 or fp16; the curves always come from the model itself"
 regions: "player of each pixel as a grey PNG, where a model cut the image: a method's heat, Segment Anything"
 fraction: "the curve's x: fraction of the pixels inserted or deleted, from 0 to 1"
 probability: "the curve's y: probability of the target"

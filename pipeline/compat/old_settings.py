@@ -145,6 +145,24 @@ def _get_stored_class_path(path: str) -> str:
     return current_path
 
 
+def omit_unchosen_ranking(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Leave out `engine.ranking` unless it names a precision, as earlier releases lack it.
+
+    The same command then keeps the names that are hashed from its settings, such as those of its
+    Optuna study and its W&B run.
+
+    Args:
+        settings: The complete settings of a command.
+
+    Returns:
+        A shallow copy of the settings.
+    """
+    engine = settings.get("engine")
+    if not isinstance(engine, Mapping) or engine.get("ranking") not in (None, "auto"):
+        return dict(settings)
+    return {**settings, "engine": {name: engine[name] for name in engine if name != "ranking"}}
+
+
 def uses_old_defaults(command_history: str) -> bool:
     """Check whether a run directory was started with `OLD_DEFAULTS`, which it then keeps.
 

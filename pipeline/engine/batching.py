@@ -284,6 +284,8 @@ class Engine:
             free_rows -= len(indices)
         if not pool:
             del self._pools[key]
+            # An image that keeps refilling this pool with single rows must not keep the turn.
+            self._current_key = None
         return entries, pieces
 
     def _run_program(self, program: Program, length: int, pieces: list[BatchRows]) -> Any:

@@ -31,8 +31,7 @@ class PeakMemory:
             torch.cuda.reset_peak_memory_stats(device)
             self._baseline_bytes = torch.cuda.memory_allocated(device)
             return
-        with suppress(OSError, AttributeError):
-            ctypes.CDLL("libc.so.6").malloc_trim(0)
+        release_freed_memory()
         with suppress(OSError):
             Path("/proc/self/clear_refs").write_bytes(b"5")  # "5" resets the high-water mark.
         self._baseline_bytes = _read_peak_resident_bytes()
@@ -52,6 +51,12 @@ def _read_peak_resident_bytes() -> int:
             if line.startswith("VmHWM:"):
                 return 1024 * int(line.split()[1])
     return 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def release_freed_memory() -> None:
+    """Return glibc's free blocks to the operating system. Another C library is left alone."""
+    with suppress(OSError, AttributeError):
+        ctypes.CDLL("libc.so.6").malloc_trim(0)
 
 
 def keep_freed_memory() -> None:

@@ -83,6 +83,7 @@ def build_curves_work(
     )
     metric_identity = {role: describe_component(part) for role, part in metric_components.items()}
     names = {"model": model.name, "weights": model.weights_hash[:8]}
+    names["ranking_precision"] = model.ranking
     for role, component in (search_components | metric_components).items():
         names[role] = get_component_name(component)
 

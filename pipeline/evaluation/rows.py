@@ -39,6 +39,7 @@ SCHEMA = pa.schema(
         *((name, pa.string()) for name in ("prompt", "reply", "phrase")),
         ("span", pa.list_(pa.int32())),
         ("region", pa.binary()),
+        ("ranking_precision", pa.string()),
     ]
 )
 CURVES = RowKind("curves", "results", SCHEMA, "objective", "pixel-quorum evaluate")

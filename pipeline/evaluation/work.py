@@ -50,6 +50,8 @@ from .rows import CURVES, ORDER_COLUMNS
 
 END_POINT_FORWARDS = 2
 """Every image takes one forward pass with all players visible and one with all players hidden."""
+VERIFIED_PER_STEP = 3
+"""About this many candidates of a step are verified if a fast copy ranks them."""
 
 
 class PreparedImage(NamedTuple):
@@ -454,6 +456,11 @@ class CurvesWork(Explainer, Work):
         """Whether more is better, by measure name, as far as the metric declares it."""
         return get_declared_directions(self.judge)
 
+    @property
+    def search_masking(self) -> Masking | None:
+        """The masking of the methods, or None if none of them is a search."""
+        return self.masking if any(method.searches for method in self.methods.values()) else None
+
     @cached_property
     def blank_regions_HW(self) -> Tensor:
         """The players of a blank image, which stand in for the players of a real image."""
@@ -490,14 +497,18 @@ class CurvesWork(Explainer, Work):
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.
 
-        Such a step tries half of the players. The tokens are counted with one player visible.
+        Such a step tries half of the players. The tokens are counted with one player visible. With
+        a fast copy, the model itself gets only the few candidates that a step verifies.
         """
         view = build_blank_view(self.model.preprocessing)
         session = ImageSession(self.model, view, self.blank_regions_HW, "")
         first_player_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
         counting = session.count_max_tokens(self.masking, first_player_CN)
         (n_tokens,) = Engine(self.model).run([counting], in_flight=1)
-        return max(1, self.n_players // 2), n_tokens
+        n_coalitions = max(1, self.n_players // 2)
+        if self.model.ranking != "fp32":
+            n_coalitions = min(n_coalitions, VERIFIED_PER_STEP)
+        return n_coalitions, n_tokens
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Return the expected number of forward passes for the requested rows of one image.

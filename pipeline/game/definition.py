@@ -26,8 +26,8 @@ class Game:
         share_N: The fraction of the image's pixels that each player covers.
         view: The image, or None in a toy game.
         regions_HW: The player of each pixel, or None in a toy game.
-        verified: Whether a search may rank its candidates in reduced precision, and then verify
-            only the best candidates in full precision. See `pipeline.searches.greedy`.
+        verified: Whether a fast copy of the model answers `ReducedPrecisionQuery`. Its answers may
+            rank candidates, but must be verified. See `pipeline.searches.verified`.
         masking: The masking that fills in the hidden players, or None in a toy game.
         tokens: Whether the masking drops the tokens of a Vision Transformer whose internal
             activations the search probes can read.

@@ -166,7 +166,7 @@ class ImageSession:
             share_N=self.share_N,
             view=self.view,
             regions_HW=self.regions_HW,
-            verified=self.model.verified and uses_model,
+            verified=uses_model and self.model.get_fast_copy(masking) is not None,
             masking=masking,
             tokens=self.can_probe_tokens(masking),
         )

@@ -15,6 +15,7 @@ from ..game.cache import cache_coalitions
 from ..players import compute_assigned_values, compute_two_sided_values
 from ..scores import Score, SetValues
 from ..searches import Search, SearchResult, Stop
+from ..searches.verified import run_verified_search
 from .base import Attribution, Explanation, MethodCoroutine
 
 
@@ -105,6 +106,8 @@ class Subset(Component):
     def _run_search(self, game: Game) -> Generator[Query, Any, SearchResult]:
         """Build the score's set function for this game, and run the search on it."""
         set_function = yield from self.score.open(game)
+        if game.verified:
+            return (yield from run_verified_search(self.search, set_function, game, self._stop))
         return (yield from self.search(set_function, game, self._stop))
 
     @property

@@ -1,5 +1,6 @@
 """The `Model` class, through which all other packages use a network."""
 
+import copy
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -36,10 +37,12 @@ class Model:
         cam_layer: The layer that CAM methods read. None selects the last feature map, or the last
             block of a Vision Transformer.
         output: The meaning of the logits.
-        verified: Whether a search may rank candidates in reduced precision, and then verify the
-            best candidates in the model's own precision.
+        verified: Whether the model was loaded with `precision=verified`, which asks for a fast
+            copy.
         class_names: The names by class index. Empty if the model does not provide them.
         has_imagenet_classes: Whether the weights are known to predict the 1,000 ImageNet classes.
+        fast_copy: The `pipeline.fast_copies.FastCopy` with which searches rank their candidates, or
+            None if they rank with the model itself.
     """
 
     module: nn.Module
@@ -52,6 +55,7 @@ class Model:
     verified: bool = False
     class_names: Sequence[str] = ()
     has_imagenet_classes: bool = False
+    fast_copy: Any = None
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.
@@ -120,6 +124,37 @@ class Model:
         std_C11 = torch.tensor(self.preprocessing["std"])[:, None, None]
         return (colour - mean_C11) / std_C11
 
+    def with_fast_copy(self, fast_copy: Any) -> "Model":
+        """Return this model with another fast copy.
+
+        Args:
+            fast_copy: The new value of `fast_copy`.
+
+        Returns:
+            A model that shares the module, and all that has been measured about it, with this one.
+        """
+        model = copy.copy(self)
+        object.__setattr__(model, "fast_copy", fast_copy)
+        return model
+
+    def get_fast_copy(self, masking: Any) -> Any:
+        """Return the fast copy that stands in for this model under a masking.
+
+        Args:
+            masking: The masking of a search.
+
+        Returns:
+            The copy, or None if there is none or it reads another kind of input.
+        """
+        return self.fast_copy if self.ranking != "fp32" and self.fast_copy.serves(masking) else None
+
+    @property
+    def ranking(self) -> str:
+        """The precision of the fast copy, or `fp32` if searches rank with the model itself."""
+        # A model with a replaced module, such as one with shuffled weights, has outlived its copy.
+        has_copy = self.fast_copy is not None and self.fast_copy.source is self.module
+        return self.fast_copy.precision if has_copy else "fp32"
+
     @property
     def has_features(self) -> bool:
         """Whether the network splits into a feature extractor and a single linear head."""
@@ -129,6 +164,11 @@ class Model:
     def body(self) -> nn.Module:
         """The network without its head, or the whole network if `has_features` is False."""
         return self._parts.body
+
+    @property
+    def head(self) -> nn.Module:
+        """The linear head, or an identity if `has_features` is False."""
+        return self._parts.head
 
     @cached_property
     def n_classes(self) -> int:

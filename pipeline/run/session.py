@@ -4,7 +4,7 @@ import json
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import wait
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from ..studies.work import Work
     from .actors import ActorPool
     from .early_stopping import EarlyStopping
+    from .placement import ActorLayout
 
 SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
@@ -219,6 +220,7 @@ class RunSession(ExitStack):
         self._workers = self.enter_context(WorkerCache())
         self._model: Model | None = None
         self._model_key = ""
+        self._announced_ranking = ""
         self._recomputed_fingerprints: dict[str, Mapping[str, str]] = {}
 
     def complete(self, settings: Settings, name: str = "") -> Outcome:
@@ -260,7 +262,10 @@ class RunSession(ExitStack):
 
         work = studies.build_work(self.study, settings, model=self._load_model(settings))
         work.check_settings()
-        outcome = self._complete_work(run, work)
+        selections = select_samples(work, settings["dataset"])
+        self.lock_run_directory(settings)
+        run, work = self._settle_ranking(run, work)
+        outcome = self._complete_work(run, work, selections)
         if outcome.failure is None:
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome
@@ -345,18 +350,40 @@ class RunSession(ExitStack):
 
             self._model = None  # This frees the old model before the new one is loaded.
             self._recomputed_fingerprints = {}
+            self._announced_ranking = ""
             self._model = load_configured_model(settings, "cpu")
             self._model_key = model_key
         return self._model
 
-    def _complete_work(self, run: _Run, work: "Work") -> Outcome:
-        """Lock the run directory, find the missing rows, compute them, and count the result.
+    def _settle_ranking(self, run: _Run, work: "Work") -> "tuple[_Run, Work]":
+        """Return the run and its work with `engine.ranking` replaced by the chosen precision."""
+        from .ranking import settle_ranking
+
+        def get_layout() -> "ActorLayout":
+            """Return the planned workers once Ray is connected."""
+            layout = self._wait_for_workers(run).layout
+            self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
+            return layout
+
+        with translate_write_errors(run.directory.out):
+            choice = settle_ranking(run.directory, run.settings, work, get_layout, self.images)
+        if choice.message and choice.precision != self._announced_ranking:
+            _log(choice.message)
+            self._announced_ranking = choice.precision
+        engine_settings = {**run.settings["engine"], "ranking": choice.precision}
+        settings = {**run.settings, "engine": engine_settings}
+        if choice.precision != work.model.ranking:
+            work = studies.build_work(self.study, settings, model=work.model)
+        return run._replace(settings=settings), work
+
+    def _complete_work(
+        self, run: _Run, work: "Work", selections: Iterable[ShardSelection]
+    ) -> Outcome:
+        """Find the missing rows in the locked run directory, compute them, and count the result.
 
         Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
         during the computation is returned as the outcome's `error`, and other errors are raised.
         """
-        selections = select_samples(work, run.settings["dataset"])
-        self.lock_run_directory(run.settings)
         stamps = ShardStamps(run.directory)
         early_stopping = self._build_early_stopping(run, work)
         with translate_write_errors(run.directory.out):

@@ -94,6 +94,9 @@ class Worker:
 
         options = read_options(_WorkerOptions, settings)
         work = studies.build_work(study, settings, model=self.model)
+        self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
+        if self.model.fast_copy is not None:
+            self.model.fast_copy.load()
         if self.model.device.type != "cpu":  # The driver has run the same check on a CPU.
             work.check_settings()
         writer = Writer(

@@ -16,6 +16,7 @@ from ..scores import SetFunction, SetValues, compute_curve_drop
 from .base import SearchResult, Stop
 from .candidates import argsort_descending, build_candidate_sets
 from .probes.kv_frozen import KvFrozen, run_with_probe
+from .verified import get_exact_function
 from .walk import Walk
 
 
@@ -170,7 +171,7 @@ class Backward(Component, place="search"):
         than `risk`. If none qualifies, the cheapest is removed. The round ends early once the curve
         has changed by more than `moved` since the ranking.
         """
-        evaluation = state.set_function(state.build_removal_sets(remaining))
+        evaluation = get_exact_function(state.set_function)(state.build_removal_sets(remaining))
         estimates = yield from run_with_probe(evaluation, probe)
         shortlist = self._shortlist_removals(estimates)
         value_at_ranking = state.path[-1]

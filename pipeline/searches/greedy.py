@@ -8,7 +8,6 @@ from ..components.limits import Component
 from ..game import Game, Query
 from ..scores import SetFunction
 from .base import SearchResult, Stop
-from .verified import VerifiedSetFunction
 from .walk import Walk
 
 
@@ -34,9 +33,8 @@ class Greedy(Component):
     def __call__(
         self, value: SetFunction, game: Game, stop: Stop
     ) -> Generator[Query, Any, SearchResult]:
-        """Pick one player per step. If the game allows it, rank in reduced precision first."""
-        verified = VerifiedSetFunction(value) if game.verified else None
-        walk = Walk(verified or value, game, stop)
+        """Pick one player per step."""
+        walk = Walk(value, game, stop)
         while not walk.done:
             yield from walk.pick(walk.rest)
-        return walk.build_result(verified.details if verified and walk.order else None)
+        return walk.build_result()

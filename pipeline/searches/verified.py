@@ -1,4 +1,4 @@
-"""Rank candidates in reduced precision, and verify the best candidates in fp32."""
+"""Let any search rank its candidates with the model's fast copy, and decide in fp32."""
 
 from collections.abc import Generator
 from dataclasses import replace
@@ -9,104 +9,187 @@ import torch
 from torch import Tensor
 
 from ..engine import map_requests
-from ..game import Coalitions, Query
+from ..game import Coalitions, Game, Query
 from ..game.reduced_precision import ReducedPrecisionQuery
+from ..players import build_prefix_coalitions
 from ..scores import SetFunction, SetValues, get_probability
+from .base import Search, SearchResult, Stop
+from .candidates import argsort_descending
+from .walk import Walk
 
-ERROR_QUANTILE = 0.999
-"""The quantile of the observed errors that serves as the error bound."""
-
-MAX_RECOMPUTED_FRACTION = 0.5
-"""If more than this fraction of the sets is recomputed in fp32, reduced precision saves nothing."""
+MIN_RANKED_SETS = 4
+"""With fewer candidates, ranking them and verifying the best saves nothing."""
+SETS_PER_VERIFICATION = 6
+"""A call verifies its best candidate, and at most one more for this number of candidates."""
+ERROR_MARGIN = 2.0
+"""A candidate may beat the best if it is within this many standard deviations of the error."""
+MIN_OBSERVED_ERRORS = 4
+"""Until this many errors are known, every candidate may beat the best."""
+NEGLIGIBLE_SHORTFALL = 0.01
+"""No further candidate is verified once the curve is this close to a probability of 1."""
 
 Result = TypeVar("Result")
 
 
 class VerifiedSetFunction:
-    """A set function that is exact only for the sets that may be the best of each call.
+    """A set function that is exact for the best set of each call, and estimates the other sets.
 
-    Each call evaluates all sets in reduced precision. It then recomputes in fp32 every set that is
-    within 2 delta, plus the tie tolerance, of the best. All other sets get the value -inf.
+    A call with many sets of one size compares candidates. The fast copy ranks them, and the model
+    verifies them from the top until no other candidate is within `delta` of the best exact value.
+    `delta` is learned from the verified sets of this image alone, so an order does not depend on
+    the other images of a worker. The sets that are not verified keep their estimates, but can never
+    win the call or end the search.
 
-    Delta is the 99.9% quantile of the errors observed on this image. These errors come from the
-    first call, which uses both precisions, and from every recomputed set. Because delta belongs to
-    the image, an order does not depend on the other images of a worker. Once more than half of the
-    sets have been recomputed, all later calls use only fp32.
+    All other calls are exact: a few sets, the prefixes of an order, and all single players, whose
+    values are reported as interactions.
 
     Args:
         value: The set function to evaluate.
+        reach: The score at which the search stops, or None.
+
+    Attributes:
+        exact: The wrapped set function.
     """
 
-    def __init__(self, value: SetFunction):
-        self._set_function = value
+    def __init__(self, value: SetFunction, reach: float | None = None):
+        self.exact = value
         self.start = value.start
         self.tie = value.tie
-        self._errors: list[float] = []
+        self._reach = np.inf if reach is None else reach
+        self._error_differences: list[float] = []
         self._n_estimated = 0
         self._n_recomputed = 0
 
     @property
     def delta(self) -> float:
-        """The current bound on the error of reduced precision, in units of the score.
-
-        It is defined only after the first call.
-        """
-        return float(np.quantile(self._errors, ERROR_QUANTILE, method="higher"))
+        """How far the estimates may misjudge the difference between two candidates."""
+        if not self._error_differences:
+            return 0.0
+        return ERROR_MARGIN * float(np.sqrt(np.mean(np.square(self._error_differences))))
 
     @property
     def details(self) -> dict[str, float]:
         """The entries for the result row: `delta`, and the fraction `recomputed` in fp32."""
         fraction = self._n_recomputed / self._n_estimated if self._n_estimated else 1.0
-        return {"delta": self.delta, "recomputed": round(fraction, 4)}
+        # More digits would show the rounding differences between batch sizes.
+        return {"delta": round(self.delta, 2), "recomputed": round(fraction, 4)}
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
-        """Return fp32 values and outputs for the sets that may be the best, and -inf for others.
-
-        All sets get fp32 values in the first call, which measures the error of reduced precision,
-        and once more than `MAX_RECOMPUTED_FRACTION` of the estimates had to be recomputed.
-        """
-        if self._n_recomputed > MAX_RECOMPUTED_FRACTION * self._n_estimated:
-            return (yield from self._set_function(picked_CN))
-        estimates = yield from run_in_reduced_precision(self._set_function(picked_CN))
-        if not self._errors:
-            exact = yield from self._set_function(picked_CN)
-            self._record_errors(exact, estimates)
-            return exact
+        """Return a value for each set. The highest value and its outputs are always exact."""
+        if not _compares_candidates(picked_CN):
+            return (yield from self.exact(picked_CN))
+        estimates = yield from run_in_reduced_precision(self.exact(picked_CN))
+        if not estimates.value_C.isfinite().all():
+            return (yield from self.exact(picked_CN))
+        ranked_rows = argsort_descending(estimates.value_C)
+        verified = yield from self._verify_best(picked_CN[ranked_rows], estimates[ranked_rows])
         self._n_estimated += len(estimates)
-        return (yield from self._recompute_contenders(picked_CN, estimates))
-
-    def _recompute_contenders(
-        self, picked_CN: Tensor, estimates: SetValues
-    ) -> Generator[Query, Any, SetValues]:
-        """Recompute in fp32 the sets near the best estimate, and set the other values to -inf."""
-        estimate_C = estimates.value_C.numpy()
-        threshold = estimate_C.max() - self.tie
-        is_exact_C = np.zeros(len(estimates), dtype=bool)
-        parts = [estimates]
-        source_row_C = np.arange(len(estimates))  # The row of each set in the concatenated parts.
-        # Recomputing can reveal larger errors. Delta then grows, and more sets become contenders.
-        while (is_new_C := (estimate_C >= threshold - 2 * self.delta) & ~is_exact_C).any():
-            rows = torch.from_numpy(is_new_C.nonzero()[0])
-            exact = yield from self._set_function(picked_CN[rows])
-            self._record_errors(exact, estimates[rows])
-            self._n_recomputed += len(rows)
-            source_row_C[is_new_C] = sum(map(len, parts)) + np.arange(len(rows))
-            parts.append(exact)
-            is_exact_C |= is_new_C
-        merged = SetValues.cat(parts)[source_row_C]
-        value_C = merged.value_C.masked_fill(torch.from_numpy(~is_exact_C), -torch.inf)
-        return replace(merged, value_C=value_C)
+        self._n_recomputed += len(verified)
+        return self._merge(verified, estimates[ranked_rows])[np.argsort(ranked_rows)]
 
     def chance(self, scored: SetValues) -> float | None:
         """Return the probability whose log-odds are one set's score.
 
         The result is None if the scores of the wrapped set function are not log-odds.
         """
-        return get_probability(self._set_function, scored)
+        return get_probability(self.exact, scored)
 
-    def _record_errors(self, exact: SetValues, estimates: SetValues) -> None:
-        """Store the absolute differences between the two precisions, from which delta is taken."""
-        self._errors += (exact.value_C - estimates.value_C).abs().tolist()
+    def _verify_best(
+        self, picked_CN: Tensor, estimates: SetValues
+    ) -> Generator[Query, Any, SetValues]:
+        """Return the exact values of the first sets, which are sorted by descending estimate."""
+        estimate_C = estimates.value_C.numpy()
+        verified = yield from self.exact(picked_CN[:1])
+        for row in range(1, 1 + len(estimates) // SETS_PER_VERIFICATION):
+            offset = float((verified.value_C - estimates.value_C[:row]).mean())
+            if not self._may_beat(estimate_C[row] + offset, verified):
+                break
+            latest = yield from self.exact(picked_CN[row : row + 1])
+            verified = SetValues.cat([verified, latest])
+            previous_error, error = verified.value_C[-2:].numpy() - estimate_C[row - 1 : row + 1]
+            self._error_differences.append(float(error - previous_error))
+        return verified
+
+    def _may_beat(self, expected_value: float, verified: SetValues) -> bool:
+        """Return whether a candidate may raise the curve noticeably above all verified sets."""
+        best_row = int(verified.value_C.argmax())
+        probability = self.chance(verified[best_row : best_row + 1])
+        if probability is not None and probability > 1 - NEGLIGIBLE_SHORTFALL:
+            return False
+        if len(self._error_differences) < MIN_OBSERVED_ERRORS:
+            return True
+        return expected_value + self.delta + self.tie >= float(verified.value_C[best_row])
+
+    def _merge(self, verified: SetValues, estimates: SetValues) -> SetValues:
+        """Replace the first estimates with their exact values, and keep the others below these."""
+        n_verified = len(verified)
+        offset = (verified.value_C - estimates.value_C[:n_verified]).mean()
+        others = estimates[n_verified:]
+        ceiling = min(float(verified.value_C.max()), self._reach)
+        ceiling -= 2 * self.tie + 1e-6 * abs(ceiling)  # The second term outweighs fp32 rounding.
+        others = replace(
+            others,
+            value_C=(others.value_C + offset).clamp(max=ceiling),
+            reached_C=torch.zeros_like(others.reached_C),
+        )
+        return SetValues.cat([verified, others])
+
+
+def run_verified_search(
+    search: Search, value: SetFunction, game: Game, stop: Stop
+) -> Generator[Query, Any, SearchResult]:
+    """Run a search on a `VerifiedSetFunction`, and return only values that the model has computed.
+
+    A search such as beam search also takes candidates that were not the best of their call. The
+    values along the order are therefore requested again. Under `cache_coalitions`, only those that
+    were never verified cost a forward pass.
+
+    Args:
+        search: The search.
+        value: The exact set function.
+        game: The image's game, whose model has a fast copy.
+        stop: The stopping conditions.
+
+    Yields:
+        Queries for the fast copy and for the model.
+
+    Returns:
+        The result of the search, with `delta` and `recomputed` among its details.
+    """
+    verified = VerifiedSetFunction(value, stop.reach)
+    result = yield from search(verified, game, stop)
+    if not result.order:
+        return result
+    result = replace(result, details={**(result.details or {}), **verified.details})
+    if result.path is None:
+        return result
+    path = yield from value(build_prefix_coalitions(result.order, game.n_players))
+    # An estimate never meets these two conditions, but its exact value may.
+    walk = Walk(value, game, Stop(flip=stop.flip, reach=stop.reach))
+    walk.follow(result.order, path.rows)
+    return replace(result, order=walk.order, path=walk.path)
+
+
+def get_exact_function(value: SetFunction) -> SetFunction:
+    """Return the set function that a probe should estimate, since a probe replaces the fast copy.
+
+    Args:
+        value: The set function that a search has received.
+
+    Returns:
+        The function inside a `VerifiedSetFunction`, or any other function itself.
+    """
+    return value.exact if isinstance(value, VerifiedSetFunction) else value
+
+
+def _compares_candidates(picked_CN: Tensor) -> bool:
+    """Return whether there are enough sets of one size, which are not all the single players."""
+    n_sets, n_players = picked_CN.shape
+    if n_sets < MIN_RANKED_SETS:
+        return False
+    size_C = picked_CN.sum(1)
+    are_all_singles = n_sets == n_players and int(size_C[0]) == 1
+    return bool((size_C == size_C[0]).all()) and not are_all_singles
 
 
 def run_in_reduced_precision(

@@ -65,6 +65,9 @@ def build_work(
     Raises:
         UsageError: If the settings are invalid or do not fit each other.
     """
+    from .work.loading import apply_ranking_setting
+
+    model = apply_ranking_setting(settings, device, model)
     return _import_study_module(study, "build").build(settings, device, model)
 
 

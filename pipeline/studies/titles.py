@@ -179,6 +179,7 @@ def _flatten_group_settings(key: GroupKey, metadata: Mapping[str, Any]) -> _Flat
         ("", config.get("methods", {}).get(method)),
         *((name, config.get(name)) for name in PREFERRED_SETTINGS),
         ("engine.precision", config.get("engine", {}).get("precision")),
+        ("engine.ranking", config.get("engine", {}).get("ranking") or "fp32"),
         ("", {name: node for name, node in config.items() if name not in excluded}),
         ("dataset", {name: dataset.get(name) for name in ("label", "exif", "window")}),
         ("preprocessing", metadata.get("preprocessing")),

@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..compat.old_members import serve_old_members
+from ..compat.old_settings import omit_unchosen_ranking
 from ..components import compute_fingerprint
 from ..components.limits import at_least, check_limits, setting
 from ..errors import UsageError
@@ -209,7 +210,9 @@ class Adaptive:
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         direction = self.direction or "minimize"
         row_settings = {
-            name: value for name, value in settings.items() if name not in IGNORED_SETTINGS
+            name: value
+            for name, value in omit_unchosen_ranking(settings).items()
+            if name not in IGNORED_SETTINGS
         }
         identity = {
             "axes": [asdict(axis) for axis in axes],

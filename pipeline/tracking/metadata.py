@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ..compat.old_settings import omit_unchosen_ranking
 from ..components import compute_fingerprint
 from ..storage import Storage
 from ..studies import StudySummary
@@ -94,7 +95,8 @@ def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
         has the same ID.
     """
     location = resolve_location(settings["out"])
-    return compute_fingerprint({"out": location, "settings": select_logged_settings(settings)})
+    logged_settings = omit_unchosen_ranking(select_logged_settings(settings))
+    return compute_fingerprint({"out": location, "settings": logged_settings})
 
 
 def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> str:

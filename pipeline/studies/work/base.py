@@ -106,6 +106,11 @@ class Work(ABC):
         """The hash of the names of the model's classes."""
         return compute_fingerprint(list(self.classes.names))
 
+    @property
+    def search_masking(self) -> Any:
+        """The masking under which searches rank candidates, or None if the work has no search."""
+        return getattr(self, "masking", None)
+
     @abstractmethod
     def check_settings(self) -> None:
         """Check that the components work together, before the first image is read.

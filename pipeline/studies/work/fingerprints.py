@@ -46,6 +46,8 @@ def build_shared_identity(
     Returns:
         A mapping to which a study adds its own components before it computes the hash.
     """
+    # Rows that were ranked in fp32 keep the fingerprints that they had before there was a choice.
+    ranking = {} if model.ranking == "fp32" else {"ranking": model.ranking}
     return {
         "schema": SCHEMA_VERSION,
         "weights": model.weights_hash,
@@ -55,6 +57,7 @@ def build_shared_identity(
         "dataset": get_dataset_fingerprint_settings(dataset_settings),
         "target": target,
         "precision": precision,
+        **ranking,
     }
 
 

@@ -10,6 +10,7 @@ from ...data import Sample, SampleRef, build_dataset
 from ...data.images import read_sample_image
 from ...data.shards import Shards
 from ...errors import UsageError
+from ...fast_copies import FAST_PRECISIONS, attach_fast_copy
 from ...models import PRECISION_DTYPES, Model
 from .class_matching import ClassMatch, match_classes, resolve_target
 from .fingerprints import build_shared_identity
@@ -53,6 +54,28 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
     # Build the transform now, so that invalid preprocessing fails once and not for every image.
     _ = model.transform
     return model
+
+
+def apply_ranking_setting(
+    settings: Mapping[str, Any], device: str, model: Model | None
+) -> Model | None:
+    """Give a model the fast copy that `engine.ranking` names, or take away the copy that it has.
+
+    The value `auto` names no copy. The driver replaces it before the workers receive the settings.
+
+    Args:
+        settings: The complete settings of the run.
+        device: The device on which the model is loaded, if it is None and needs a copy.
+        model: The model of these settings, or None if it is not loaded yet.
+
+    Returns:
+        The model. It is None if `model` is None and the settings name no copy.
+    """
+    precision = settings.get("engine", {}).get("ranking")
+    if precision not in FAST_PRECISIONS or not settings.get("masking"):
+        return model.with_fast_copy(None) if model and model.fast_copy else model
+    model = model or load_configured_model(settings, device)
+    return attach_fast_copy(model, precision, build_from_settings(settings, "masking"))
 
 
 def build_methods(settings: Mapping[str, Any]) -> dict[str, Any]:
