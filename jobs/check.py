@@ -42,13 +42,17 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.answers import check_answer_fits_model
     from pixel_quorum.components import build_from_settings
     from pixel_quorum.data import build_dataset
+    from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.preflight import check_model_and_data
-    from pixel_quorum.studies.work import build_methods, load_configured_model
+    from pixel_quorum.studies.work import build_methods, fit_class_level, load_configured_model
 
     config = read_options(CheckConfig, settings)
     device = "cuda" if torch.cuda.is_available() else "cpu"
     model = load_configured_model(settings, device)
     data = build_dataset(settings)
+    if not config.answer:
+        data = fit_class_level(data, model)
+    print(summarize_dataset(data), flush=True)
     answer = build_from_settings(settings, "answer") if config.answer else None
     check_answer_fits_model(answer, model)
     # A run that reuses stored orders runs no method, so it needs only the masking of the curves.

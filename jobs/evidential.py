@@ -60,6 +60,7 @@ def main(settings: dict[str, Any]) -> None:
     import torch
     from pixel_quorum.components import build_from_settings
     from pixel_quorum.data import build_dataset
+    from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.storage import Storage
     from pixel_quorum.training.evidential import HeadTraining, split_train_test
     from pixel_quorum.training.features import extract_labelled_features
@@ -70,9 +71,9 @@ def main(settings: dict[str, Any]) -> None:
         raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")
     device = "cuda" if torch.cuda.is_available() else "cpu"
     model = build_from_settings(settings, "model").load(device, plugins=config.plugins)
-    features_MD, labels_M, n_skipped = extract_labelled_features(
-        model, build_dataset(settings), model.encode
-    )
+    data = build_dataset(settings)
+    print(summarize_dataset(data), flush=True)
+    features_MD, labels_M, n_skipped = extract_labelled_features(model, data, model.encode)
     n_classes = int(labels_M.max()) + 1
     train, test = split_train_test(len(labels_M), held_out=config.held_out, seed=config.seed)
     training = HeadTraining(seed=config.seed, **asdict(config.training))

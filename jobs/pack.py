@@ -53,7 +53,9 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings, as `PackConfig` defines them.
     """
+    from pixel_quorum.data.description import describe_reader
     from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.data.summary import summarize_packing
     from pixel_quorum.storage import Storage
 
     config = read_options(PackConfig, settings)
@@ -66,12 +68,13 @@ def main(settings: dict[str, Any]) -> None:
             samples_per_shard=config.samples_per_shard,
             on_progress=on_progress,
         )
+    print(summarize_packing(plan, describe_reader(reader)), flush=True)
+    _print_files("were left out because they are not images", getattr(reader, "left_out", ()))
     out = Storage(config.out)
     with show_progress("packed", plan.n_images) as on_progress:
         manifest = pack_shards(
             plan, out, source=config.source, workers=config.workers, on_progress=on_progress
         )
-    _print_files("were left out because they are not images", getattr(reader, "left_out", ()))
     unreadable = [message for shard in manifest["shards"] for message in shard.get("unread", ())]
     _print_files("were packed but cannot be read", unreadable)
     _print_summary(manifest, config.out)
@@ -98,7 +101,7 @@ def _print_summary(manifest: Mapping[str, Any], out: str) -> None:
     n_packed = sum(shard["samples"] for shard in shards)
     size_mb = sum(shard["size"] for shard in shards) / 1e6
     print(
-        f"{manifest['samples']:,} images expected, {n_packed:,} packed, 0 duplicates; "
+        f"{manifest['samples']:,} images expected, {n_packed:,} packed; "
         f"{len(shards):,} tars of {size_mb:,.1f} MB: {out}"
     )
     shards_setting = quote(f"dataset.shards={out}")

@@ -41,6 +41,7 @@ def main(settings: dict[str, Any]) -> None:
         settings: The resolved settings, with the fields of `PlanConfig`.
     """
     import torch
+    from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.evaluation.build import build_curves_work
     from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
     from pixel_quorum.preflight.plan import estimate_costs
@@ -50,6 +51,7 @@ def main(settings: dict[str, Any]) -> None:
     _print_progress("Loading the model")
     work = build_curves_work(resolve_stored_orders(settings), device)
     _print_progress("Indexing the dataset")
+    print(summarize_dataset(work.data), flush=True)
     refs = list(work.data.index())
     costs = estimate_costs(
         work,

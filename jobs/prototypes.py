@@ -44,6 +44,7 @@ def main(settings: dict[str, Any]) -> None:
     import torch
     from pixel_quorum.components import build_from_settings
     from pixel_quorum.data import build_dataset
+    from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.models.dual_encoder import DualEncoder
     from pixel_quorum.storage import Storage
     from pixel_quorum.training.features import extract_labelled_features
@@ -58,9 +59,9 @@ def main(settings: dict[str, Any]) -> None:
         raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")
     device = "cuda" if torch.cuda.is_available() else "cpu"
     embedder = dual_encoder.embedder(device, plugins=config.plugins)
-    embeddings_MD, labels_M, n_skipped = extract_labelled_features(
-        embedder, build_dataset(settings), embedder.logits
-    )
+    data = build_dataset(settings)
+    print(summarize_dataset(data), flush=True)
+    embeddings_MD, labels_M, n_skipped = extract_labelled_features(embedder, data, embedder.logits)
     prototypes_KD = compute_prototypes(embeddings_MD, labels_M, centre=config.centre)
     Storage(str(out.parent)).write(str(out), safetensors.torch.save({"prototypes": prototypes_KD}))
     n_classes, width = prototypes_KD.shape

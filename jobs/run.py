@@ -266,9 +266,11 @@ class RunAnnouncer:
     def _print_warnings(self, model: "Model") -> None:
         """Run the model on the first images, and print a warning for each likely mistake."""
         from pixel_quorum.preflight import check_model_and_data
+        from pixel_quorum.studies.work import fit_class_level
 
+        data = fit_class_level(self.data, model)
         report = check_model_and_data(
-            model, self.data, self.data.index(), maskings=(), images=PREVIEW_IMAGES, quick=True
+            model, data, data.index(), maskings=(), images=PREVIEW_IMAGES, quick=True
         )
         for warning in report.warnings:
             print(f"warning: {warning}", flush=True)

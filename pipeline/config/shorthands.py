@@ -19,6 +19,7 @@ from ..data.archives.formats import (
     name_archive,
     remove_archive_suffix,
 )
+from ..data.folder_form import is_folder_of_tars
 from ..errors import UsageError
 from ..system.torch_files import (
     detect_torch_file_kind,
@@ -194,6 +195,6 @@ def _resolve_dataset(text: str) -> Shorthand | None:
 
 
 def _is_packed(path: str) -> bool:
-    """Return whether a path is an archive, a command, or a directory that contains tar files."""
+    """Return whether a path is an archive, a command, or a directory whose data is in tars."""
     expanded = os.path.expanduser(path)
-    return any(Path(expanded).glob("*.tar")) if os.path.isdir(expanded) else is_archive(path)
+    return is_folder_of_tars(expanded) if os.path.isdir(expanded) else is_archive(path)

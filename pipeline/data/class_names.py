@@ -39,6 +39,24 @@ def read_class_names(option: str, url: str, fix: str) -> list[str] | None:
     return parse_class_names(text, f"{option}={url}", is_json=url.lower().endswith(".json"))
 
 
+def are_names_numbered_from_one(url: str) -> bool:
+    """Check whether a file of class names has numbered lines that start at 1, such as `1,cat`.
+
+    Args:
+        url: The path or URL of the file.
+
+    Returns:
+        True if the file numbers its names in this way. False for a missing or malformed file.
+    """
+    try:
+        text = read_required_text("dataset.class_names", url, CLASS_NAMES_ADVICE)
+    except UsageError:  # `read_class_names` reports this.
+        return False
+    lines = [line.strip(FIELD_PADDING) for line in text.split("\n")]
+    numbered = _parse_numbered_lines([line for line in lines if line.strip('"' + FIELD_PADDING)])
+    return bool(numbered) and numbered[0][0] == 1
+
+
 def parse_class_names(text: str, where: str, *, is_json: bool) -> list[str] | None:
     """Parse a JSON list of class names, or a text with one name per line.
 
@@ -102,11 +120,8 @@ def _sort_numbered_lines(lines: list[str], where: str) -> list[str]:
     Raises:
         UsageError: If the numbers are not consecutive from 0 or 1. The message starts with `where`.
     """
-    matches = [_NUMBERED_LINE.fullmatch(line) for line in lines]
-    if len(matches) > 2 and matches[0] is None:  # The first line may name the two columns.
-        matches = matches[1:]
-    numbered = sorted((int(match[1]), match[2]) for match in matches if match)
-    if len(numbered) < len(matches):
+    numbered = _parse_numbered_lines(lines)
+    if not numbered:
         return lines
     numbers = [number for number, _ in numbered]
     first = numbers[0]
@@ -116,3 +131,12 @@ def _sort_numbered_lines(lines: list[str], where: str) -> list[str]:
             "exactly once."
         )
     return [name for _, name in numbered]
+
+
+def _parse_numbered_lines(lines: list[str]) -> list[tuple[int, str]]:
+    """Return the sorted numbers and names, or nothing if a line after the header has no number."""
+    matches = [_NUMBERED_LINE.fullmatch(line) for line in lines]
+    if len(matches) > 2 and matches[0] is None:  # The first line may name the two columns.
+        matches = matches[1:]
+    numbered = sorted((int(match[1]), match[2]) for match in matches if match)
+    return numbered if len(numbered) == len(matches) else []

@@ -24,7 +24,7 @@ class SourceDescription:
     A dataset returns it from `describe_source`, and a reader may return it from `describe`.
 
     Attributes:
-        form: What the images are read from, such as "a folder" or "the COCO file val.json".
+        form: What the images are in, such as "a folder" or "the list val.csv".
         n_images: The number of images, if the source declares it, as a manifest does.
         class_source: Where the labels come from, such as "the column breed".
         splits: The number of images of each split, or None for a split that was not counted.

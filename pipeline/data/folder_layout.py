@@ -23,10 +23,10 @@ from .file_types import (
     is_run_directory,
 )
 from .labels import index_class_directories, interpret_label_column, list_class_names
-from .packers.entries import derive_key
 from .path_conventions import (
     Directory,
     DirectoryRole,
+    derive_key,
     infer_directory_roles,
     is_small_share,
     parse_label_directory,

@@ -359,6 +359,23 @@ def is_path_list(url: str) -> bool:
     return has_paths and not any(map(_may_hold_images, schema))
 
 
+def count_table_images(url: str) -> int:
+    """Count the images in a table by reading only its schema and its number of rows.
+
+    Args:
+        url: The path or URL of a Parquet or Arrow file.
+
+    Returns:
+        The number of rows, or 0 if no column could hold images.
+
+    Raises:
+        UsageError: If the file cannot be read.
+    """
+    with translate_storage_errors("dataset.path", url):
+        file = TableFile(url)
+    return sum(file.group_sizes) if any(map(_may_hold_images, file.schema)) else 0
+
+
 def _glob_tables(pattern: str, setting_value: str) -> list[str]:
     """List the table files that match a glob. Errors quote `setting_value` as the path."""
     local_pattern = to_local_path(pattern)
@@ -368,14 +385,21 @@ def _glob_tables(pattern: str, setting_value: str) -> list[str]:
         listing: Any = fs.glob(fs_pattern, detail=True)
         # Spark gives its output directories names that end in .parquet.
         files = (str(name) for name, info in listing.items() if info.get("type") != "directory")
-        tables = sorted(filter(_is_image_table_name, files))
+        tables = sorted(filter(is_image_table_name, files))
     return [fs.unstrip_protocol(name) for name in tables] if local_pattern is None else tables
 
 
-def _is_image_table_name(path: str) -> bool:
-    """Return whether a file is a table other than a metadata list or a cache file of `datasets`."""
+def is_image_table_name(path: str) -> bool:
+    """Check whether a file's name allows it to be a table with images.
+
+    Args:
+        path: The path of the file.
+
+    Returns:
+        False for other suffixes, hidden files, metadata lists and cache files of `datasets`.
+    """
     name = path.rpartition("/")[2]
-    is_auxiliary = name in METADATA_FILE_NAMES or name.startswith("cache-")
+    is_auxiliary = name in METADATA_FILE_NAMES or name.startswith(("cache-", "."))
     return name.endswith(TABLE_SUFFIXES) and not is_auxiliary
 
 

@@ -6,7 +6,7 @@ but `trainval.tar` does not.
 
 import re
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
@@ -356,3 +356,34 @@ def are_split_directories(top_names: set[str], parents: Collection[list[str]]) -
     if split_names == top_names or flat_names.isdisjoint(split_names):
         return True
     return flat_names <= split_names and not any(name.casefold() == "train" for name in flat_names)
+
+
+def derive_key(path: str | PurePosixPath) -> str:
+    """Derive the key of a sample from the path of its image.
+
+    Args:
+        path: The path below the dataset's root, such as `cats/a.1.jpg`.
+
+    Returns:
+        The path without the extension, such as `cats/a_1`. Other dots in the file name become
+        underscores, because a WebDataset key ends at the first dot.
+    """
+    file = PurePosixPath(path)
+    return str(file.with_name(file.stem.replace(".", "_")))
+
+
+def find_splits_in_names(paths: Iterable[str]) -> dict[str, None]:
+    """Find the usual splits that the names of shards, or of their own directories, mention.
+
+    Args:
+        paths: The paths or URLs of the shards.
+
+    Returns:
+        The splits as `SourceDescription.splits` takes them, without their sizes.
+    """
+    series = {re.sub(r"[-_]?\d+(\.|-of-)", ".", "/".join(path.split("/")[-2:])) for path in paths}
+    return {
+        split: None
+        for split in _SPLIT_SYNONYMS
+        if any(match_split_in_path(path, split, 0) for path in series)
+    }

@@ -14,6 +14,7 @@ import fsspec
 from braceexpand import UnbalancedBracesError, braceexpand
 
 from ..errors import UsageError
+from .file_types import is_junk
 from .locations import to_local_path, translate_storage_errors
 
 MAX_SHARDS_PER_PATTERN = 1_000_000
@@ -21,12 +22,13 @@ MAX_SHARDS_PER_PATTERN = 1_000_000
 _ARCHIVE_PROTOCOLS = ("zip://", "tar://", "libarchive://")
 
 
-def expand_braces(pattern: str) -> list[str]:
+def expand_braces(pattern: str, option: str = "dataset.shards") -> list[str]:
     """Expand a WebDataset shard pattern, without expanding wildcards.
 
     Args:
         pattern: A path or URL that may contain `{a,b}`, `{000..127}`, or `::` between tars. In
             fsspec's URLs for a file inside an archive (`zip://...::...`), `::` does not separate.
+        option: The name of the setting, for error messages.
 
     Returns:
         The paths or URLs, in the order of the pattern.
@@ -52,7 +54,7 @@ def expand_braces(pattern: str) -> list[str]:
         return parts
     if len(urls) > MAX_SHARDS_PER_PATTERN:
         raise UsageError(
-            f"dataset.shards: {pattern} expands to more than {MAX_SHARDS_PER_PATTERN:,} shards. "
+            f"{option}: {pattern} expands to more than {MAX_SHARDS_PER_PATTERN:,} shards. "
             "Check the range in the braces."
         )
     return urls
@@ -76,7 +78,10 @@ def expand_glob(path: str) -> list[str]:
         local_path = to_local_path(path)  # This also resolves "..".
         url = path if local_path is None else escape_existing_prefix(local_path)
         fs, pattern = fsspec.core.url_to_fs(url)
-        matches = sorted(str(name) for name in fs.glob(pattern))
+        names = sorted(str(name) for name in fs.glob(pattern))
+    # As in a shell, a wildcard does not match hidden names, such as the `._x.tar` of macOS.
+    named = {*pattern.split("/"), *(local_path or "").split("/")}
+    matches = [name for name in names if not any(map(is_junk, set(name.split("/")) - named))]
     if not matches:
         raise UsageError(f"dataset.shards: No file matches {path}. Check the path.")
     return matches if "file" in fs.protocol else [fs.unstrip_protocol(name) for name in matches]

@@ -18,6 +18,8 @@ from typing import Any
 from ..errors import UsageError
 from ..system.credentials import redact_secrets
 from .archives.formats import COMPRESSED_TAR_SUFFIXES, hash_text, is_archive, is_pipe, name_archive
+from .description import SourceDescription
+from .file_types import CHECKPOINT_TAR_SUFFIXES
 from .locations import to_local_path
 from .number_parsing import parse_integer
 from .path_conventions import is_same_split, match_split_in_path
@@ -29,7 +31,7 @@ CLASS_NAMES_FILE = "classnames.txt"
 """The file with one class name per line, by class index. It is empty if there are no classes."""
 
 
-def derive_shard_names(urls: Sequence[str]) -> list[str]:
+def derive_shard_names(urls: Sequence[str], option: str = "dataset.shards") -> list[str]:
     """Derive the name under which each shard appears in result rows.
 
     The name is the file name without any URL signature, so that rows stay valid when the dataset
@@ -37,6 +39,7 @@ def derive_shard_names(urls: Sequence[str]) -> list[str]:
 
     Args:
         urls: The paths or URLs of all shards of a dataset.
+        option: The name of the setting, for error messages.
 
     Returns:
         One unique name for each shard, in the same order.
@@ -53,7 +56,7 @@ def derive_shard_names(urls: Sequence[str]) -> list[str]:
             path = to_local_path(url) or _remove_credentials(url)
         namesakes = paths_by_file_name[path.rpartition("/")[2]]
         if path in namesakes:
-            raise UsageError(f"dataset.shards: {url} is listed twice. List every shard only once.")
+            raise UsageError(f"{option}: {url} is listed twice. List every shard only once.")
         namesakes.add(path)
         paths.append(path)
     names: dict[str, str] = {}
@@ -115,6 +118,29 @@ def list_declared_tars(folder: str, split: str | None) -> list[str] | None:
         return _list_numbered_tars(f"{folder}/{split}" if split else folder)
     splits = list(tars_by_split) if split is None else [_find_split(tars_by_split, split, folder)]
     return [f"{folder}/{name}" for chosen in splits for name in tars_by_split[chosen]]
+
+
+def describe_declared_tars(folder: str) -> SourceDescription:
+    """Read the numbers of images and boxes that a directory declares, without opening a tar.
+
+    Args:
+        folder: The path or URL of the directory.
+
+    Returns:
+        The counts from `manifest.json` or `_info.json`. It is empty if neither has counts.
+    """
+    for name, field in ((MANIFEST_FILE, "samples"), ("_info.json", "num_samples")):
+        text = read_optional_text(f"{folder.rstrip('/')}/{name}")
+        # `list_declared_tars` reports a malformed file, and the counts are optional.
+        with suppress(ValueError, TypeError, KeyError, AttributeError):
+            splits = json.loads(text or "")["splits"]
+            counts = {split: int(info[field]) for split, info in splits.items()}
+            return SourceDescription(
+                n_images=sum(counts.values()),
+                splits=counts,
+                n_images_with_boxes=sum(int(info.get("boxes", 0)) for info in splits.values()),
+            )
+    return SourceDescription()
 
 
 def _read_declared_splits(folder: str) -> dict[str, list[str]] | None:
@@ -222,12 +248,20 @@ def _glob_tars(folder: str) -> list[str]:
         UsageError: If there are none, or the directory cannot be listed.
     """
     with suppress(UsageError):
-        return expand_glob(f"{folder}/*.tar")
+        return _glob_without_checkpoints(f"{folder}/*.tar")
     try:
-        return expand_glob(f"{folder}/**/*.tar")
+        return _glob_without_checkpoints(f"{folder}/**/*.tar")
     except UsageError:
         with suppress(UsageError):
             candidates = expand_glob(f"{folder}/**/*.t*")
             if urls := [url for url in candidates if url.endswith(COMPRESSED_TAR_SUFFIXES)]:
                 return urls
         raise
+
+
+def _glob_without_checkpoints(pattern: str) -> list[str]:
+    """Return the matches of a glob except for `*.pth.tar`, or raise UsageError if none is left."""
+    urls = [url for url in expand_glob(pattern) if not url.endswith(CHECKPOINT_TAR_SUFFIXES)]
+    if not urls:
+        raise UsageError(f"dataset.shards: Only checkpoints match {pattern}. Check the path.")
+    return urls

@@ -4,7 +4,7 @@ import hashlib
 import json
 import logging
 import os
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from copy import copy
@@ -34,13 +34,19 @@ from .class_matching import (
     match_class_names,
     remap_sample_label,
 )
-from .class_names import CLASS_NAMES_ADVICE, parse_class_names, read_class_names
+from .class_names import (
+    CLASS_NAMES_ADVICE,
+    are_names_numbered_from_one,
+    parse_class_names,
+    read_class_names,
+)
 from .description import SourceDescription
 from .file_types import IMAGE_EXTENSIONS
+from .folder_layout import ClassLevel, FolderLayout
 from .images import describe_decoding
 from .key_lists import KeyList
 from .label_sets import OTHER_LABELS_MEMBER
-from .labels import parse_label, parse_label_value
+from .labels import check_labels_setting, parse_label, parse_label_value
 from .locations import to_local_path
 from .members import read_sample_members
 from .path_conventions import match_split_in_name, match_split_in_path
@@ -55,6 +61,7 @@ from .shard_listing import (
     is_directory,
     list_declared_tars,
 )
+from .tar_description import describe_tars
 from .text_reading import read_optional_text, read_required_text
 
 logger = logging.getLogger(__name__)
@@ -65,6 +72,8 @@ LOCAL_READ_THREADS = 8
 """The number of parallel reads on a disk, which a few requests keep busy."""
 REMOTE_READ_THREADS = 32
 """The number of parallel reads on an object store, which serves many requests at once."""
+MAX_SUMMARIZED_SAMPLES = 20_000
+"""A summary indexes no further shard once it has seen this many samples."""
 _MAX_LISTED_MEMBERS = 9
 
 
@@ -152,6 +161,7 @@ class Shards:
 
     def __post_init__(self):
         check_limits(self, "dataset")
+        check_labels_setting("dataset.labels", self.labels)
         if self.window is not None:
             check_window(self.window)
         if self.seed is not None and self.limit is None and self.per_class is None:
@@ -203,6 +213,114 @@ class Shards:
         dataset = copy(self)
         dataset.__dict__["_model_class_names"] = list(names)
         return dataset
+
+    def get_folder_layout(self) -> FolderLayout | None:
+        """Return the meaning of the images' directories, or None for WebDataset samples."""
+        return self._archived_folder.layout if self._archived_folder else None
+
+    def list_open_class_levels(self) -> list[ClassLevel]:
+        """Return the levels of directories among which the classes still have to be chosen."""
+        layout = self.get_folder_layout() if self.class_level is None else None
+        return layout.class_levels if layout and len(layout.class_levels) > 1 else []
+
+    def with_class_level(self, class_level: int) -> Self:
+        """Copy the dataset, with its classes taken from one level of nested directories.
+
+        Args:
+            class_level: The value of the setting `class_level`.
+
+        Returns:
+            A dataset with the same images.
+        """
+        return replace(self, class_level=class_level)
+
+    def index_first_shards(self, max_shards: int) -> list[ShardIndex]:
+        """Index as many of the first shards as is cheap, for a summary of the dataset.
+
+        Args:
+            max_shards: The largest number of shards to index.
+
+        Returns:
+            At least one index. No further shard follows a streamed archive, or the shard that
+            brings the samples to `limit` or to `MAX_SUMMARIZED_SAMPLES`.
+
+        Raises:
+            UsageError: If one of these shards cannot be indexed.
+        """
+        shards = self._list_shards()[: 1 if self.keys else max_shards]
+        n_wanted = min(self.limit or MAX_SUMMARIZED_SAMPLES, MAX_SUMMARIZED_SAMPLES)
+        indexes = []
+        for index in self._load_with_boxes(shards):
+            indexes.append(index)
+            n_wanted -= len(index)
+            if n_wanted <= 0 or index.source:
+                break
+        return indexes
+
+    def count_selected(self) -> int:
+        """Return the number of chosen samples in all slices together."""
+        unsliced = copy(self)  # A copy keeps the indexes that are already loaded.
+        unsliced.__dict__["slice"] = None
+        return sum(len(positions) for _, positions in unsliced.select_samples())
+
+    def describe_source(self, indexes: Sequence[ShardIndex]) -> SourceDescription:
+        """Say how the dataset is read, without indexing further shards.
+
+        Args:
+            indexes: The result of `index_first_shards`.
+
+        Returns:
+            The facts for `summary.summarize_dataset`.
+        """
+        first = np.arange(min(1, len(indexes[0])))
+        description = describe_tars(
+            {shard.name: shard.url for shard in self._list_shards()},
+            directory=self._get_single_directory(),
+            split=self.split,
+            first_record={
+                name: next(iter(_read_json_fields(indexes[0], first, name)), None)
+                for name in ("split", "boxes")
+            },
+            warnings=[index.skipped_files_warning for index in indexes],
+        )
+        description = self.describe_archives(description)
+        if layout := self.get_folder_layout():
+            splits = Counter(image.split for image in layout.images)
+            return replace(description, n_images=len(layout.images), splits=splits)
+        return description
+
+    @cached_property
+    def counts_labels_from_one(self) -> bool:
+        """Whether the labels are numbers from 1, as the lines of the file `class_names` are.
+
+        They are not if the first shard has a label 0, or labels that are names.
+        """
+        if self.class_names in (None, "imagenet"):
+            return False
+        if not are_names_numbered_from_one(str(self.class_names)):
+            return False
+        if self._data_class_names or self._read_packed_class_names():
+            return False
+        index = next(self._load_indexes(self._list_shards()[:1]))
+        if self._label_member == "cls":
+            labels = index.labels
+        else:
+            positions = np.arange(min(len(index), MAX_SUMMARIZED_SAMPLES))
+            values = _read_json_fields(index, positions, self._label_member.partition(".")[2])
+            labels = np.array([_parse_label_or_missing(value, ()) for value in values])
+        return bool((labels > 0).any() and not (labels == 0).any())
+
+    def _shift_labels(self, sample: Sample) -> Sample:
+        """Turn labels that count from 1 into class indices, or raise ValueError for a label 0."""
+        if sample.label is None or not self.counts_labels_from_one:
+            return sample
+        labels = (sample.label, *sample.other_labels)
+        if 0 in labels:
+            raise ValueError(
+                f"The label is 0, but dataset.class_names={self.class_names} numbers the classes "
+                "from 1. Number its lines as the labels are numbered."
+            )
+        return remap_sample_label(sample, {label: (label - 1,) for label in labels})
 
     def get_stamps(self, names: Collection[str]) -> dict[str, str]:
         """Get the texts by which a resumed run notices that shards have changed.
@@ -297,6 +415,7 @@ class Shards:
             other_labels=tuple(json.loads(raw_others or "[]")),
             box_fit=self.box_fit,
         )
+        sample = self._shift_labels(sample)
         # The label in a tar's own member is an index into `class_names` already.
         if type(ref.members.get("cls")) is tuple or self._class_mapping is None:
             return sample
@@ -600,12 +719,19 @@ class Shards:
 
         The result is also None unless `shards` is a single directory.
         """
-        path = self.shards
-        if not isinstance(path, str) or not is_directory(path) or expand_braces(path) != [path]:
+        path = self._get_single_directory()
+        if path is None:
             return None
         url = f"{path.rstrip('/')}/{CLASS_NAMES_FILE}"
         text = read_optional_text(url)
         return parse_class_names(text, url, is_json=False) if text else None
+
+    def _get_single_directory(self) -> str | None:
+        """Return the setting `shards` if it names one directory, and otherwise None."""
+        path = self.shards
+        if not path or not isinstance(path, str):
+            return None
+        return path if is_directory(path) and expand_braces(path) == [path] else None
 
     def _extend_stamp(self, index: ShardIndex) -> str:
         """Append to a shard's stamp how its images and labels are read.
@@ -623,7 +749,7 @@ class Shards:
         else:
             reading = ""
         if self.class_names != "imagenet" and self._readable_class_names:
-            reading += " named"
+            reading += " named from 1" if self.counts_labels_from_one else " named"
         if index.stamp and reading:
             return f"{index.stamp}{STAMP_SEPARATOR}{reading}"
         return index.stamp

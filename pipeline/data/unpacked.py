@@ -4,7 +4,7 @@ import hashlib
 import json
 import os
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any, ClassVar
@@ -15,22 +15,28 @@ from ..components.limits import setting
 from ..errors import UsageError
 from .annotations.attachment import AttachedBoxes, attach_found_boxes, attach_named_boxes
 from .annotations.image_lists import AnnotatedImages, is_annotation_file
-from .image_tables import ImageTables, find_image_tables
+from .description import SourceDescription, describe_reader
+from .folder_form import find_tables, list_unread_files
+from .folder_layout import FolderLayout
+from .image_tables import ImageTables
 from .label_sets import encode_label_members
 from .locations import to_local_path
 from .members import WholeFile
 from .packers.csv_file import CsvFile
-from .packers.entries import Entry, Reader
+from .packers.entries import Entry, Reader, count_entries
 from .packers.image_files import ImageFiles
 from .packers.inspection import PlannedSample, format_missing_images, inspect_entries
 from .packers.list_formats import LIST_SUFFIXES
 from .packers.metadata_lists import CombinedLists, find_metadata_lists
+from .packers.stray_lists import explain_stray_lists, list_unlisted_images
+from .path_conventions import find_splits_in_names
 from .patterns import expand_braces
 from .samples import SampleRef
 from .shard_index import ShardIndex, build_index_from_locations
 from .shard_listing import derive_shard_names
 from .shards import ShardLocation, Shards
 
+_BOX_FILE_SUFFIXES = (".xml", ".txt", ".json", ".yaml", ".csv")
 _OWN_JSON_LABELS = ("json.label", "json.class_name", "json.split", "json.identity")
 """The fields that a reader writes into a sample's JSON. Any other field names a column."""
 
@@ -50,9 +56,6 @@ class Images(Shards):
     # hf://datasets/<org>/<name>), or a list of several of these.
     path: str | list[str]
     shards: str | list[str] = field(default="", init=False)
-    # names treats every label or directory as a class name, even 7 or none. numbers treats
-    # directory names as class indices.
-    labels: str | None = None
     encoding: str | None = None  # The code page of a list that is not Unicode, such as cp1252.
     # The column of a list that holds the images' paths or IDs. null recognises the usual names.
     path_column: str | None = setting(None, later=True)
@@ -67,6 +70,37 @@ class Images(Shards):
         if self.class_names is not None:
             return super().names()
         return self._data_class_names or None
+
+    def get_folder_layout(self) -> FolderLayout | None:
+        """Return the meaning of the images' directories, or None for lists and tables."""
+        reader = None if self._tables else self._reader
+        return reader.layout if isinstance(reader, ImageFiles) else None
+
+    def describe_source(self, indexes: Sequence[ShardIndex]) -> SourceDescription:
+        """Say where the images, classes and splits come from, and what was left out."""
+        directory = self._local_directory
+        if self._tables:
+            source = self._tables.describe()
+            unread = list_unread_files(directory, self._tables.urls, "tables") if directory else []
+            splits = source.splits or find_splits_in_names(map(self._get_split_path, self.urls()))
+            form = f"{len(self._tables.urls):,} table{'s' if len(self._tables.urls) > 1 else ''}"
+            return replace(source, form=form, splits=splits, left_out=[*source.left_out, *unread])
+        _, entries = self._indexed_files
+        source = count_entries(describe_reader(self._reader), entries)
+        left_out = list(source.left_out)
+        notes = list(source.notes)
+        if isinstance(self._reader, ImageFiles):
+            source = replace(source, form="a folder" if directory else "separate files")
+            if stray_reason := self._folder_lists[1]:
+                notes.append(stray_reason)
+            if self._attached_boxes:
+                left_out = [file for file in left_out if not file.name.endswith(_BOX_FILE_SUFFIXES)]
+            lists = [name for name, _ in left_out if name.lower().endswith((".csv", ".tsv"))]
+            if lists and not stray_reason and (indexes[0].labels < 0).any():
+                notes.append(f"If {lists[0]} has the labels, give that file as the dataset.")
+        elif directory:
+            left_out += list_unlisted_images(directory, entries)
+        return replace(source, form=source.form or "several lists", left_out=left_out, notes=notes)
 
     @cached_property
     def _archived_folder(self) -> None:
@@ -126,7 +160,7 @@ class Images(Shards):
         urls = self._tables.urls
         return [
             ShardLocation(url, name, is_within_split)
-            for url, name in zip(urls, derive_shard_names(urls), strict=True)
+            for url, name in zip(urls, derive_shard_names(urls, "dataset.path"), strict=True)
         ]
 
     def _load_indexes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
@@ -161,12 +195,31 @@ class Images(Shards):
         patterns = [self.path] if isinstance(self.path, str) else list(self.path)
         if not patterns or not all(patterns):
             raise UsageError("dataset.path is empty. Give a directory, a glob, a list or tables.")
-        return [path.rstrip("/") or "/" for pattern in patterns for path in expand_braces(pattern)]
+        paths = (path for pattern in patterns for path in expand_braces(pattern, "dataset.path"))
+        return [path.rstrip("/") or "/" for path in paths]
+
+    @property
+    def _local_directory(self) -> str | None:
+        """The directory that `path` names, or None unless it names exactly one on this machine."""
+        path = to_local_path(self._paths[0]) if len(self._paths) == 1 else None
+        return path if path and os.path.isdir(path) else None
+
+    @cached_property
+    def _folder_lists(self) -> tuple[dict[str, CsvFile], str]:
+        """The lists of a directory by their subdirectories, or else the reason to ignore them."""
+        directory = self._local_directory or ""
+        readers = {
+            subdirectory: self._build_list_reader(f"{directory}/{subdirectory}", name)
+            for subdirectory, name in find_metadata_lists(directory).items()
+        }
+        is_asked_for = self.path_column or self.image_root or self._label_columns
+        reason = explain_stray_lists(directory, readers) if readers and not is_asked_for else ""
+        return {} if reason else readers, reason
 
     @cached_property
     def _tables(self) -> ImageTables | None:
         """The tables that `path` names, or None if the images are separate files."""
-        urls = [url for path in self._paths for url in find_image_tables(path)]
+        urls = [url for path in self._paths for url in find_tables(path)]
         if not urls:
             return None
         # The JSON of a table's sample has all simple columns, and is read as the JSON in a tar.
@@ -194,19 +247,22 @@ class Images(Shards):
                     "dataset.path: Only one list of images can be read. Merge the lists into one "
                     "file."
                 )
+            if not os.path.exists(path):
+                raise UsageError(f"dataset.path: {self._paths[0]} does not exist. Check the path.")
             return self._build_list_reader(directory or "/", name)
-        if len(self._paths) == 1 and (lists := find_metadata_lists(path)):
-            readers = {
-                subdirectory: self._build_list_reader(f"{path}/{subdirectory}", list_name)
-                for subdirectory, list_name in lists.items()
-            }
+        if readers := self._folder_lists[0]:
             return readers[""] if "" in readers else CombinedLists(readers=readers)
         if self._label_columns:
             raise UsageError(
                 f"dataset.label={self.label}: {self.path} has no list that could have this column. "
                 "Give the list itself as the dataset, or remove dataset.label."
             )
-        return ImageFiles(patterns=self._paths, labels=self.labels)
+        return ImageFiles(
+            patterns=self._paths,
+            labels=self.labels,
+            class_level=self.class_level,
+            all_images=self.all_images,
+        )
 
     def _build_list_reader(self, root: str, name: str) -> CsvFile:
         """Build the reader for the list `name` in the directory `root`."""
@@ -223,9 +279,14 @@ class Images(Shards):
             box_units=self.box_units,
         )
 
-    @cached_property
+    @property
     def _file_index(self) -> ShardIndex:
-        """The index of all separate image files. A missing file is a sample with an error.
+        """The index of all separate image files. A missing file is a sample with an error."""
+        return self._indexed_files[0]
+
+    @cached_property
+    def _indexed_files(self) -> tuple[ShardIndex, list[Entry]]:
+        """The index of the image files, and the entries from which it was built.
 
         Raises:
             UsageError: If there are no images, or all files are missing.
@@ -250,7 +311,7 @@ class Images(Shards):
         if len(errors) == len(entries):
             raise UsageError(f"dataset.path: {format_missing_images(entries)}")
         labels = [-1 if entry.label is None else entry.label for entry in entries]
-        return build_index_from_locations(
+        index = build_index_from_locations(
             shard=self.name,
             url=self._paths[0],
             stamp=stamp.hexdigest(),
@@ -260,6 +321,7 @@ class Images(Shards):
             get_members=members.__getitem__,
             errors=errors,
         )
+        return index, entries
 
 
 class _UnrestrictedList(CsvFile):

@@ -9,6 +9,7 @@ from typing import Any
 from ..storage import RunDir, RunView, Storage
 
 FILE_TITLES = {
+    "dataset.txt": "How the data was read",
     "config.yaml": "Settings of the latest command",
     "shards.json": "Shards",
     "shards-masks.json": "Shards of the masks",

@@ -1,10 +1,14 @@
 """The interface between the reader of a dataset layout and the code that packs or indexes it."""
 
 import os
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Any, Protocol, Self
+
+from ..description import SourceDescription
+from ..path_conventions import derive_key as derive_key  # Readers import it from here.
 
 Box = tuple[float, float, float, float]
 """Left, top, right and bottom, in pixels from the upper left corner of the stored image."""
@@ -96,18 +100,22 @@ class Reader(Protocol):
         ...
 
 
-def derive_key(path: str | PurePosixPath) -> str:
-    """Derive the key of a sample from the path of its image.
+def count_entries(description: SourceDescription, entries: Sequence[Entry]) -> SourceDescription:
+    """Add the splits and the boxes of a reader's entries to its description.
 
     Args:
-        path: The path below the dataset's root, such as `cats/a.1.jpg`.
+        description: What the reader says about itself.
+        entries: All its entries.
 
     Returns:
-        The path without the extension, such as `cats/a_1`. Other dots in the file name become
-        underscores, because a WebDataset key ends at the first dot.
+        The description with these counts.
     """
-    file = PurePosixPath(path)
-    return str(file.with_name(file.stem.replace(".", "_")))
+    return replace(
+        description,
+        splits=Counter(entry.split for entry in entries),
+        n_boxes=sum(len(entry.boxes) for entry in entries),
+        n_images_with_boxes=sum(bool(entry.boxes) for entry in entries),
+    )
 
 
 def build_unrestricted_entry(root: Path, path: str) -> Entry:

@@ -49,7 +49,8 @@ def read_list_table(
             f"name it with {group}.path_column."
         )
         first_line = text.lstrip().partition("\n")[0]
-        raise build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
+        error = build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
+        raise MissingHeaderError(str(error))
     known_columns, other_columns = dict(table.known_columns), dict(table.other_columns)
     known_columns["path"] = known_columns.pop(needed)
     if "label" not in known_columns and (name := find_label_column(other_columns)):

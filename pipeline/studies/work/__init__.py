@@ -4,12 +4,14 @@ Modules:
     base: `Work`, the base class that a worker calls for each image.
     loading: Builds the model and the methods from settings, and reads an image for a model.
     class_matching: Matches the classes of a dataset to the classes of a model.
+    class_level: Chooses the level of nested folders whose names are the classes of a model.
     label_check: Checks before a run that the samples have labels.
     fingerprints: The part of a fingerprint that describes the model and the data.
     provenance: The metadata that is stored in every Parquet file.
 """
 
 from .base import KnownRows, RequestedRows, Row, Work
+from .class_level import fit_class_level
 from .class_matching import (
     ClassMatch,
     match_classes,
@@ -38,6 +40,7 @@ __all__ = [
     "Work",
     "build_methods",
     "build_provenance",
+    "fit_class_level",
     "get_architecture_name",
     "load_configured_model",
     "match_classes",

@@ -1,0 +1,30 @@
+"""Let a model's classes decide which level of a dataset's nested folders gives the labels."""
+
+from ...data.class_levels import choose_class_level
+from ...data.class_matching import expand_class_spellings, load_imagenet_spellings
+from ...data.shards import Shards
+from ...models import Model
+
+
+def fit_class_level(data: Shards, model: Model) -> Shards:
+    """Set `class_level` of a dataset whose folders have several levels that could be classes.
+
+    Args:
+        data: The dataset.
+        model: The loaded model. `dataset.class_names` stands in for its class names.
+
+    Returns:
+        A dataset with the chosen level, or `data` itself if there is nothing to choose.
+
+    Raises:
+        UsageError: If several levels fit the model about equally well.
+    """
+    levels = data.list_open_class_levels()
+    if not levels or model.output == "scalar":
+        return data
+    names = (data.names() if data.class_names else None) or list(model.class_names)
+    if not all(name.isdecimal() for name in names):
+        known = expand_class_spellings(names)
+    else:
+        known = load_imagenet_spellings() if model.has_imagenet_classes else []
+    return data.with_class_level(choose_class_level(levels, known, model.n_classes))
