@@ -109,13 +109,20 @@ def test_an_archived_folder_equals_the_folder(pets, tmp_path, kind, has_top_fold
 
 
 @pytest.mark.thorough
-def test_every_form_gives_the_same_rows(pets, tmp_path, forked):
-    kinds = ("tar", "gztar", "zip")
+@pytest.mark.parametrize(
+    "kinds", [(), pytest.param(("tar", "gztar", "zip"), marks=pytest.mark.slow)]
+)
+def test_every_form_gives_the_same_rows(pets, tmp_path, forked, kinds):
     archives = [shutil.make_archive(str(pets), kind, tmp_path, "pets") for kind in kinds]
     count = tmp_path / "count"
-    pipe = f"pipe:echo >> {count}; cat {archives[1]}"
+    pipe = f"pipe:echo >> {count}; tar -czf - -C {tmp_path} pets"
     small = ["model=test_resnet", "model.weights=random", "players.grid=2", "methods=[random_0]"]
-    small += ["cluster.actors=1", "tracking=disabled", "dataset.allow_pipe=true"]
+    small += [
+        "cluster.actors=1",
+        "tracking=disabled",
+        "dataset.allow_pipe=true",
+        "dataset.name=pets",
+    ]
     environment = forked | {"PIXEL_QUORUM_CACHE": str(tmp_path / "cache")}
     columns = ["dataset", "key", "label", "fingerprint", "order", "probability", "status"]
     rows = []
@@ -212,6 +219,12 @@ def test_zip_names_of_other_systems_and_zip64(tmp_path, monkeypatch):
     path.write_bytes(content.replace(b"bY.jpg", "bü.jpg".encode("cp437")))
     assert b"PK\x06\x06" in content
     assert read_labels(path) == {"hund/c": 0, "katze/aä": 1, "katze/bü": 1}
+
+
+def test_an_archive_of_archives_is_to_be_unpacked(tmp_path):
+    inner = write_tar(tmp_path / "inner.tar", SAMPLES).read_bytes()
+    with pytest.raises(UsageError, match=r"such as inner\.tar.* unpack the archive"):
+        read_source(write_zip(tmp_path / "x.zip", {"inner.tar": inner}))
 
 
 def test_an_encrypted_zip_is_refused(tmp_path):

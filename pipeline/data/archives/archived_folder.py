@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from ...errors import UsageError
 from ..description import LeftOutFile, SourceDescription, join_examples
 from ..file_types import IMAGE_EXTENSIONS, is_junk
 from ..folder_layout import FolderLayout
@@ -193,7 +194,7 @@ def find_archived_folder(
         The folder, or None for a WebDataset. Only the first archive is read to rule a folder out.
 
     Raises:
-        UsageError: If an archive cannot be read.
+        UsageError: If an archive cannot be read, or the first is streamed and has no images.
         RunError: If a transfer breaks off.
     """
 
@@ -206,7 +207,14 @@ def find_archived_folder(
     if _has_samples(_group_images(cache.peek_names(sources[first], PEEKED_MEMBERS)), min_count=2):
         return None
     listings = {first: list_files(first)}
-    groups = _group_images(listings[first].keys.to_pylist())
+    names = listings[first].keys.to_pylist()
+    groups = _group_images(names)
+    if names and not groups and listings[first].source:
+        raise UsageError(
+            f"dataset.shards: {first} has no image files, only files such as "
+            f"{join_examples(names)}. If the images are inside these files, unpack the archive and "
+            "give the folder."
+        )
     if _has_samples(groups):
         return None
     folder = ArchivedFolder(listings=listings, layout_settings=layout_settings)
