@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .. import studies
 from ..components.options import read_options
 from ..data import build_dataset
+from ..data.summary import SUMMARY_FILE, summarize_dataset
 from ..errors import RunError
 from ..storage import RowScope, RunDir, ScopeEntry
 from ..storage.scope import LAST_SCOPE_FILE
@@ -39,6 +40,7 @@ from .worker_cache import WorkerCache, build_model_key
 from .worklist import ShardSelection, Worklist, prepare_worklist, select_samples
 
 if TYPE_CHECKING:
+    from ..data.shards import Shards
     from ..models import Model
     from ..studies.work import Work
     from .actors import ActorPool
@@ -212,6 +214,7 @@ class RunSession(ExitStack):
         self._lock: Lock
         self.scope = RowScope()
         self._recorded_settings: list[Settings] = []
+        self._dataset_summaries: dict[str, str] = {}
         self._progress: Progress | None = None
         self._status_before_run = Status(images=0)
         self._status = Status(images=0)
@@ -261,9 +264,14 @@ class RunSession(ExitStack):
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
 
         work = studies.build_work(self.study, settings, model=self._load_model(settings))
+        if (level := work.data.class_level) is not None:
+            # The recorded settings must give the same labels to commands that load no model.
+            dataset_settings = {**settings["dataset"], "class_level": level}
+            run = run._replace(settings={**settings, "dataset": dataset_settings})
         work.check_settings()
         selections = select_samples(work, settings["dataset"])
-        self.lock_run_directory(settings)
+        self.lock_run_directory(run.settings)
+        self._announce_dataset(run, work.data)
         run, work = self._settle_ranking(run, work)
         outcome = self._complete_work(run, work, selections)
         if outcome.failure is None:
@@ -309,6 +317,7 @@ class RunSession(ExitStack):
         self._locked_out = ""
         self.scope = RowScope()
         self._recorded_settings = []
+        self._dataset_summaries = {}
         self._progress = None
         self._status_before_run = Status(images=0)
         self._status = Status(images=0)
@@ -322,6 +331,8 @@ class RunSession(ExitStack):
         the run directory is locked and the settings are recorded.
         """
         data = build_dataset(run.settings)
+        if data.list_open_class_levels():  # Only the model can choose among them.
+            return None
         selections = list(data.select_samples())
         stamps = ShardStamps(run.directory)
         if not all(stamps.are_rows_valid(index, cached) for index, _ in selections):
@@ -331,6 +342,7 @@ class RunSession(ExitStack):
         if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
             return None
         self.lock_run_directory(run.settings)
+        self._announce_dataset(run, data)
         self._announce_nothing_to_compute(run, counts.present)
         with translate_write_errors(run.directory.out):
             record_removed_shards(run.directory, data, run.settings["dataset"])
@@ -548,6 +560,20 @@ class RunSession(ExitStack):
                 self.scope.save_as_last(directory)
             except OSError as error:  # It must not hide the error that may have ended the run.
                 _log(f"{directory.out}: {LAST_SCOPE_FILE} could not be written ({error}).")
+
+    def _announce_dataset(self, run: _Run, data: "Shards") -> None:
+        """Print how a dataset was read unless an earlier run has, and store that for the report."""
+        key = repr({**run.settings["dataset"], "slice": None, "keys": None})
+        # The later runs of a session without a scope only choose other samples of the same data.
+        if key in self._dataset_summaries or (self._dataset_summaries and not self.record_scope):
+            return
+        self._dataset_summaries[key] = summarize_dataset(data)
+        _log(self._dataset_summaries[key])
+        text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
+        path = run.directory.path(SUMMARY_FILE)
+        with translate_write_errors(run.directory.out):
+            if self.record_scope or not run.directory.fs.exists(path):
+                run.directory.write(path, text.encode())
 
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
         """Print that all rows are stored, and count the run as finished in the progress display."""

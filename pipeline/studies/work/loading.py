@@ -12,6 +12,7 @@ from ...data.shards import Shards
 from ...errors import UsageError
 from ...fast_copies import FAST_PRECISIONS, attach_fast_copy
 from ...models import PRECISION_DTYPES, Model
+from .class_level import fit_class_level
 from .class_matching import ClassMatch, match_classes, resolve_target
 from .fingerprints import build_shared_identity
 
@@ -116,6 +117,8 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
             "methods=[moxi_insertion,gradcam]."
         )
     data = build_dataset(settings)
+    if not settings.get("answer"):
+        data = fit_class_level(data, model)
     classes = match_classes(data, model, explains_classes=not settings.get("answer"))
     if model.class_names and classes.model_indices is None:
         # The samples may give their labels as the model's class names instead of as indices.
