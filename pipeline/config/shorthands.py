@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..data.archives.formats import (
+from ..data.archive_names import (
     COMPRESSED_TAR_SUFFIXES,
     is_archive,
     is_pipe,

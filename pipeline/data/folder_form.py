@@ -14,7 +14,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from ..errors import UsageError
-from .archives.formats import COMPRESSED_TAR_SUFFIXES
+from .archive_names import COMPRESSED_TAR_SUFFIXES
 from .description import LeftOutFile
 from .directory_walk import walk_files
 from .file_types import CHECKPOINT_TAR_SUFFIXES, EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS

@@ -17,7 +17,7 @@ from typing import Any
 
 from ..errors import UsageError
 from ..system.credentials import redact_secrets
-from .archives.formats import COMPRESSED_TAR_SUFFIXES, hash_text, is_archive, is_pipe, name_archive
+from .archive_names import COMPRESSED_TAR_SUFFIXES, hash_text, is_archive, is_pipe, name_archive
 from .description import SourceDescription
 from .file_types import CHECKPOINT_TAR_SUFFIXES
 from .locations import to_local_path

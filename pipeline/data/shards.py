@@ -23,9 +23,9 @@ from . import selection
 from .annotations.attachment import AttachedBoxes, attach_named_boxes
 from .annotations.coordinates import BoxConvention
 from .annotations.sources import read_box_sources
+from .archive_names import expand_pipe, is_pipe, name_archive
 from .archives.archived_folder import ArchivedFolder, find_archived_folder
 from .archives.cache import ArchiveCache
-from .archives.formats import expand_pipe, is_pipe, name_archive
 from .arrays import check_window
 from .class_matching import (
     ClassMapping,

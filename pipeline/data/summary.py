@@ -10,7 +10,7 @@ import numpy as np
 
 from ..errors import UsageError
 from ..system.credentials import redact_secrets
-from .archives.formats import is_pipe
+from .archive_names import is_pipe
 from .description import LeftOutFile, SourceDescription, join_examples
 from .locations import to_local_path
 from .packers.entries import count_entries

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ..data.archives.formats import is_pipe
+from ..data.archive_names import is_pipe
 from ..data.patterns import expand_braces
 from ..errors import UsageError
 from .git_state import run_git

@@ -227,6 +227,14 @@ def test_an_archive_of_archives_is_to_be_unpacked(tmp_path):
         read_source(write_zip(tmp_path / "x.zip", {"inner.tar": inner}))
 
 
+@pytest.mark.parametrize("path", ["downloads", "downloads/x.zip"])
+def test_an_archive_is_not_said_to_hold_no_image(tmp_path, path):
+    (tmp_path / "downloads").mkdir()
+    archive = write_zip(tmp_path / "downloads/x.zip", PETS)
+    with pytest.raises(UsageError, match=f"Give it as dataset={archive} "):
+        read_all(Images(name="x", path=str(tmp_path / path)))
+
+
 def test_an_encrypted_zip_is_refused(tmp_path):
     path = write_zip(tmp_path / "x.zip", {"a.jpg": draw(1)})
     content = bytearray(path.read_bytes())

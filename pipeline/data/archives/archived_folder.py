@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from ...errors import UsageError
+from ..archive_names import name_archive, remove_archive_suffix
 from ..description import LeftOutFile, SourceDescription, join_examples
 from ..file_types import IMAGE_EXTENSIONS, is_junk
 from ..folder_layout import FolderLayout
@@ -21,7 +22,6 @@ from ..samples import SampleRef
 from ..shard_index import ShardIndex, build_index_from_locations
 from ..tar_scan import split_member_name
 from .cache import ArchiveCache
-from .formats import name_archive, remove_archive_suffix
 
 PEEKED_MEMBERS = 8
 """So many names usually reveal a WebDataset, which spares each worker the index of a shard."""

@@ -25,6 +25,7 @@ from ...system.credentials import redact_secrets
 from ...system.error_messages import format_one_line
 from ...system.files import write_atomically
 from ...system.pipe_permission import get_allowed_pipes
+from ..archive_names import expand_pipe, hash_text, is_pipe, name_archive
 from ..byte_ranges import NotSeekableError, open_range_reader
 from ..cache_files import get_cache_directory
 from ..locations import to_local_path, translate_storage_errors
@@ -33,7 +34,6 @@ from ..shard_index import ShardIndex
 from ..tar_headers import TarBreak, detect_compression, walk_tar
 from ..tar_index import load_tar_index
 from .conversion import DAMAGE_ERRORS, CopyWriter, check_complete_tar, convert_stream, convert_zip
-from .formats import expand_pipe, hash_text, is_pipe, name_archive
 from .size_limit import SizeLimit
 from .streams import SourceVersion, StreamFailedError, inspect_source, open_stream, resume_download
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import fsspec
 
+from ..archive_names import find_named_archives, is_pipe
 from ..byte_ranges import (
     HTTP_PREFIXES,
     RangeReader,
@@ -18,7 +19,6 @@ from ..byte_ranges import (
     request_http_headers,
 )
 from ..locations import to_local_path, translate_storage_errors
-from .formats import find_named_archives, is_pipe
 
 DOWNLOAD_STEP_BYTES = 16 << 20
 """The size of one request of a download. An interrupted download loses at most this much."""

@@ -1,6 +1,7 @@
 """Read the image files that globs or directories name, on a local disk or in an object store."""
 
 import os
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -10,6 +11,7 @@ from typing import Any, NamedTuple
 import fsspec
 
 from ...errors import UsageError
+from ..archive_names import is_archive
 from ..byte_ranges import get_file_stamp
 from ..description import LeftOutFile, SourceDescription, join_examples
 from ..directory_walk import find_run_markers
@@ -163,6 +165,12 @@ def _explain_no_images(pattern: str, skipped: Sequence[LeftOutFile]) -> str:
         return f"{pattern} does not exist. Check the path."
     if os.path.isdir(path) and any(name.endswith(".tar") for name in os.listdir(path)):
         return f"{pattern} holds tars. Read them with dataset=webdataset dataset.shards={pattern}."
+    files = sorted(map(str, Path(path).iterdir())) if os.path.isdir(path) else [path]
+    if archive := next(filter(is_archive, files), None):
+        return (
+            f"{archive} is an archive. Give it as {shlex.quote(f'dataset={archive}')} instead of "
+            "dataset.path, or unpack it."
+        )
     extensions = ", ".join(IMAGE_EXTENSIONS[:6])
     examples = join_examples(f"{name} ({reason})" for name, reason in skipped)
     remark = f" These were left out: {examples}." if skipped else ""
