@@ -199,6 +199,13 @@ def test_box_columns_are_recognised(tmp_path, text):
     assert read_boxes(data) == {"1": [(None, 30, 10, 60, 20)]}
 
 
+def test_a_list_of_boxes_beside_a_list_of_their_classes(tmp_path):
+    write_images(tmp_path, ["1.png"])
+    row = {"path": "1.png", "boxes": [[1, 2, 3, 4], [5, 6, 7, 8]], "labels": ["dog", "cat"]}
+    data = open_images(write_text(tmp_path / "list.jsonl", json.dumps(row)), box_format="xyxy")
+    assert read_boxes(data) == {"1": [("dog", 1, 2, 3, 4), ("cat", 5, 6, 7, 8)]}
+
+
 def test_a_convention_that_the_numbers_leave_open_is_asked_for(tmp_path):
     images = write_images(tmp_path / "images", ["1.png"])
     file = write_text(tmp_path / "list.csv", 'path,bbox\nimages/1.png,"[2, 4, 20, 30]"')

@@ -87,7 +87,8 @@ class BoxColumns:
                 continue
             try:
                 if len(cells) == 1:
-                    add_objects(box_set, image, _parse_cell(cells[0]), (), get_class(fields))
+                    objects = self._pair_with_classes(_parse_cell(cells[0]), fields)
+                    add_objects(box_set, image, objects, (), get_class(fields))
                 else:
                     image.add_box([parse_number(cell, mark) for cell in cells], get_class(fields))
             except (ValueError, TypeError):
@@ -97,6 +98,15 @@ class BoxColumns:
                 raise build_line_error(table.path, line_number, text, expected) from None
         box_set.images = list(image_by_path.values())
         return box_set
+
+    def _pair_with_classes(self, boxes: object, fields: list[str]) -> object:
+        """Give a plain list of boxes the row's labels as classes, if it has one label per box."""
+        column = self.table.known_columns.get("label")
+        if column is None or not fields[column].startswith("[") or not isinstance(boxes, list):
+            return boxes
+        classes = parse_literal(fields[column])
+        is_paired = len(classes) == len(boxes) and all(isinstance(box, list) for box in boxes)
+        return {"bbox": boxes, "category": classes} if is_paired else boxes
 
     def _detect_decimal_mark(self) -> str:
         """Return the character before the decimals, or raise UsageError if it is ambiguous."""

@@ -13,7 +13,6 @@ from .coordinates import BoxConvention, convert_to_corners
 from .records import CROWD_REASON, BoxSet, ImageBoxes, parse_image_size
 
 _SNIFFED_BYTES = 256 * 1024
-_USED_FIELDS = ("image_id", "bbox", "category_id", "iscrowd")
 
 
 def is_coco_file(path: Path) -> bool:
@@ -67,11 +66,15 @@ def read_coco(path: Path, convention: BoxConvention) -> BoxSet:
     return box_set
 
 
-def _drop_unused_fields(record: dict[str, Any]) -> dict[str, Any]:
-    """Reduce an annotation as soon as it is parsed, because polygons fill most of a COCO file."""
-    if "image_id" in record and "file_name" not in record:
-        return {name: record[name] for name in _USED_FIELDS if name in record}
-    return record
+def _drop_unused_fields(record: dict[str, Any]) -> Any:
+    """Reduce an annotation to its image ID, category ID, crowd flag and box as it is parsed.
+
+    Polygons fill most of a COCO file. A flat tuple also spares the garbage collector its visits.
+    """
+    if "image_id" not in record or "file_name" in record:
+        return record
+    box = record.get("bbox") or ()
+    return record["image_id"], record.get("category_id"), int(record.get("iscrowd") or 0), *box
 
 
 def _collect_boxes(content: dict[str, Any], path: Path, box_set: BoxSet) -> None:
@@ -89,19 +92,21 @@ def _collect_boxes(content: dict[str, Any], path: Path, box_set: BoxSet) -> None
     box_set.images = list(image_by_id.values())
 
     for item in content["annotations"]:
-        image = image_by_id.get(str(item["image_id"]))
-        category = item.get("category_id")
+        if not isinstance(item, tuple):
+            raise KeyError("image_id")
+        image_id, category, is_crowd, *box = item
+        image = image_by_id.get(str(image_id))
         if image is None:
-            name = f"{path.name}: image_id {item['image_id']}"
+            name = f"{path.name}: image_id {image_id}"
             box_set.left_out.append(LeftOutFile(name, "a box of an image that is not listed"))
-        elif int(item.get("iscrowd") or 0):
+        elif is_crowd:
             box_set.left_out.append(LeftOutFile(image.names[0], CROWD_REASON))
-        elif not item.get("bbox"):
+        elif not box:
             box_set.left_out.append(LeftOutFile(image.names[0], "an annotation without a box"))
         elif name_by_id and str(category) not in name_by_id:
             raise ValueError(f"the category_id {category} is not among its categories")
         else:
-            image.add_box(item["bbox"], name_by_id.get(str(category), category))
+            image.add_box(box, name_by_id.get(str(category), category))
 
 
 def _get_category_order(category: dict[str, Any]) -> tuple[int, str]:
