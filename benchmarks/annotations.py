@@ -16,8 +16,8 @@ from pathlib import Path
 import numpy as np
 
 from pipeline.data.annotations.attachment import attach_named_boxes
-from pipeline.data.annotations.coordinates import BoxConvention
 from pipeline.data.annotations.sources import read_box_sources
+from pipeline.data.packers.boxes.coordinates import BoxConvention
 from pipeline.data.shard_index import ShardIndex, build_index_from_locations
 
 BOXES_PER_IMAGE = 7
@@ -56,7 +56,7 @@ def write_coco_file(path: Path, n_annotations: int) -> ShardIndex:
         ],
         "categories": [{"id": label, "name": f"class {label}"} for label in range(N_CLASSES)],
     }
-    path.write_text(json.dumps(content))
+    path.write_text(json.dumps(content), encoding="utf-8")
     labels, extensions = np.full(len(keys), -1), ["jpg"] * len(keys)
     return build_index_from_locations("x", "x", "x", keys, labels, extensions, lambda _: {})
 
@@ -73,7 +73,7 @@ def read_annotations(path: Path, index: ShardIndex) -> float:
     """
     start = time.process_time()
     attached = attach_named_boxes(read_box_sources([path], BoxConvention()), [index])
-    attached.extend_index(index, with_labels=True)
+    attached.extend_index(index)
     return time.process_time() - start
 
 

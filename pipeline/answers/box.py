@@ -162,7 +162,7 @@ class Box:
                 "prediction or a class as the target."
             )
         boxes = read_labelled_boxes(sample, self.field, self.form, "answer")
-        labels = [box.category for box in boxes]
+        labels: Any = [box.category for box in boxes]
         if None in labels or self.labels != "labels":
             labels = json.loads(sample.members["json"]).get(self.labels)
         if not isinstance(labels, list) or len(labels) != len(boxes):

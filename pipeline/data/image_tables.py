@@ -19,8 +19,6 @@ import pyarrow as pa
 from pyarrow import types
 
 from ..errors import UsageError
-from .annotations.coordinates import BoxConvention
-from .annotations.objects import find_field
 from .annotations.table_boxes import TableBoxes, find_declared_names
 from .byte_ranges import open_range_reader
 from .description import SourceDescription, join_examples
@@ -35,6 +33,8 @@ from .label_sets import (
 from .labels import AmbiguousLabelError, format_cell
 from .locations import to_local_path, translate_storage_errors
 from .members import ExtendedJson, TableCell
+from .packers.boxes.coordinates import BoxConvention
+from .packers.boxes.objects import find_field
 from .packers.column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,

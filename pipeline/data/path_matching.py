@@ -115,7 +115,7 @@ def _split_path(path: str) -> list[str]:
     """Return the directories that matter and the file's stem, spelled as in a sample's key."""
     *directories, name = compose_accents(path).replace("\\", "/").split("/")
     stem = name.rpartition(".")[0] if get_image_extension(name) else name
-    kept = [
+    meaningful = [
         part for part in directories if part.strip(".") and part.lower() not in GENERIC_DIRECTORIES
     ]
-    return [*kept, stem.replace(".", "_")]
+    return [*meaningful, stem.replace(".", "_")]

@@ -21,7 +21,6 @@ from ..components.limits import above, at_least, check_limits, setting
 from ..errors import UsageError
 from . import selection
 from .annotations.attachment import AttachedBoxes, attach_named_boxes
-from .annotations.coordinates import BoxConvention
 from .annotations.sources import read_box_sources
 from .archive_names import expand_pipe, is_pipe, name_archive
 from .archives.archived_folder import ArchivedFolder, find_archived_folder
@@ -49,6 +48,7 @@ from .label_sets import OTHER_LABELS_MEMBER
 from .labels import check_labels_setting, parse_label, parse_label_value
 from .locations import to_local_path
 from .members import read_sample_members
+from .packers.boxes.coordinates import BoxConvention
 from .path_conventions import match_split_in_name, match_split_in_path
 from .patterns import expand_braces, expand_glob
 from .samples import Sample, SampleRef
@@ -453,8 +453,7 @@ class Shards:
         """
         if self._attached_boxes is None:
             return description
-        with_labels = self._is_labelled_by_boxes
-        return self._attached_boxes.extend_description(description, with_labels=with_labels)
+        return self._attached_boxes.extend_description(description)
 
     @property
     def _label_member(self) -> str:
@@ -477,21 +476,19 @@ class Shards:
             return None
         paths = [self.boxes] if isinstance(self.boxes, str) else self.boxes
         box_set = read_box_sources(paths, self._box_convention, encoding)
-        return attach_named_boxes(box_set, self._load_indexes(self._list_shards()))
-
-    @property
-    def _is_labelled_by_boxes(self) -> bool:
-        """Whether the classes of an image's boxes are its labels."""
-        return False
+        attached = attach_named_boxes(box_set, self._load_indexes(self._list_shards()))
+        return attached if self._label_member == "cls" else replace(attached, gives_labels=False)
 
     def _load_with_boxes(self, shards: Sequence[ShardLocation]) -> Iterator[ShardIndex]:
         """Yield the indexes of shards, with the attached boxes in their samples' JSON members."""
         attached = self._attached_boxes
         for index in self._load_indexes(shards):
-            if attached is None:
-                yield index
-            else:
-                yield attached.extend_index(index, with_labels=self._is_labelled_by_boxes)
+            yield index if attached is None else attached.extend_index(index)
+
+    @property
+    def _box_label_names(self) -> list[str]:
+        """The class names of the attached boxes, if the dataset takes its labels from them."""
+        return self._attached_boxes.label_names if self._attached_boxes else []
 
     def _list_shards(self) -> list[ShardLocation]:
         """Expand the setting `shards` into individual tars, keeping their order.
@@ -584,8 +581,9 @@ class Shards:
 
     @property
     def _data_class_names(self) -> list[str]:
-        """The names of the class directories inside the archives."""
-        return self._archived_folder.layout.class_names if self._archived_folder else []
+        """The names of the class directories inside the archives, or else of the boxes."""
+        names = self._archived_folder.layout.class_names if self._archived_folder else []
+        return names or self._box_label_names
 
     @cached_property
     def _class_mapping(self) -> ClassMapping | None:

@@ -111,9 +111,7 @@ class Images(Shards):
     def _data_class_names(self) -> list[str]:
         """The class names that the directories, the list, the tables or the boxes provide."""
         names = list(self._tables.class_names if self._tables else self._reader.class_names())
-        if not names and self._attached_boxes and self._is_labelled_by_boxes:
-            return self._attached_boxes.class_names
-        return names
+        return names or self._box_label_names
 
     @property
     def _label_columns(self) -> str | list[str] | None:
@@ -146,11 +144,6 @@ class Images(Shards):
         return attach_found_boxes(
             Path(folder), lambda: [self._file_index], self._box_convention, self.encoding
         )
-
-    @property
-    def _is_labelled_by_boxes(self) -> bool:
-        """Whether image files without any label take the classes of their boxes as labels."""
-        return not self._tables and bool((self._file_index.labels < 0).all())
 
     def _list_shards(self) -> list[ShardLocation]:
         """Return one shard per table, or a single shard for all image files."""

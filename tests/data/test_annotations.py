@@ -125,6 +125,15 @@ def test_an_annotation_file_is_a_dataset_labelled_by_its_boxes(tmp_path, kind):
     assert labels == [(0, 1), (1,), (0,)]
 
 
+def test_a_flat_archive_is_labelled_by_its_boxes_like_its_folder(tmp_path):
+    images = write_images(tmp_path / "images", ["1.png", "2.png"])
+    boxes = write_coco(tmp_path, {"1.png": BOXES["b/1.png"], "2.png": BOXES["a/1.png"]}, SIZE)
+    archive = shutil.make_archive(str(tmp_path / "flat"), "tar", images)
+    for data in (open_images(images), Shards(name="x", shards=archive, boxes=str(boxes))):
+        labels = {key: (s.label, *s.other_labels) for key, s in read_samples(data).items()}
+        assert (data.names(), labels) == (["cat", "dog"], {"1": (1,), "2": (0, 1)})
+
+
 def test_a_detector_gets_its_own_index_for_the_class_of_a_box(tmp_path):
     images = write_images(tmp_path / "images")
     sample = read_samples(open_images(images, boxes=write_coco(tmp_path, BOXES, SIZE)))["a/1"]

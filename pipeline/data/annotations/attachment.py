@@ -16,10 +16,10 @@ from ...errors import UsageError
 from ..description import LeftOutFile, SourceDescription, join_examples
 from ..label_sets import encode_label_members
 from ..members import ExtendedJson, WholeFile
+from ..packers.boxes.coordinates import BoxConvention
+from ..packers.boxes.records import BoxSet, ImageBoxes
 from ..path_matching import PathMatcher, find_split_in_path
 from ..shard_index import ShardIndex
-from .coordinates import BoxConvention
-from .records import BoxSet, ImageBoxes
 from .sources import find_annotations, read_box_sources
 
 SampleId = tuple[str, int]
@@ -36,6 +36,8 @@ class AttachedBoxes:
         problem_by_sample: For a sample whose annotation is in doubt, the message that says why.
         problem: The reason why no annotation could be read, or an empty string.
         unmatched: The annotations whose image is not in the dataset.
+        gives_labels: Whether the classes of an image's boxes become its labels, which they do in
+            a dataset without any label.
     """
 
     box_set: BoxSet
@@ -43,18 +45,23 @@ class AttachedBoxes:
     problem_by_sample: Mapping[SampleId, str] = field(default_factory=dict)
     problem: str = ""
     unmatched: Sequence[LeftOutFile] = ()
+    gives_labels: bool = False
+
+    @property
+    def label_names(self) -> list[str]:
+        """The dataset's class names if the boxes give the labels, and otherwise an empty list."""
+        return self.class_names if self.gives_labels else []
 
     @cached_property
     def class_names(self) -> list[str]:
         """The names of the boxes' classes. The list is empty if the classes are indices."""
         return self.box_set.list_class_names()
 
-    def extend_index(self, index: ShardIndex, *, with_labels: bool) -> ShardIndex:
+    def extend_index(self, index: ShardIndex) -> ShardIndex:
         """Add the boxes to the JSON member of each sample in a shard.
 
         Args:
             index: The index of the shard.
-            with_labels: Whether the classes of an image's boxes become its labels.
 
         Returns:
             An index whose stamp also changes with the boxes. Boxes that the samples' own JSON has
@@ -62,7 +69,7 @@ class AttachedBoxes:
         """
         samples = [(index.shard, position) for position in range(len(index))]
         fields = [json.dumps(self._get_fields(sample)).encode() for sample in samples]
-        labels = [self._get_labels(sample) if with_labels else () for sample in samples]
+        labels = [self._get_labels(sample) if self.gives_labels else () for sample in samples]
 
         def get_members(position: int) -> Mapping[str, Any]:
             """Return a sample's members with the extended JSON, and with the labels."""
@@ -73,20 +80,17 @@ class AttachedBoxes:
         digest = hashlib.blake2b(json.dumps(labels).encode(), digest_size=8)
         digest.update(b"".join(fields))
         table = index.samples
-        if with_labels:
-            column = pa.array([own[0] if own else None for own in labels], pa.int32())
+        if self.gives_labels:
+            column = pa.array([classes[0] if classes else None for classes in labels], pa.int32())
             table = table.set_column(table.schema.get_field_index("label"), "label", column)
         stamp = f"{index.stamp} {digest.hexdigest()}" if index.stamp else ""
         return replace(index, stamp=stamp, samples=table, get_members=get_members)
 
-    def extend_description(
-        self, description: SourceDescription, *, with_labels: bool
-    ) -> SourceDescription:
+    def extend_description(self, description: SourceDescription) -> SourceDescription:
         """Add the boxes to the description of a dataset.
 
         Args:
             description: What the source of the images says about itself.
-            with_labels: Whether the classes of an image's boxes are its labels.
 
         Returns:
             The description with the number and the source of the boxes, and what was left out.
@@ -100,7 +104,9 @@ class AttachedBoxes:
             )
         return replace(
             description,
-            class_source="the classes of the boxes" if with_labels else description.class_source,
+            class_source="the classes of the boxes"
+            if self.gives_labels
+            else description.class_source,
             n_boxes=sum(counts),
             n_images_with_boxes=sum(map(bool, counts)),
             box_source=self.box_set.describe_source(),
@@ -200,7 +206,9 @@ def attach_boxes(box_set: BoxSet, indexes: Iterable[ShardIndex]) -> AttachedBoxe
     samples: list[SampleId] = []
     keys: list[str] = []
     paths: list[str] = []
+    has_labels = False
     for index in indexes:
+        has_labels |= "cls" in index.extensions or bool((index.labels >= 0).any())
         for position, key in enumerate(index.keys.to_pylist()):
             samples.append((index.shard, position))
             keys.append(key)
@@ -242,6 +250,7 @@ def attach_boxes(box_set: BoxSet, indexes: Iterable[ShardIndex]) -> AttachedBoxe
         image_by_sample=image_by_sample,
         problem_by_sample=problems,
         unmatched=unmatched,
+        gives_labels=not has_labels,
     )
 
 

@@ -6,11 +6,11 @@ from typing import Any
 
 from ...errors import UsageError
 from ..description import LeftOutFile
+from ..packers.boxes.coordinates import BoxConvention, convert_to_corners
+from ..packers.boxes.records import CROWD_REASON, BoxSet, ImageBoxes, parse_image_size
 from ..packers.lines import read_annotation_text
 from ..path_matching import find_split_in_path
 from ..strings import flatten_whitespace
-from .coordinates import BoxConvention, convert_to_corners
-from .records import CROWD_REASON, BoxSet, ImageBoxes, parse_image_size
 
 _SNIFFED_BYTES = 256 * 1024
 
@@ -69,7 +69,7 @@ def read_coco(path: Path, convention: BoxConvention) -> BoxSet:
 def _drop_unused_fields(record: dict[str, Any]) -> Any:
     """Reduce an annotation to its image ID, category ID, crowd flag and box as it is parsed.
 
-    Polygons fill most of a COCO file. A flat tuple also spares the garbage collector its visits.
+    Polygons fill most of a COCO file.
     """
     if "image_id" not in record or "file_name" in record:
         return record

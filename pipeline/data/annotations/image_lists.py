@@ -7,12 +7,12 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from ..description import SourceDescription
+from ..packers.boxes.coordinates import BoxConvention
+from ..packers.boxes.records import BoxSet
 from ..packers.entries import Entry, build_unrestricted_entry
 from ..packers.image_locator import ImageLocator
 from ..path_conventions import find_split_directory
 from .coco import is_coco_file, read_coco
-from .coordinates import BoxConvention
-from .records import BoxSet
 from .sources import YAML_SUFFIXES, read_box_sources
 from .yolo import read_yolo_config
 

@@ -8,13 +8,13 @@ from pathlib import Path
 from ...errors import UsageError
 from ..file_types import is_junk
 from ..locations import to_local_path
+from ..packers.boxes.columns import read_box_list
+from ..packers.boxes.coordinates import BoxConvention
+from ..packers.boxes.records import BoxSet
 from ..path_conventions import match_split_in_name
 from ..path_matching import GENERIC_DIRECTORIES, find_split_in_path
 from ..strings import normalize_name
-from .box_columns import read_box_list
 from .coco import is_coco_file, read_coco
-from .coordinates import BoxConvention
-from .records import BoxSet
 from .voc import is_voc_file, read_voc
 from .yolo import CONFIG_NAMES, NAME_FILES, is_yolo_file, read_yolo, read_yolo_config
 

@@ -7,10 +7,21 @@ from typing import Any
 
 from pyarrow import types
 
+from ..packers.boxes.coordinates import (
+    UNNAMED_FORMATS,
+    BoxConvention,
+    UnclearBoxesError,
+    convert_to_corners,
+)
+from ..packers.boxes.objects import (
+    CLASS_FIELDS,
+    OBJECT_COLUMNS,
+    SIZE_COLUMNS,
+    add_objects,
+    find_field,
+)
+from ..packers.boxes.records import BoxSet, ImageBoxes, parse_image_size
 from ..table_files import TableFile
-from .coordinates import UNNAMED_FORMATS, BoxConvention, UnclearBoxesError, convert_to_corners
-from .objects import CLASS_FIELDS, OBJECT_COLUMNS, SIZE_COLUMNS, add_objects, find_field
-from .records import BoxSet, ImageBoxes, parse_image_size
 
 
 class TableBoxes:

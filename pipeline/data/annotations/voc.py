@@ -8,11 +8,11 @@ from ...errors import UsageError
 from ...system.error_messages import translate_errors
 from ..description import LeftOutFile
 from ..number_parsing import parse_number
+from ..packers.boxes.coordinates import BoxConvention, convert_to_corners
+from ..packers.boxes.records import BoxSet, ImageBoxes, parse_image_size
 from ..packers.lines import read_annotation_text
 from ..path_matching import find_split_in_path
 from ..strings import compose_accents, flatten_whitespace
-from .coordinates import BoxConvention, convert_to_corners
-from .records import BoxSet, ImageBoxes, parse_image_size
 
 _CORNER_TAGS = ("xmin", "ymin", "xmax", "ymax")
 

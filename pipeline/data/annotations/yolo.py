@@ -12,11 +12,11 @@ import yaml
 from ...system.error_messages import translate_errors
 from ..class_names import parse_class_names
 from ..number_parsing import parse_integer, parse_number
+from ..packers.boxes.coordinates import MAX_FRACTION, BoxConvention, convert_to_corners
+from ..packers.boxes.records import BoxSet, ImageBoxes
 from ..packers.directories import find_images_below
 from ..packers.lines import build_line_error, read_annotation_text, read_numbered_lines
 from ..path_matching import find_split_in_path
-from .coordinates import MAX_FRACTION, BoxConvention, convert_to_corners
-from .records import BoxSet, ImageBoxes
 
 CONFIG_NAMES = ("data.yaml", "data.yml", "dataset.yaml", "dataset.yml")
 NAME_FILES = ("classes.txt", "obj.names", "classes.names", "_darknet.labels")
@@ -57,13 +57,17 @@ class YoloConfig:
             stated = self.content.get(split) or []
             for name in stated if isinstance(stated, list) else [stated]:
                 # Roboflow writes ../train/images for a directory beside the file.
-                places = (self.root / str(name), self.root / str(name).removeprefix("../"))
-                place = next((place for place in places if place.exists()), places[0])
-                if place.is_dir():
-                    yield from ((split, place / image) for image in find_images_below(place))
-                elif place.is_file():
-                    lines = read_numbered_lines(place)
-                    yield from ((split, place.parent / line.strip()) for _, line in lines)
+                candidates = (self.root / str(name), self.root / str(name).removeprefix("../"))
+                candidate = next(
+                    (candidate for candidate in candidates if candidate.exists()), candidates[0]
+                )
+                if candidate.is_dir():
+                    yield from (
+                        (split, candidate / image) for image in find_images_below(candidate)
+                    )
+                elif candidate.is_file():
+                    lines = read_numbered_lines(candidate)
+                    yield from ((split, candidate.parent / line.strip()) for _, line in lines)
 
 
 def read_yolo_config(path: Path) -> YoloConfig:
@@ -172,14 +176,18 @@ def _parse_line(line: str, n_keypoint_numbers: int) -> tuple[int, list[float]]:
 
 def _find_config(root: Path) -> YoloConfig | None:
     """Read the `data.yaml` in a directory of labels or up to two levels above it, if any."""
-    places = (folder / name for folder in (root, *root.parents[:2]) for name in CONFIG_NAMES)
-    return next((read_yolo_config(place) for place in places if place.is_file()), None)
+    candidates = (folder / name for folder in (root, *root.parents[:2]) for name in CONFIG_NAMES)
+    return next(
+        (read_yolo_config(candidate) for candidate in candidates if candidate.is_file()), None
+    )
 
 
 def _find_class_names(root: Path, files: Sequence[Path]) -> dict[int, str]:
     """Read the class names from a list beside the labels, or return none without such a list."""
     for folder in (root, *(file.parent for file in files[:1]), root.parent):
-        for place in filter(Path.is_file, (folder / name for name in NAME_FILES)):
-            names = parse_class_names(read_annotation_text(place), str(place), is_json=False)
+        for candidate in filter(Path.is_file, (folder / name for name in NAME_FILES)):
+            names = parse_class_names(
+                read_annotation_text(candidate), str(candidate), is_json=False
+            )
             return dict(enumerate(names or []))
     return {}

@@ -8,13 +8,13 @@ from pathlib import Path, PurePosixPath
 from typing import Any, ClassVar
 
 from ...components.limits import setting
-from ..annotations.box_columns import BoxColumns, find_box_columns
-from ..annotations.coordinates import BoxConvention, UnclearBoxesError, convert_to_corners
-from ..annotations.records import BoxClass, BoxSet
 from ..description import SourceDescription, join_examples
 from ..labels import check_labels_setting
 from ..number_parsing import is_missing_value
 from ..path_conventions import find_split_directory
+from .boxes.columns import BoxColumns, find_box_columns
+from .boxes.coordinates import BoxConvention, UnclearBoxesError, convert_to_corners
+from .boxes.records import BoxClass, BoxSet
 from .directories import require_directory
 from .entries import Entry, build_unrestricted_entry, derive_key
 from .image_locator import ImageLocator

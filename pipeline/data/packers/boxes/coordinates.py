@@ -5,8 +5,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from ...errors import UsageError
-from ..description import LeftOutFile
+from ....errors import UsageError
+from ...description import LeftOutFile
 from .records import BoxSet
 
 BOX_FORMATS = {
@@ -133,7 +133,8 @@ def _to_corners(numbers_N4: np.ndarray, box_format: str) -> np.ndarray:
 
 def _has_area(corners_N4: np.ndarray) -> np.ndarray:
     """Mark the finite boxes that have a positive width and height."""
-    return (corners_N4[:, 2:] > corners_N4[:, :2]).all(axis=1) & np.isfinite(corners_N4).all(axis=1)
+    is_ordered_N = (corners_N4[:, 2:] > corners_N4[:, :2]).all(axis=1)
+    return np.asarray(is_ordered_N & np.isfinite(corners_N4).all(axis=1))
 
 
 def _fits(corners_N4: np.ndarray, sizes: Sequence[Sequence[float]]) -> bool:

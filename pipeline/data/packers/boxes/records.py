@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..description import LeftOutFile
-from ..packers.entries import Box
+from ...description import LeftOutFile
+from ..entries import Box
 
 BoxClass = str | int | None
 """The class of a box: a name, or an index if the annotations have no names, or None."""

@@ -5,19 +5,19 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...errors import UsageError
-from ..description import LeftOutFile
-from ..label_sets import parse_literal
-from ..number_parsing import detect_decimal_mark, is_missing_value, parse_integer, parse_number
-from ..packers.lines import (
+from ....errors import UsageError
+from ...description import LeftOutFile
+from ...label_sets import parse_literal
+from ...number_parsing import detect_decimal_mark, is_missing_value, parse_integer, parse_number
+from ...path_matching import find_split_in_path
+from ...strings import normalize_name
+from ..lines import (
     EXPECTED_UNAMBIGUOUS_NUMBERS,
     UNAMBIGUOUS_NUMBERS_ADVICE,
     build_line_error,
 )
-from ..packers.list_tables import read_list_table
-from ..packers.table import SourceTable
-from ..path_matching import find_split_in_path
-from ..strings import normalize_name
+from ..list_tables import read_list_table
+from ..table import SourceTable
 from .coordinates import UNNAMED_FORMATS, BoxConvention, convert_to_corners
 from .objects import OBJECT_COLUMNS, SIZE_COLUMNS, add_objects
 from .records import CROWD_REASON, BoxClass, BoxSet, ImageBoxes, parse_image_size

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from ..description import LeftOutFile
-from ..strings import normalize_name
+from ...description import LeftOutFile
+from ...strings import normalize_name
 from .records import CROWD_REASON, BoxSet, ImageBoxes
 
 BOX_FIELDS = ("bbox", "bboxes", "box", "boxes", "boundingbox", "boundingboxes")

@@ -1,0 +1,1 @@
+"""The boxes of lists, and the records and conventions that `data.annotations` shares with them."""
