@@ -11,7 +11,7 @@ method: the method's name in the settings
 objective: "`insertion` or `deletion`"
 fingerprint: "hash of all that decides the row: weights, settings, versions; no file names"
 order_fingerprint: the same for the order alone, which other judges reuse
-content: "hash of the bytes of image and label, and of a label map in the tar; tells which images of a changed tar to compute again"
+content: "hash of the image and its label, followed by name=hash for each further input, such as the boxes; tells which rows to compute again when the data changes"
 label: true class
 prediction: top class on the whole image
 target: class that is explained

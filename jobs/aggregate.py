@@ -118,7 +118,11 @@ def aggregate_and_report(
     failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
     views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
     outdated_lines = [view.describe_outdated_rows() for view in views]
-    notes = [line for line in [*failure_lines, *outdated_lines] if line]
+    notes = [
+        line
+        for line in [*failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
+        if line
+    ]
     report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
 
     tracking.log_aggregation(settings, summaries)
@@ -166,6 +170,19 @@ def _save_table(run: "Storage", name: str, table: "Table") -> None:
     """Write a table to `<out>/tables` in each of its file formats."""
     for extension, content in table.to_all_formats().items():
         run.write(run.path(f"tables/{name}.{extension}"), content.encode())
+
+
+def _compare_data_versions(summaries: "Sequence[StudySummary]") -> list[str]:
+    """Return a warning for each study that saw another version of the data than the first study."""
+    from pixel_quorum.run.stamps import ShardStamps
+
+    first, *others = (summary.run for summary in summaries)
+    return [
+        f"The files of the dataset have changed between `{first.kind.job}` and `{run.kind.job}`. "
+        "Run the earlier command again, so that both describe the same images."
+        for run in others
+        if ShardStamps(run).differs_from(ShardStamps(first))
+    ]
 
 
 def _remove_other_tables(run: "Storage", names: Sequence[str]) -> None:

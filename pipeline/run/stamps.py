@@ -162,6 +162,18 @@ class ShardStamps:
             return index.stamp.partition("-")[0] != str(recorded)
         return recorded != index.stamp
 
+    def differs_from(self, other: "ShardStamps") -> bool:
+        """Check whether two kinds of rows were last compared with different versions of a shard.
+
+        Args:
+            other: The stamps of another kind of rows in the same run directory.
+
+        Returns:
+            True if a shard that both know has different stamps.
+        """
+        shards = self._stamps.keys() & other._stamps.keys()
+        return any(self._stamps[shard] != other._stamps[shard] for shard in shards)
+
     def is_same_file(self, index: ShardIndex) -> bool:
         """Check whether a shard's file is unchanged, regardless of how its images are decoded.
 

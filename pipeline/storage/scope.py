@@ -128,7 +128,7 @@ class RunView(RunDir):
             fingerprints = set(entry.provenance["fingerprints"].values())
             for metadata in distinct.values():
                 if not fingerprints.isdisjoint(metadata.get("fingerprints", {}).values()):
-                    updated = {**metadata, **entry.provenance}
+                    updated = _update_provenance(metadata, entry.provenance)
                     requested[json.dumps(updated, sort_keys=True)] = updated
         if self.is_restricted:
             return list(requested.values())
@@ -254,6 +254,14 @@ def _load_last_scope(directory: Storage, kind: RowKind) -> RowScope | None:
         for provenance, model, number in record["entries"]
     ]
     return RowScope(tuple(entries))
+
+
+def _update_provenance(stored: Mapping[str, Any], requested: Mapping[str, Any]) -> dict[str, Any]:
+    """Describe stored rows by the settings that request them, but keep how they were computed."""
+    config = dict(requested["config"])
+    if engine := stored.get("config", {}).get("engine"):  # It holds the choices that a run made.
+        config["engine"] = engine
+    return {**stored, **requested, "config": config}
 
 
 def _iter_values(table: pa.Table, columns: Sequence[str]) -> Iterator[tuple[Any, ...]]:

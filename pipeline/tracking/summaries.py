@@ -69,9 +69,10 @@ def _drop_other_commands(
 ) -> tuple[list[RunRecord], list[str]]:
     """Return the evaluations and the table files that belong to the summarised command."""
     evaluation_ids = {
-        metadata.compute_evaluation_id(provenance["config"])
+        metadata.compute_evaluation_id(entry.provenance["config"])
         for summary in summaries
-        for provenance in summary.run.read_all_metadata()
+        if isinstance(summary.run, RunView)
+        for entry in summary.run.scope.entries
     }
     stems = {stem for summary in summaries for stem in (summary.name, *summary.extra_files)}
     return (

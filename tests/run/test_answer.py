@@ -6,6 +6,7 @@ import shutil
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import numpy as np
 import pyarrow.parquet as pq
@@ -17,8 +18,10 @@ from pipeline.errors import RunError, UsageError
 from pipeline.evaluation.rows import CURVES
 from pipeline.findings.rows import EVIDENCE
 from pipeline.methods.gradcam import GradCam
-from pipeline.storage import RunDir, open_rows
+from pipeline.storage import RunDir, Storage, open_rows
 from pipeline.system.csv_text import parse_csv
+from pipeline.tracking.metadata import compute_evaluation_id
+from pipeline.tracking.records import RunRecord, write_record
 from tests.support.files import encode, write_tar
 from tests.support.inline_workers import use_inline_workers
 
@@ -285,6 +288,26 @@ def test_older_rows_stay_and_are_aggregated_on_request(capsys):
     assert count_images() == {"first": 4, "second": 3}
 
 
+def test_the_tracker_gets_only_the_last_command(monkeypatch):
+    data = Collection("list")
+    tracker = MagicMock()
+    open_tracker = MagicMock(return_value=tracker)
+    monkeypatch.setattr("pipeline.tracking.summaries.open_tracker", open_tracker)
+    for label, n_classes in (("first", 4), ("second", 5)):
+        words = [f"model.label={label}", f"model.kwargs.num_classes={n_classes}"]
+        compute(data, *words)
+        settings = open_rows("kept", CURVES, "last").scope.entries[0].provenance["config"]
+        record = RunRecord(id=label, base=compute_evaluation_id(settings), mode="offline")
+        write_record(Storage("kept"), record)
+    Path("kept/drift.csv").touch()
+    give(aggregate, "out=kept", "rows=last", "gallery=0", "resamples=9")
+    *_, config = open_tracker.call_args.args
+    assert (config["model"]["label"], config["evaluation_runs"]) == ("second", ["second"])
+    assert {row["model"] for row in tracker.log_study.call_args.args[0].rows} == {"second"}
+    files = tracker.log_artifact.call_args.args[2]
+    assert "summary.csv" in files and "drift.csv" not in files
+
+
 def test_a_copied_directory_has_not_changed(capsys):
     data = Collection("list")
     compute(data, "judge=energy")
@@ -308,6 +331,11 @@ def test_the_rows_of_findings_do_not_change_the_answer(capsys):
     assert (read_answer(capsys), read_summary("kept"), read_rows("kept")) == first
     summary = Path("kept/summary.csv").read_text()
     assert "'=1+1" in summary and parse_csv(summary)[0]["model"] == "=1+1"
+
+    data.change("p1", pixels=77)
+    compute(data, *words)
+    give(aggregate, "out=kept", "tracking=disabled", "gallery=0", "resamples=9")
+    assert "changed between `pixel-quorum evaluate` and" in capsys.readouterr().out
 
 
 def test_findings_are_about_the_last_model():
