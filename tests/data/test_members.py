@@ -92,7 +92,9 @@ def test_links_lead_to_their_files(tmp_path):
 
 
 def test_images_whose_names_have_dots_say_so_in_short(tmp_path):
-    data = opened(tmp_path, {f"train/cat.{i}.jpg": encode(PHOTO) for i in range(2000)})
+    images = {f"train/cat.{i}.jpg": encode(PHOTO) for i in range(2000)}
+    assert len(list(opened(tmp_path, images).index())) == 2000  # Alone, they are a folder.
+    data = opened(tmp_path, images | {"train/cat.cls": b"1"})
     (ref,) = data.index()
     with pytest.raises(ValueError, match="a key ends at the first dot") as caught:
         data.read(ref)
