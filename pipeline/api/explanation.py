@@ -118,7 +118,7 @@ def explain(
 
         >>> result = explain("resnet18", "cat.jpg")
         >>> result.describe()
-        'Egyptian cat: 4 of 49 patches are enough'
+        'Egyptian cat: 4 of 49 patches are enough (probability 0.31; whole image 0.62)'
         >>> result.show()
 
         Explain a chosen class of your own module with Grad-CAM:

@@ -139,9 +139,10 @@ class Explained:
             i: The index of the image.
 
         Returns:
-            A line such as "Egyptian cat: 4 of 49 patches are enough", or "Egyptian cat: 2 of 49
-            patches have to go for it to win". If the metric does not follow the
-            prediction patch by patch, the line gives the metric's summary value instead.
+            A line such as "Egyptian cat: 4 of 49 patches are enough (probability 0.31; whole image
+            0.62)", or "Egyptian cat: 2 of 49 patches have to go for it to win". "Enough" means that
+            the class is ranked first. If the metric does not follow the prediction patch by patch,
+            the line gives the metric's summary value instead.
         """
         outcome = self._describe_sufficient_players(i) or self._describe_other_outcome(i)
         if outcome is None:
@@ -230,7 +231,7 @@ class Explained:
             title=self._describe_target(i),
             box=self._get_answer_detail(i, "box"),
             importance_HWC=importance_HWC,
-            importance_title=self._describe_sufficient_players(i) or "most important in red",
+            importance_title=self._describe_sufficient_players(i, "\n") or "most important in red",
             curves=self.curves[i],
         )
 
@@ -250,13 +251,19 @@ class Explained:
             return self.class_names[target].partition(",")[0]
         return f"class {target}"
 
-    def _describe_sufficient_players(self, i: int) -> str | None:
-        """Return text such as "4 of 49 patches are enough", or None if there is no such number."""
+    def _describe_sufficient_players(self, i: int, separator: str = " ") -> str | None:
+        """Say how many patches are enough and at which probability. None means that none are."""
         n_sufficient = self._count_sufficient_players(i)
         if n_sufficient is None:
             return None
+        probability_G = self.curves[i]["insertion"].probability
+        probability = probability_G[min(n_sufficient, len(probability_G) - 1)]
+        details = f"(probability {probability:.2f}; whole image {probability_G[-1]:.2f})"
+        if not n_sufficient:
+            return f"it wins even with no patch visible{separator}{details}"
         verb = "is" if n_sufficient == 1 else "are"
-        return f"{n_sufficient} of {self._count_players(i)} patches {verb} enough"
+        patches = f"{n_sufficient} of {self._count_players(i)} patches"
+        return f"{patches} {verb} enough{separator}{details}"
 
     def _count_sufficient_players(self, i: int) -> int | None:
         """Return how many inserted players make the model predict the target.

@@ -88,9 +88,15 @@ def format_headline(aggregate: CurvesAggregate) -> str:
     if not aggregate.sufficiency:
         return ""
     result = aggregate.sufficiency[0]
-    basis = f"median of {result.n} images, in the order of {result.best.name}"
+    if not result.n:
+        return f"{result.text}. Another masking may help, such as masking=black or masking=blur."
+    basis = (
+        f"median of {result.n} images, in the order of {result.best.name}; "
+        f"{result.whole_probability:.2f} for the whole image"
+    )
     means = ", ".join(f"{method.name} {method.players_needed:.1f}" for method in result.methods)
-    return f"{result.text} ({basis}); on average {means}"
+    headline = f"{result.text} ({basis}); on average {means}"
+    return f"{headline}. {result.blank_note}" if result.n_blank else headline
 
 
 def is_more_better(

@@ -25,7 +25,8 @@ class Quadrants(nn.Module):
 @pytest.mark.parametrize(
     ("method", "target", "words"),
     [
-        ("moxi_insertion", 0, "1 of 4 patches is enough"),
+        ("moxi_insertion", 0, "1 of 4 patches is enough (probability 0.92; whole image 0.97)"),
+        ("moxi_insertion", 1, "it wins even with no patch visible (probability 0.62;"),
         ("moxi_deletion", 0, "2 of 4 patches have to go for it to lose"),
         ("undesirable_greedy", 1, "2 of 4 patches have to go for it to win"),
         ("undesirable_greedy", 2, "no patches were found"),

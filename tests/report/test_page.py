@@ -169,7 +169,8 @@ def test_the_first_screen_says_how_few_players_decide(tmp_path):
     parts = []
     for method, flips in {"moxi": (1, 3, 1), "short": (3, 3, 3), "random": (3, 4, 4)}.items():
         rows = [
-            curve(key, method, method, flip=flip) | ({"order": [2, 0]} if method == "short" else {})
+            curve(key, method, method, flip=flip, probability=[0.0, 0.11, 0.3, 0.6, 0.9])
+            | ({"order": [2, 0]} if method == "short" else {})
             for key, flip in zip("abc", flips, strict=True)
         ]
         rows.append(curve("d", method, method, flip=4, target=1, prediction=2))
@@ -178,11 +179,29 @@ def test_the_first_screen_says_how_few_players_decide(tmp_path):
     run = seal(tmp_path / "run", *parts)
     section, (found,) = section_of(run), studies.summarize_run(SETTINGS | {"out": run.out})
     assert found.texts["answer"] == (
-        "1 of 4 patches is enough for the model's decision (median of 3 images, in the order of "
-        "moxi); on average moxi 1.7, random 3.7, short 4.0"
+        "1 of 4 patches is enough for the model's decision, with a probability of 0.11 (median of "
+        "3 images, in the order of moxi; 0.90 for the whole image); on average moxi 1.7, random "
+        "3.7, short 4.0"
     )
-    assert "1 of 4 patches is enough for the model&#39;s decision" in section.html
+    assert "1 of 4 patches is enough for the model&#39;s decision, with a prob" in section.html
     assert "median of 3 images" in section.html and (section.n_images, section.n_mistakes) == (4, 1)
     bars = re.findall(r'data-method="(\w+)".*?">([\d.]+)</span><td>(\d+)', section.html)
     assert bars == [("moxi", "1.7", "10"), ("random", "3.7", "10"), ("short", "4.0", "10")]
     assert section.roles == {"moxi": "best", "random": "control"}
+
+
+@pytest.mark.parametrize(
+    ("flips", "phrases"),
+    [
+        ((0, 0, 0, 2), ("2 of 4 patches are", "moxi 2.0", "For 3 images, a blank image already")),
+        ((0, 0, 0, 0), ("A blank image gives the same decision", "masking=black")),
+    ],
+)
+def test_images_whose_blank_gives_the_decision_are_counted_apart(tmp_path, flips, phrases):
+    rows = [curve(key, "moxi", flip=flip) for key, flip in zip("abcd", flips, strict=True)]
+    methods = {"moxi": {"_target_": "pipeline.x.Moxi"}}
+    run = seal(tmp_path / "run", (rows, made("moxi", "moxi", methods=methods)))
+    (summary,) = studies.summarize_run(SETTINGS | {"out": run.out})
+    assert all(phrase in summary.texts["answer"] for phrase in phrases)
+    html = section_of(run).html
+    assert "a blank image already gives" in html and "0 of 4" not in html and "nan" not in html

@@ -227,6 +227,7 @@ def _encode_row(row: GalleryRow) -> dict[str, Any]:
         "objective": row["objective"],
         "n": row["n_players"],
         "caption": format_caption(row),
+        "summary": _summarize_flip(row) if follows_order else None,
         "area": row["auc_probability"] if row["measure"] in (None, "auc_probability") else None,
         "flip": row["flip"] if follows_order else None,
         "order": encoding.encode_integers(row["order"]),
@@ -238,6 +239,15 @@ def _encode_row(row: GalleryRow) -> dict[str, Any]:
             if row[column] is not None:
                 tile[column] = encode(row[column])
     return tile
+
+
+def _summarize_flip(row: GalleryRow) -> str | None:
+    """Return the short caption of a row's card, or None if its curve has no flip."""
+    if row["flip"] is None or row["probability"] is None:
+        return None
+    if row["flip"] == 0 and row["objective"] == "insertion":
+        return "a blank image gives it too"
+    return f"{row['flip']} of {row['n_players']}, probability {row['probability'][row['flip']]:.2f}"
 
 
 def _build_search_fields(
