@@ -15,15 +15,16 @@ from pixel_quorum.system.terminal import guard_output
 HELP = """\
 Find the pixels that carry an image model's decisions, and the method that finds them best.
 
-  pixel-quorum run photos/ model=resnet50
+  pixel-quorum audit photos/ model=resnet50
 
 Main commands
-  run           Evaluate a model on images and write a report. Run it again to resume.
+  audit         Find the evidence for each prediction and the shortcuts, and write a report.
+  run           Compare attribution methods on a model, with whole curves. Run it again to resume.
   findings      Look for shortcuts that the model relies on, and test each on other images.
   recommend     Find the best attribution method for a model, using as few images as possible.
   compare       Compare two runs. reevaluate checks a new checkpoint against a baseline.
   show          Plot one image's results. export writes all heatmaps, and figures plots curves.
-  quickstart    Run an example on eight images.
+  quickstart    Audit a few example images.
 Single steps    check, plan, evaluate, aggregate, decide
 Managing runs   verify, compact, select, sync, submit
 Data, models    pack, demo, prototypes, evidential

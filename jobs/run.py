@@ -175,15 +175,16 @@ def check_run_directory(settings: dict[str, Any]) -> None:
     """
     if any(word.startswith("out=") for word in history.CURRENT_COMMAND):
         return
-    from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.storage import RunDir
+    from pixel_quorum.studies import load_row_kinds
     from pixel_quorum.verification import read_last_accepted_settings
 
-    config = read_options(evaluate.EvaluateConfig, settings)
-    new_roots = _list_image_roots(config.dataset)
+    out = settings["out"]
+    new_roots = _list_image_roots(settings["dataset"])
     old_roots = [
         root
-        for stored in read_last_accepted_settings(RunDir(config.out, CURVES))
+        for kind in load_row_kinds()
+        for stored in read_last_accepted_settings(RunDir(out, kind))
         for root in _list_image_roots(stored["dataset"])
     ]
     is_related = any(
@@ -191,8 +192,8 @@ def check_run_directory(settings: dict[str, Any]) -> None:
     )
     if old_roots and new_roots and not is_related:
         raise UsageError(
-            f"{config.out} already has results for {old_roots[0]}. Add out=runs/<another name> for "
-            f"the images in {new_roots[0]}, or out={config.out} if they are the same images."
+            f"{out} already has results for {old_roots[0]}. Add out=runs/<another name> for "
+            f"the images in {new_roots[0]}, or out={out} if they are the same images."
         )
 
 

@@ -88,6 +88,12 @@ class ImageSession:
         self._prepared: dict[Masking, Any] = {}
         self._full_outputs: Outputs | None = None
 
+    @property
+    def full_outputs(self) -> Outputs:
+        """The outputs with all players visible. Call `evaluate_full_image` first."""
+        assert self._full_outputs is not None
+        return self._full_outputs
+
     def prepare(self, masking: Masking) -> EngineCoroutine[None]:
         """Prepare the image for a masking, unless it is prepared already.
 
@@ -152,7 +158,6 @@ class ImageSession:
         Returns:
             The game to pass to a method or metric.
         """
-        assert self._full_outputs is not None
         yield from self.prepare(masking)
         n_players = len(self.share_N)
         empty_1N = torch.zeros(1, n_players, dtype=torch.bool)
@@ -162,7 +167,7 @@ class ImageSession:
         return Game(
             n_players=n_players,
             key=self.key,
-            ends=Outputs.cat([reply.answer, self._full_outputs]),
+            ends=Outputs.cat([reply.answer, self.full_outputs]),
             share_N=self.share_N,
             view=self.view,
             regions_HW=self.regions_HW,

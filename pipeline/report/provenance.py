@@ -12,6 +12,7 @@ FILE_TITLES = {
     "dataset.txt": "How the data was read",
     "config.yaml": "Settings of the latest command",
     "shards.json": "Shards",
+    "shards-audit.json": "Shards of the audit",
     "shards-masks.json": "Shards of the masks",
 }
 """The files of a run directory that the report shows, and their titles."""

@@ -145,25 +145,11 @@ def run_study(
             study, stop, record=record, on_worklist=on_worklist, images=images, on_scope=on_scope
         ) as session,
     ):
-        if preview is None:
-            return _complete_or_raise(session, settings)
-        _complete_or_raise(session, preview.settings)
-        preview.on_done()
-        outcome = _complete_or_raise(session, settings)
-        total = session.compute_total_outcome()
-        return replace(total, max_failed=outcome.max_failed, scope=outcome.scope)
-
-
-def _complete_or_raise(session: "RunSession", settings: Settings) -> Outcome:
-    """Complete one run, and raise its error if it ended early."""
-    outcome = session.complete(settings)
-    if outcome.error is not None:
-        raise outcome.error
-    return outcome
+        return session.complete_after_preview(settings, preview)
 
 
 class RunSession(ExitStack):
-    """A context in which several runs of one study are completed, one after another.
+    """A context in which several runs of a study are completed, one after another.
 
     The lock is kept while the run directory stays the same, and the actors are kept while the model
     stays the same. Leaving the context ends the actors, then Ray, and then releases the lock.
@@ -278,6 +264,69 @@ class RunSession(ExitStack):
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome
 
+    def complete_after_preview(self, settings: Settings, preview: Preview | None) -> Outcome:
+        """Complete the preview of a run, if there is one, and then the run.
+
+        Args:
+            settings: The complete settings of the run.
+            preview: Some of the images to compute before all others.
+
+        Returns:
+            The outcome of both together. The caller must check its `failure`.
+
+        Raises:
+            UsageError: If the settings cannot work. This is raised before any image is computed.
+            RunError: If either ends before all its rows are stored.
+        """
+        if preview is None:
+            return self._complete_or_raise(settings)
+        self._complete_or_raise(preview.settings)
+        preview.on_done()
+        outcome = self._complete_or_raise(settings)
+        total = self.compute_total_outcome()
+        return replace(total, max_failed=outcome.max_failed, scope=outcome.scope)
+
+    def load_model(self, settings: Settings) -> "Model":
+        """Load the model before the first run, for a caller whose other settings depend on it.
+
+        Args:
+            settings: The settings of the coming run. Its embedded Ray is started meanwhile.
+
+        Returns:
+            The driver's CPU copy of the model, which `complete` then uses too.
+
+        Raises:
+            UsageError: If the model cannot be loaded.
+        """
+        options = read_options(_RunOptions, settings)
+        with translate_write_errors(options.out):
+            has_parts = bool(RunDir(options.out, self._row_kind).list_parts())
+        if options.uses_embedded_ray and not has_parts:
+            wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
+        return self._load_model(settings)
+
+    def switch_to_helper_study(self, study: str) -> None:
+        """Let the following runs compute another study, with the same Ray, workers and model.
+
+        Those runs only help the command, so neither their settings nor their scope are recorded.
+        The lock is released, and the next run acquires it again.
+
+        Args:
+            study: The name of the study.
+        """
+        announced_datasets = self._dataset_summaries
+        self._release_run_directory()
+        self._dataset_summaries = announced_datasets
+        self.study = study
+        self._row_kind = studies.load_row_kind(study)
+        self.record = lambda settings, is_repeat: None
+        self.record_scope = False
+        self.on_worklist = self.on_scope = None
+        self.images = 0
+        self.outcomes = []
+        self._requests_by_out = {}
+        self._recomputed_fingerprints = {}
+
     def lock_run_directory(self, settings: Settings, *, record_settings: bool = True) -> None:
         """Acquire the lock of a run's directory, and release the lock of any other directory.
 
@@ -311,8 +360,17 @@ class RunSession(ExitStack):
         )
         return merge_outcomes(self.outcomes, sum(counts_by_out, RowCounts()))
 
+    def _complete_or_raise(self, settings: Settings) -> Outcome:
+        """Complete one run, and raise its error if it ended early."""
+        outcome = self.complete(settings)
+        if outcome.error is not None:
+            raise outcome.error
+        return outcome
+
     def _release_run_directory(self) -> None:
         """End the progress display, release the lock, and reset the directory's state."""
+        if not self._locked_out:
+            return
         self._directory_stack.close()
         self._locked_out = ""
         self.scope = RowScope()

@@ -1,7 +1,8 @@
 """The interface between a study and the code that runs, reports and tracks it.
 
 A study is one kind of computation over the images of a dataset, with its own table of rows. There
-are three: `curves` (the main evaluation), `evidence` (findings) and `masks` (undesirable pixels).
+are four: `curves` (the main evaluation), `audit` (the evidence of each prediction), `evidence`
+(findings) and `masks` (undesirable pixels).
 
 Modules:
     work: The base class of the computation for one image, and the setup that all studies share.
@@ -20,6 +21,7 @@ from .registry import (
     Study,
     build_work,
     get_study_name,
+    list_method_names,
     load_row_kind,
     load_row_kinds,
     load_study,
@@ -37,6 +39,7 @@ __all__ = [
     "StudySummary",
     "build_work",
     "get_study_name",
+    "list_method_names",
     "load_row_kind",
     "load_row_kinds",
     "load_study",

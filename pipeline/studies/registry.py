@@ -24,7 +24,12 @@ if TYPE_CHECKING:
     from ..models import Model
     from .work import Work
 
-STUDY_PACKAGES = {"curves": "evaluation", "evidence": "findings", "masks": "undesirable"}
+STUDY_PACKAGES = {
+    "curves": "evaluation",
+    "audit": "audit",
+    "evidence": "findings",
+    "masks": "undesirable",
+}
 """The package that implements each study."""
 STUDY_NAMES = list(STUDY_PACKAGES)
 
@@ -75,12 +80,31 @@ def get_study_name(settings: Mapping[str, Any]) -> str:
     """Return the study that the stored settings of a run belong to.
 
     Args:
-        settings: The settings of `evaluate` or `undesirable`. Only the latter has `trials`.
+        settings: The settings of `evaluate`, `audit` or `undesirable`.
 
     Returns:
-        `masks` or `curves`.
+        `curves`, `audit` or `masks`.
     """
+    if "second_masking" in settings:
+        return "audit"
     return "masks" if "trials" in settings else "curves"
+
+
+def list_method_names(settings: Mapping[str, Any]) -> list[str]:
+    """Return the values of the column `method` in the rows that some settings request.
+
+    Args:
+        settings: The settings of `evaluate`, `audit` or `undesirable`.
+
+    Returns:
+        The names of the configured methods. An audit has no such setting, and one kind of row.
+
+    Raises:
+        KeyError: If the settings lack the methods that their study needs.
+    """
+    if get_study_name(settings) == "audit":
+        return [_import_study_module("audit", "rows").ROW_NAME]
+    return list(settings["methods"] or ())
 
 
 def load_row_kinds() -> list[RowKind]:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-ROW_DIRECTORIES = ["results", "masks"]
+ROW_DIRECTORIES = ["results", "audit", "masks"]
 
 
 @contextmanager

@@ -10,13 +10,13 @@ import yaml
 from ..data import get_dataset_fingerprint_settings
 from ..errors import UsageError
 from ..storage import RunDir
-from ..studies import get_study_name
+from ..studies import get_study_name, list_method_names
 from ..system.error_messages import format_one_line
 from .survey import PartSurvey, RowKey
 
 IGNORED_SETTINGS = (
     *("out", "cluster", "tracking", "lock", "retry", "max_failed", "plugins"),
-    *("methods", "names"),
+    *("methods", "names", "findings"),
 )
 """Settings that affect no fingerprint, or that are compared separately for each method."""
 
@@ -45,7 +45,7 @@ def read_last_accepted_settings(run: RunDir) -> list[Settings]:
             document
             for document in documents
             if get_study_name(document) == run.kind.study
-            and document["methods"]
+            and list_method_names(document)
             and document["dataset"]
         ]
     except FileNotFoundError:
@@ -129,7 +129,7 @@ def _infer_provenance(config: Settings, stored: Sequence[Settings]) -> Settings:
     """Pair settings with the fingerprints of matching files, or else with placeholders."""
     fingerprints = {
         method: _find_fingerprint(method, config, stored) or f"{method}, not computed yet"
-        for method in config["methods"]
+        for method in list_method_names(config)
     }
     return {"config": config, "fingerprints": fingerprints}
 
@@ -142,7 +142,7 @@ def _find_fingerprint(method: str, config: Settings, stored: Sequence[Settings])
         stored_method = stored_config.get("methods", {}).get(method)
         if (
             method in provenance["fingerprints"]
-            and _are_compatible(stored_method, config["methods"][method])
+            and _are_compatible(stored_method, config.get("methods", {}).get(method))
             and _are_compatible(_select_fingerprinted(stored_config), _select_fingerprinted(config))
         ):
             return provenance["fingerprints"][method]

@@ -16,6 +16,7 @@ import pipeline
 from jobs import (
     aggregate,
     answers,
+    audit,
     check,
     compact,
     compare,
@@ -56,7 +57,7 @@ JOBS = [
     for m in (
         *(aggregate, answers, check, compact, compare, decide, demo, evaluate, evidential),
         *(export, fig5, figures, pack, plan, prototypes, reevaluate, run, select, setsum, show),
-        *(submit, sync, undesirable, verify),
+        *(audit, submit, sync, undesirable, verify),
     )
 ]
 EXPERIMENTS = sorted((CONF_DIR / "experiment").glob("*.yaml"))
@@ -327,7 +328,7 @@ def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
         pixel_quorum()
     assert (
         capsys.readouterr().err
-        == "error: 'evalute' is not a job. Use one of evaluate, reevaluate.\n"
+        == "error: 'evalute' is not a job. Use one of evaluate, reevaluate, audit.\n"
     )
 
 

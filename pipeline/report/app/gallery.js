@@ -183,7 +183,7 @@ function createCard(entry, query, method) {
   paintWhenVisible(canvas, async () => {
     const [view, item] = chooseCardItem(await loadImage(entry), method);
     if (item) {
-      caption.textContent = isMissing(item.flip) ? item.caption : `${item.flip} of ${item.n}`;
+      caption.textContent = item.summary ?? (isMissing(item.flip) ? item.caption : `${item.flip} of ${item.n}`);
       await paintThumbnail(canvas, view, item);
     } else if (view) {
       await paintImage(canvas, view);

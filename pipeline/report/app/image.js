@@ -11,6 +11,8 @@ const TILES_HELP = "Each order is shown at its flip: the bright players are visi
   + "In the tile of a search's values, a player is brighter the more its pick changes the output. "
   + "The outlined region is the coalition at the highest point of the insertion curve. "
   + "For a misclassified image, it is the coalition that makes the target class the prediction, and the rest is dark.";
+const SETS_HELP = "The model sees only the bright parts of a tile. The evidence alone gives the predicted class. "
+  + "Without the removal set, which is dark, the prediction changes.";
 
 /** Show the image with this id. The URL query holds the list's filters and the replay's state. */
 export async function showImage({ id, query }) {
@@ -71,9 +73,10 @@ function createViewElements(entry, view, showModelName, query) {
 
   const inputTile = createTile("model input", view.answer.title ?? classes, (canvas) => paintImage(canvas, view));
   const itemTiles = view.items.flatMap((item) => createItemTiles(view, item));
+  const showsSets = view.items.some((item) => item.heading); // An audit has sets instead of orders.
   elements.push(
-    createElement("h2", {}, "Orders on the image"),
-    createElement("p", { class: "quiet" }, TILES_HELP),
+    createElement("h2", {}, showsSets ? "What the prediction rests on" : "Orders on the image"),
+    createElement("p", { class: "quiet" }, showsSets ? SETS_HELP : TILES_HELP),
     createElement("ul", { class: "tiles" }, inputTile, ...itemTiles),
   );
   return elements;
@@ -88,7 +91,7 @@ function createTile(title, caption, paint) {
 
 /** Create an item's thumbnail, and tiles for its interactions, values and region if it has them. */
 function createItemTiles(view, item) {
-  const title = item.objective === "mask" ? item.title : `${item.title}, ${item.objective}`;
+  const title = item.heading ?? (item.objective === "mask" ? item.title : `${item.title}, ${item.objective}`);
   const tiles = [createTile(title, item.caption, (canvas) => paintThumbnail(canvas, view, item))];
   if (item.pairs) {
     const largest = item.pairs.largest.toPrecision(2);

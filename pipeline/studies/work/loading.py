@@ -111,7 +111,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
     Raises:
         UsageError: If no method is selected, or if the dataset or the target is invalid.
     """
-    if not settings["methods"]:
+    if "methods" in settings and not settings["methods"]:
         raise UsageError(
             "methods is empty. Choose at least one method, such as "
             "methods=[moxi_insertion,gradcam]."

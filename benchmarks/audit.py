@@ -1,0 +1,413 @@
+"""Measure the cost of `pixel-quorum audit`, and check its sets with a plain PyTorch loop.
+
+    python -m benchmarks.audit photos/ --model resnet50 --images 500 --release ../old --out bench
+    python -m benchmarks.audit photos/ --model resnet50 --run runs/photos --steps check greedy
+
+Steps:
+    audit: Runs the whole command, and measures its wall time, its peak memory, and the CPU time of
+        all its processes while they compute the evidence, the removal sets and the controls.
+    release: Measures the CPU time that one more image adds to `run` in another checkout.
+    check: Evaluates every reported set again, with the network as its library loads it.
+    greedy: Runs exact greedy search under the same rule, as a plain batched fp32 loop.
+
+Finished steps and images are stored in `<out>/benchmark.json` and are not computed again. The model
+is a name of timm or of the Hugging Face hub. Run nothing else on the machine meanwhile.
+"""
+
+import argparse
+import json
+import math
+import os
+import shutil
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import psutil
+import torch
+from torch import Tensor
+
+from benchmarks.turns import describe_machine
+from jobs.audit import FINDINGS_ANNOUNCEMENT
+from pipeline.audit.rows import AUDIT
+from pipeline.report.image_reader import RunImageReader, index_by_fingerprint
+from pipeline.storage import open_rows
+
+STEPS = ("audit", "release", "check", "greedy")
+ROOT = Path(__file__).resolve().parents[1]
+POLL_INTERVAL_S = 0.5
+ROWS_PER_BATCH = 16
+EVIDENCE_ANNOUNCEMENT = "Searching "
+"""The start of the line that an audit prints once its model and its fast copy are ready."""
+
+Row = Mapping[str, Any]
+
+
+class PlainModel:
+    """A classifier as timm or transformers loads it, with maskings that are written out here.
+
+    Args:
+        name: The name of the model in timm or on the Hugging Face hub.
+    """
+
+    def __init__(self, name: str):
+        self.is_timm = "/" not in name
+        if self.is_timm:
+            import timm
+
+            self.network: Any = timm.create_model(name, pretrained=True).eval()
+        else:
+            from transformers import AutoModelForImageClassification
+
+            self.network = AutoModelForImageClassification.from_pretrained(name).eval()
+
+    @torch.inference_mode()
+    def compute_probabilities(
+        self, reader: RunImageReader, row: Row, masking: str, sets: Sequence[Sequence[int]]
+    ) -> Tensor:
+        """Run the network in fp32 on an image of which only some players are visible.
+
+        Args:
+            reader: The reader that has the image open.
+            row: The image's row.
+            masking: `zero`, `black` or `token_drop`.
+            sets: The visible players of each pass. All sets must have the same size.
+
+        Returns:
+            The probability of each class for each set, (B, K).
+        """
+        image_CHW = reader.view.image_CHW
+        regions_HW = reader.compute_regions(dict(row))
+        visible_BHW = torch.from_numpy(np.stack([np.isin(regions_HW, players) for players in sets]))
+        batches = visible_BHW.split(ROWS_PER_BATCH)
+        if masking == "token_drop":
+            logits = [self._run_on_tokens(image_CHW, batch_BHW) for batch_BHW in batches]
+        else:
+            mean_C, std_C = (torch.tensor(reader.preprocessing[name]) for name in ("mean", "std"))
+            fill_C11 = {"zero": 0 * mean_C, "black": -mean_C / std_C}[masking][:, None, None]
+            images = (torch.where(batch_BHW[:, None], image_CHW, fill_C11) for batch_BHW in batches)
+            logits = [self._run_on_pixels(images_BCHW) for images_BCHW in images]
+        return torch.cat(logits).double().softmax(1)
+
+    def _run_on_pixels(self, images_BCHW: Tensor) -> Tensor:
+        """Return the logits of a batch of images."""
+        return self.network(images_BCHW) if self.is_timm else self.network(images_BCHW).logits
+
+    def _run_on_tokens(self, image_CHW: Tensor, visible_BHW: Tensor) -> Tensor:
+        """Return the logits of a ViT whose embedding passes on only the visible patch tokens."""
+        if self.is_timm:
+            embedding, side = self.network.norm_pre, self.network.patch_embed.patch_size[0]
+        else:
+            embedding, side = self.network.base_model.embeddings, self.network.config.patch_size
+        patches_BL = visible_BHW[:, ::side, ::side].flatten(1)
+
+        def drop_tokens(module: Any, inputs: Any, tokens_1LD: Tensor) -> Tensor:
+            """Return one sequence for each set: the class token and the visible patch tokens."""
+            prefix_BL = patches_BL.new_ones(
+                len(patches_BL), tokens_1LD.shape[1] - patches_BL.shape[1]
+            )
+            kept_BL = torch.cat([prefix_BL, patches_BL], 1)
+            return torch.stack([tokens_1LD[0, kept_L] for kept_L in kept_BL])
+
+        with embedding.register_forward_hook(drop_tokens):
+            return self._run_on_pixels(image_CHW[None])
+
+
+def check_row(model: PlainModel, reader: RunImageReader, row: Row, share: float) -> list[str]:
+    """Test whether the sets of a row meet their definitions.
+
+    Args:
+        model: The network.
+        reader: The reader that has the row's image open.
+        row: A successful row.
+        share: The share of the whole image's probability that evidence must reach.
+
+    Returns:
+        The names of the claims that do not hold.
+    """
+    players = range(row["n_players"])
+    target = row["prediction"]
+
+    def evaluate(visible: Sequence[int], masking: str = row["masking"]) -> Tensor:
+        """Return the probability of each class when only some players are visible."""
+        return model.compute_probabilities(reader, row, masking, [visible])[0]
+
+    def is_evidence(probability_K: Tensor) -> bool:
+        """Return whether the probabilities meet the definition of evidence."""
+        return bool(probability_K.argmax() == target and probability_K[target] >= least)
+
+    whole_K = evaluate(players)
+    least = share * whole_K[target]
+    claims = {"prediction": whole_K.argmax() == target}
+    if row["evidence"] is not None:
+        evidence_K = evaluate(row["evidence"])
+        claims["evidence"] = len(row["evidence"]) > 0 and is_evidence(evidence_K)
+        claims["probability"] = abs(evidence_K[target] - row["evidence_probability"]) < 1e-3
+    if row["second_masking"] in ("zero", "black"):
+        second_K = evaluate(row["evidence"], row["second_masking"])
+        claims["second fill"] = is_evidence(second_K) == row["second_holds"]
+    if row["removal"] is not None:
+        remaining = [player for player in players if player not in row["removal"]]
+        claims["removal"] = evaluate(remaining).argmax() != target
+    return [name for name, holds in claims.items() if not holds]
+
+
+def run_exact_greedy(
+    model: PlainModel, reader: RunImageReader, row: Row, share: float
+) -> dict[str, float]:
+    """Add the best of all remaining players, until the set is evidence or has half of the players.
+
+    Args:
+        model: The network.
+        reader: The reader that has the row's image open.
+        row: A successful row.
+        share: The share of the whole image's probability that evidence must reach.
+
+    Returns:
+        The `size` of the set, the `passes` and the CPU time `cpu_s`.
+    """
+    started_at = time.process_time()
+    target = row["prediction"]
+    picked: list[int] = []
+    passes = 0
+    while len(picked) < math.ceil(row["n_players"] / 2):
+        candidates = [player for player in range(row["n_players"]) if player not in picked]
+        sets = [[*picked, player] for player in candidates]
+        probability_BK = model.compute_probabilities(reader, row, row["masking"], sets)
+        passes += len(sets)
+        best = int(probability_BK[:, target].argmax())
+        picked.append(candidates[best])
+        best_K = probability_BK[best]
+        if best_K.argmax() == target and best_K[target] >= share * row["probability"]:
+            break
+    return {"size": len(picked), "passes": passes, "cpu_s": time.process_time() - started_at}
+
+
+def measure_command(
+    checkout: Path, arguments: Sequence[str], log: Path, marks: Sequence[str] = ()
+) -> dict[str, Any]:
+    """Run a job of a checkout, and watch all its processes.
+
+    Args:
+        checkout: The root folder of the code.
+        arguments: The name of the job and its settings. Paths must be absolute.
+        log: The file that receives the job's output.
+        marks: Texts of the output at whose first appearance the times are noted.
+
+    Returns:
+        `wall_s` and `cpu_s`, each by mark and for the `end`, and `peak_gb`, the largest sum of the
+        processes' proportional set sizes.
+
+    Raises:
+        RuntimeError: If the job fails.
+    """
+    command = [sys.executable, "-u", "-m", f"jobs.{arguments[0]}", *arguments[1:]]
+    environment = os.environ | {"PYTHONPATH": str(checkout)}
+    cpu_by_process: dict[psutil.Process, float] = {}
+    result: dict[str, Any] = {"wall_s": {}, "cpu_s": {}, "peak_gb": 0.0}
+    started_at = time.monotonic()
+    with log.open("wb") as output:
+        job = psutil.Popen(command, cwd=checkout, env=environment, stdout=output, stderr=output)
+        while job.poll() is None:
+            memory = 0
+            with suppress(psutil.Error):
+                for process in [job, *job.children(recursive=True)]:
+                    with suppress(psutil.Error):
+                        cpu_by_process[process] = sum(process.cpu_times()[:2])
+                        memory += process.memory_full_info().pss
+            result["peak_gb"] = max(result["peak_gb"], memory / 1e9)
+            text = log.read_text(encoding="utf-8", errors="replace")
+            reached = [mark for mark in marks if mark in text and mark not in result["cpu_s"]]
+            for mark in [*reached, "end"]:
+                result["wall_s"][mark] = time.monotonic() - started_at
+                result["cpu_s"][mark] = sum(cpu_by_process.values())
+            time.sleep(POLL_INTERVAL_S)
+    if job.returncode:
+        raise RuntimeError(f"`{' '.join(command)}` has failed. Its output is in {log}.")
+    return result
+
+
+def measure_job(
+    options: argparse.Namespace, checkout: Path, job: str, n_images: int, out: Path
+) -> dict[str, Any]:
+    """Run `audit` or `run` on a random sample of the images, in an empty run directory.
+
+    Args:
+        options: The arguments of this program.
+        checkout: The root folder of the code.
+        job: The name of the job.
+        n_images: The size of the sample.
+        out: The run directory. An interrupted measurement that it holds is deleted.
+
+    Returns:
+        The result of `measure_command`.
+    """
+    shutil.rmtree(out, ignore_errors=True)
+    arguments = [job, str(options.data.resolve()), f"model={options.model}", f"out={out}"]
+    arguments += [f"dataset.limit={n_images}", "dataset.seed=0"]
+    arguments += options.set if job == "audit" else []
+    marks = (EVIDENCE_ANNOUNCEMENT, FINDINGS_ANNOUNCEMENT)
+    return measure_command(checkout, arguments, out.with_suffix(".log"), marks)
+
+
+class Results(dict):
+    """The finished measurements by name, which are kept in a JSON file.
+
+    Args:
+        path: The file. It is read if it exists.
+    """
+
+    def __init__(self, path: Path):
+        super().__init__(json.loads(path.read_bytes()) if path.exists() else {})
+        self._path = path
+
+    def compute_once(self, name: str, compute: Callable[..., Any], *arguments: Any) -> Any:
+        """Return a stored measurement, or compute and store it.
+
+        Args:
+            name: The name of the measurement.
+            compute: The function that measures.
+            *arguments: Its arguments.
+
+        Returns:
+            The measurement.
+        """
+        if name not in self:
+            self[name] = compute(*arguments)
+            unfinished = self._path.with_suffix(".tmp")
+            unfinished.write_text(json.dumps(self), encoding="utf-8")
+            unfinished.replace(self._path)
+        return self[name]
+
+
+def open_images(reader: RunImageReader, rows: Sequence[Row]) -> Iterator[tuple[str, Row]]:
+    """Make the image of each row the reader's current image in turn.
+
+    Args:
+        reader: The reader of the run's dataset.
+        rows: The rows.
+
+    Yields:
+        A name that identifies the row, and the row.
+    """
+    for row in rows:
+        reader.read(row["shard"], row["key"])
+        yield f"{row['fingerprint']}/{row['shard']}/{row['key']}", row
+
+
+def report_speed(options: argparse.Namespace, results: Results, run: Path) -> None:
+    """Run the steps `audit` and `release` where they are requested, and print their results.
+
+    Args:
+        options: The arguments of this program.
+        results: The stored measurements.
+        run: The run directory of the audit.
+    """
+    cpu_s = None
+    if "audit" in options.steps and not options.run:
+        name = " ".join(["audit", options.model, str(options.images), *options.set])
+        audit = results.compute_once(name, measure_job, options, ROOT, "audit", options.images, run)
+        evidence_end = FINDINGS_ANNOUNCEMENT if FINDINGS_ANNOUNCEMENT in audit["cpu_s"] else "end"
+        n_images = open_rows(str(run), AUDIT, "last").count_rows()
+        cpu_s = (audit["cpu_s"][evidence_end] - audit["cpu_s"][EVIDENCE_ANNOUNCEMENT]) / n_images
+        wall_s = audit["wall_s"]
+        print(
+            f"audit of {n_images} images: {wall_s['end']:.0f} s, of which "
+            f"{wall_s[EVIDENCE_ANNOUNCEMENT]:.0f} s to start and "
+            f"{wall_s['end'] - wall_s[evidence_end]:.0f} s for findings and the report; "
+            f"peak memory {audit['peak_gb']:.2f} GB\n"
+            f"evidence, removal set and controls: {cpu_s:.2f} CPU s per image"
+        )
+    if "release" in options.steps and options.release:
+        few, more = (
+            results.compute_once(
+                f"release {options.model} {n_images}",
+                *(measure_job, options, options.release.resolve(), "run", n_images),
+                options.out / f"release-{n_images}",
+            )["cpu_s"]["end"]
+            for n_images in (1, 1 + options.release_images)
+        )
+        release_s = (more - few) / options.release_images
+        ratio = f", which is {release_s / cpu_s:.1f} times the audit's" if cpu_s else ""
+        print(f"run in {options.release}: {release_s:.1f} CPU s per image{ratio}")
+
+
+def report_quality(options: argparse.Namespace, results: Results, run: Path) -> None:
+    """Print the rates of an audit, and run the steps `check` and `greedy` where they are requested.
+
+    Args:
+        options: The arguments of this program.
+        results: The stored measurements.
+        run: The run directory of the audit.
+    """
+    view = open_rows(str(run), AUDIT, "last")
+    rows = view.read().sort_by([("shard", "ascending"), ("key", "ascending")]).to_pylist()
+    controls = [row["wrong_class_found"] for row in rows if row["wrong_class"] is not None]
+    print(
+        f"{rows[0]['model']}, ranked in {rows[0]['ranking_precision']}: evidence for "
+        f"{sum(row['evidence'] is not None for row in rows)} of {len(rows)} images, and for a "
+        f"wrong class on {sum(controls)} of {len(controls)}"
+    )
+    if not {"check", "greedy"} & set(options.steps):
+        return
+    rows = [row for row in rows if row["status"] == "ok"]
+    rows = [rows[index] for index in np.random.default_rng(0).permutation(len(rows))]
+    provenance = index_by_fingerprint(view.read_all_metadata())
+    reader = RunImageReader(rows[0]["fingerprint"], provenance, ())
+    share = provenance[rows[0]["fingerprint"]]["config"]["evidence"]["share"]
+    model = PlainModel(options.model)
+    if "check" in options.steps:
+        problems = {
+            name: results.compute_once(f"check {name}", check_row, model, reader, row, share)
+            for name, row in open_images(reader, rows)
+        }
+        failed = {name: claims for name, claims in problems.items() if claims}
+        print(f"plain fp32 loop: {len(rows) - len(failed)} of {len(rows)} rows hold", failed or "")
+    if "greedy" in options.steps:
+        sample = rows[: options.greedy_images]
+        searches = [
+            results.compute_once(f"greedy {name}", run_exact_greedy, model, reader, row, share)
+            for name, row in open_images(reader, sample)
+        ]
+        mean = {name: np.mean([search[name] for search in searches]) for name in searches[0]}
+        # A search without a result counts with the largest size, as greedy search does.
+        size = np.mean([len(row["evidence"] or ()) or -(-row["n_players"] // 2) for row in sample])
+        print(
+            f"mean size on {len(sample)} images: {size:.2f}, against {mean['size']:.2f} of exact "
+            f"greedy search ({size / mean['size'] - 1:+.0%})\nthat search as a plain batched loop: "
+            f"{mean['passes']:.0f} passes and {mean['cpu_s']:.1f} CPU s per image"
+        )
+
+
+def main() -> None:
+    """Parse the arguments, run the requested steps, and print their results."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("data", type=Path, help="a folder of images or of tar shards")
+    parser.add_argument("--model", default="resnet50")
+    parser.add_argument("--images", type=int, default=200, help="the images of the audit")
+    parser.add_argument("--out", type=Path, default=Path("runs/benchmark-audit"))
+    parser.add_argument("--run", type=Path, help="an existing audit, whose rows are checked")
+    parser.add_argument("--release", type=Path, help="a checkout of the release to compare with")
+    parser.add_argument("--release-images", type=int, default=4)
+    parser.add_argument("--greedy-images", type=int, default=50)
+    parser.add_argument("--steps", nargs="+", choices=STEPS, default=STEPS)
+    parser.add_argument("--set", nargs="+", default=[], help="further settings of the audit")
+    options = parser.parse_args()
+    options.out = options.out.resolve()
+    options.out.mkdir(parents=True, exist_ok=True)
+    results = Results(options.out / "benchmark.json")
+    run = options.run or options.out / "audit"
+    print(describe_machine(torch.device("cpu")), flush=True)
+    report_speed(options, results, run)
+    if options.run or set(options.steps) != {"release"}:
+        report_quality(options, results, run)
+
+
+if __name__ == "__main__":
+    main()

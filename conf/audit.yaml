@@ -1,0 +1,31 @@
+# pixel-quorum audit photos/ model=resnet50
+defaults:
+  - audit_schema
+  - dataset: webdataset
+  - model: resnet18
+  - players: patch7
+  - masking: null  # null drops the tokens of a Vision Transformer, and is zero for other models.
+  - masking@second_masking: black  # The fill under which evidence is tested again: masking@second_masking=blur
+  - cluster: local
+  - tracking: disabled
+  - _self_
+
+out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
+evidence:
+  share: 0.5  # Evidence must give the predicted class with this share of the whole image's probability.
+  max_size: 0.5  # The largest share of an image's patches that counts as evidence.
+  heatmap: true  # Whether Grad-CAM says which patches to try first, where it suits the model.
+  controls: 0.1  # The share of the images on which the search is repeated for a random wrong class.
+  seed: 0  # Chooses those images and their wrong classes.
+findings:
+  enabled: false  # Whether to look for shortcuts after the evidence. `pixel-quorum findings` has more settings.
+engine:
+  precision: fp32  # The arithmetic of every decision and reported number: fp32 | tf32 | bf16
+  ranking: auto  # The arithmetic in which searches rank candidates, which the model then verifies: auto (the fastest that passes a check) | int8 | bf16 | fp16 | fp32
+  tokens_per_batch: null  # The batch size in tokens of 256 pixels. null chooses it for the device.
+  images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill two batches.
+retry: none  # none | failed. With failed, rows that failed earlier are computed again.
+max_failed: 0.05  # If a larger fraction of the rows has failed, the exit status is 1.
+lock:
+  wait_s: 600  # The seconds to wait for another command that writes to out. 0 fails at once.
+plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

@@ -1,0 +1,107 @@
+"""Build the work of `pixel-quorum audit` from its settings."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ..components import (
+    build_from_settings,
+    compute_fingerprint,
+    describe_component,
+    get_component_name,
+)
+from ..components.options import read_options
+from ..errors import UsageError
+from ..masking.token_drop import TokenDrop
+from ..masking.zero import Zero
+from ..methods.gradcam import GradCam
+from ..models import Model
+from ..players import Players, build_blank_view
+from ..studies.work import load_configured_model, open_dataset_for_model
+from .rows import ROW_NAME
+from .work import AuditWork, EvidenceOptions
+
+
+def build(
+    settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
+) -> AuditWork:
+    """Load the model, open the dataset and build the components that the settings name.
+
+    Args:
+        settings: The resolved settings of the job `audit`.
+        device: The device onto which the model is loaded.
+        model: The model, if it has been loaded already.
+
+    Returns:
+        The work that computes the evidence of each image.
+
+    Raises:
+        UsageError: If the settings are invalid or do not fit each other.
+    """
+    model = model or load_configured_model(settings, device)
+    settings = choose_masking(settings, model)
+    data, classes, identity = open_dataset_for_model({**settings, "target": "prediction"}, model)
+    components = {
+        "players": _build_players(settings),
+        "masking": build_from_settings(settings, "masking"),
+        "second_masking": build_from_settings(settings, "second_masking"),
+        "options": read_options(EvidenceOptions, settings["evidence"]),
+    }
+    identity |= describe_component(components)
+    if components["options"].heatmap:
+        identity["heatmap"] = describe_component(GradCam(), model=model)
+    names = {role: get_component_name(components[role]) for role in ("players", "masking")}
+    names |= {"model": model.name, "weights": model.weights_hash[:8]}
+    return AuditWork(
+        data=data,
+        model=model,
+        classes=classes,
+        fingerprints={ROW_NAME: compute_fingerprint(identity)},
+        names=names | {"ranking_precision": model.ranking},
+        **components,
+    )
+
+
+def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
+    """Fill in the setting `masking` if the user has left it open.
+
+    A Vision Transformer drops the hidden tokens, because a small set then costs a fraction of a
+    forward pass. That needs players that consist of whole tokens. Otherwise the masking is zero.
+
+    Args:
+        settings: The resolved settings of the job `audit`.
+        model: The loaded model of these settings.
+
+    Returns:
+        A copy of the settings with a masking.
+
+    Raises:
+        UsageError: If the settings of the players are invalid.
+    """
+    if settings.get("masking"):
+        return dict(settings)
+    masking = TokenDrop if _can_drop_tokens(model, _build_players(settings)) else Zero
+    return {**settings, "masking": {"_target_": masking.component_id}}
+
+
+def _can_drop_tokens(model: Model, players: Players) -> bool:
+    """Return whether the model can drop the tokens of each player, in every image."""
+    if not getattr(players, "alike", False):
+        return False
+    view = build_blank_view(model.preprocessing)
+    regions_HW = players(view)
+    try:
+        TokenDrop().begin(model, view.image_CHW, regions_HW)
+    except UsageError:
+        return False
+    return True
+
+
+def _build_players(settings: Mapping[str, Any]) -> Players:
+    """Build the players, and raise UsageError if they depend on the class that is explained."""
+    players = build_from_settings(settings, "players")
+    if getattr(players, "prior", None) is not None:
+        raise UsageError(
+            "players: These players are derived from a heatmap of one class, so the control with a "
+            "wrong class would be unfair. Use players=patch7, patch14 or slico."
+        )
+    return players

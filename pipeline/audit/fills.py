@@ -1,0 +1,90 @@
+"""Choose a fill under which the blank image does not already give the class that is explained."""
+
+from collections.abc import Collection, Sequence
+
+from ..game.session import EngineCoroutine, ImageSession
+from ..masking import Masking
+from ..masking.black import Black
+from ..masking.blur import Blur
+from ..masking.mean import Mean
+from ..masking.token_drop import TokenDrop
+from ..masking.zero import Zero
+from ..models import Model
+from .search import Reading, Rule, build_query, to_readings
+
+SPARE_FILLS = (Zero(), Black(), Mean(), Blur())
+"""The fills that follow the configured fills. Those that show least of an image come first."""
+FILLS_WITHOUT_CONTENT = (Zero, Black, TokenDrop)
+"""Under these fills, all images have the same blank image."""
+
+
+class Fills:
+    """The fills of a run in the order of preference, and what the model makes of blank images.
+
+    Args:
+        model: The model that is explained.
+        preferred: The configured fills. `SPARE_FILLS` follow them.
+    """
+
+    def __init__(self, model: Model, preferred: Sequence[Masking]):
+        self._fills = list(dict.fromkeys([*preferred, *SPARE_FILLS]))
+        if not model.normalise(0.0).any():  # Without a mean to subtract, zero and black are equal.
+            self._fills.remove(max(Zero(), Black(), key=self._fills.index))
+        self._blank_readings: dict[tuple[Masking, int | None], Reading] = {}
+
+    def choose(
+        self, session: ImageSession, rule: Rule, excluded: Collection[Masking] = ()
+    ) -> EngineCoroutine[Masking | None]:
+        """Find the first fill under which the model does not predict a class for the blank image.
+
+        Args:
+            session: The image. Its first class must be the rule's target.
+            rule: The class, and what it means that the model predicts it.
+            excluded: The fills that must not be chosen.
+
+        Yields:
+            Engine requests.
+
+        Returns:
+            The fill, for which the image is then prepared, or None if there is no such fill.
+        """
+        for fill in self._fills:
+            if fill in excluded:
+                continue
+            yield from session.prepare(fill)
+            if not rule.is_predicted((yield from self._read_blank(session, fill, rule))):
+                return fill
+        return None
+
+    def _read_blank(
+        self, session: ImageSession, fill: Masking, rule: Rule
+    ) -> EngineCoroutine[Reading]:
+        """Return a reading of the blank image that tells whether the rule's target is predicted."""
+        # The class with the largest logit is the same whichever class is read.
+        key = (fill, rule.target if rule.is_multi_label else None)
+        if key in self._blank_readings:
+            return self._blank_readings[key]
+        reading = yield from read_visible(session, fill, [])
+        if isinstance(fill, FILLS_WITHOUT_CONTENT):
+            self._blank_readings[key] = reading
+        return reading
+
+
+def read_visible(
+    session: ImageSession, fill: Masking, players: Collection[int]
+) -> EngineCoroutine[Reading]:
+    """Run the model itself on an image of which only some players are visible.
+
+    Args:
+        session: The image, which must be prepared for the fill.
+        fill: The masking of the other players.
+        players: The visible players.
+
+    Yields:
+        One engine request.
+
+    Returns:
+        The output for the session's first class.
+    """
+    reply = yield session.get_context(fill).request(build_query([players], len(session.share_N)))
+    return to_readings(reply.answer)[0]

@@ -1,0 +1,372 @@
+"""Find an image's evidence and its removal set with few forward passes.
+
+Both searches are coroutines that yield the queries of a game. They rank candidates with estimates,
+which the model's fast copy gives if there is one. A set is returned only after the model itself has
+confirmed it, so an error of an estimate can make a set larger, but never invalid.
+"""
+
+import math
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import median
+from typing import Any, NamedTuple, TypeVar
+
+import torch
+
+from ..game import Coalitions, Outputs, Query
+from ..game.reduced_precision import ReducedPrecisionQuery
+
+Result = TypeVar("Result")
+SearchCoroutine = Generator[Query, Any, Result]
+"""A coroutine that yields queries about the game of one image, and returns a result."""
+
+TIE = 1e-5
+"""Values this close are equal, so that rounding differences between batches change no choice."""
+MAX_LOG_ODDS = 1e4
+"""Log-odds are limited to this magnitude, so that their differences are finite."""
+ESTIMATE_TOLERANCE = 0.25
+"""A set is confirmed even if its estimated log-odds are too low by this much."""
+
+
+class Reading(NamedTuple):
+    """The model's output for one set of visible players.
+
+    Attributes:
+        log_odds: The log-odds of the class that is explained.
+        prediction: The class with the largest logit.
+    """
+
+    log_odds: float
+    prediction: int
+
+    @property
+    def probability(self) -> float:
+        """The probability of the class that is explained."""
+        odds = math.exp(-abs(self.log_odds))
+        return (1 if self.log_odds >= 0 else odds) / (1 + odds)
+
+
+class FoundSet(NamedTuple):
+    """A set that the model itself has confirmed.
+
+    Attributes:
+        players: The players, in the order in which the search chose them.
+        reading: The output with only these players (evidence), or without them (removal set).
+    """
+
+    players: list[int]
+    reading: Reading
+
+
+@dataclass(frozen=True, kw_only=True)
+class Rule:
+    """The conditions under which the model's output counts as giving a class.
+
+    Attributes:
+        target: The class.
+        min_probability: The probability that evidence must reach.
+        is_multi_label: Whether every class with a probability above 0.5 is predicted, instead of
+            the class with the largest logit.
+    """
+
+    target: int
+    min_probability: float
+    is_multi_label: bool = False
+
+    def is_predicted(self, reading: Reading) -> bool:
+        """Return whether the model predicts the target."""
+        return reading.log_odds > 0 if self.is_multi_label else reading.prediction == self.target
+
+    def is_evidence(self, reading: Reading) -> bool:
+        """Return whether the model predicts the target with at least the required probability."""
+        return self.is_predicted(reading) and reading.probability >= self.min_probability
+
+
+class Effort(NamedTuple):
+    """The numbers of candidates that the greedy search for evidence tries.
+
+    Attributes:
+        first: The players that are tried alone.
+        group: The players that are tried alone before the search checks whether it has finished.
+        again: The players with the largest earlier gains, which each later step tries again.
+        fresh: The players that each later step tries for the first time.
+        steps: The number of greedy steps.
+    """
+
+    first: int
+    group: int
+    again: int
+    fresh: int
+    steps: int
+
+
+def choose_effort(n_players: int, *, has_heatmap: bool) -> Effort:
+    """Choose how many candidates to try. The numbers were tuned for 49 players.
+
+    Args:
+        n_players: The number of players of the image.
+        has_heatmap: Whether a heatmap says which players to try first.
+
+    Returns:
+        With a heatmap, the search starts from its hottest players. Without one, it starts from all.
+    """
+    if has_heatmap:
+        first = max(20, math.ceil(0.4 * n_players))
+        return Effort(first=first, group=4, again=6, fresh=3, steps=max(10, n_players // 10))
+    return Effort(first=n_players, group=n_players, again=16, fresh=0, steps=20)
+
+
+def to_readings(outputs: Outputs) -> list[Reading]:
+    """Convert the answer to a query.
+
+    Args:
+        outputs: The model's outputs for some coalitions.
+
+    Returns:
+        One reading for each coalition.
+    """
+    log_odds = outputs.value_C.clamp(-MAX_LOG_ODDS, MAX_LOG_ODDS).tolist()
+    return list(map(Reading, log_odds, outputs.prediction_C.tolist()))
+
+
+def build_query(sets: Sequence[Collection[int]], n_players: int) -> Coalitions:
+    """Build the query for the model's outputs when only some players are visible.
+
+    Args:
+        sets: The visible players of each coalition.
+        n_players: The number of players of the image.
+
+    Returns:
+        A query with one coalition for each set.
+    """
+    coalitions_CN = torch.zeros(len(sets), n_players, dtype=torch.bool)
+    for coalition_N, players in zip(coalitions_CN, sets, strict=True):
+        coalition_N[list(players)] = True
+    return Coalitions(coalitions_CN)
+
+
+class SetSearch:
+    """The searches for one class in one image. No set of players is evaluated twice.
+
+    Args:
+        n_players: The number of players of the image.
+        rule: The class, and the conditions on its evidence.
+        heat: A heatmap's value for each player, or None if there is no usable heatmap.
+        has_fast_copy: Whether `ReducedPrecisionQuery` is answered by an approximate, faster model.
+
+    Example:
+        >>> search = SetSearch(49, Rule(target=0, min_probability=0.45))
+        >>> evidence = drive_coroutine(search.find_evidence(max_size=25), answer_query)
+    """
+
+    def __init__(
+        self,
+        n_players: int,
+        rule: Rule,
+        heat: Sequence[float] | None = None,
+        *,
+        has_fast_copy: bool = False,
+    ):
+        self._players = range(n_players)
+        self._rule = rule
+        self._heat_order = None if heat is None else _rank(dict(enumerate(heat)))
+        self._has_fast_copy = has_fast_copy
+        self._effort = choose_effort(n_players, has_heatmap=heat is not None)
+        self._confirmed: dict[frozenset[int], Reading] = {}
+        self._estimated = {} if has_fast_copy else self._confirmed
+
+    @property
+    def has_heatmap(self) -> bool:
+        """Whether a heatmap guides the searches."""
+        return self._heat_order is not None
+
+    @property
+    def evaluations(self) -> int:
+        """The number of forward passes so far, of the model and of its fast copy together."""
+        return len(self._confirmed) + (len(self._estimated) if self._has_fast_copy else 0)
+
+    def find_evidence(self, max_size: int) -> SearchCoroutine[FoundSet | None]:
+        """Find a small set of players that alone meets the rule.
+
+        The search is greedy, but a step tries only the players that gained most when they were last
+        tried, and a few new players. After the last step, players are added in the order of their
+        gains. Players that have become unnecessary are dropped at the end.
+
+        Args:
+            max_size: The largest number of players.
+
+        Yields:
+            Queries about the image.
+
+        Returns:
+            A set of at least one player, or None if the search finds none.
+        """
+        picked: list[int] = []
+        gains: dict[int, float] = {}
+        picked_log_odds = None
+        for _ in range(min(self._effort.steps, max_size)):
+            log_odds: dict[int, float] = {}
+            for candidates in self._choose_candidates(picked, gains):
+                readings = yield from self._estimate([[*picked, player] for player in candidates])
+                tried = dict(zip(candidates, readings, strict=True))
+                if evidence := (yield from self._finish_evidence(picked, tried)):
+                    return evidence
+                log_odds |= {player: reading.log_odds for player, reading in tried.items()}
+            # A single player gains what it has over a typical player, not over the blank image.
+            base = median(log_odds.values()) if picked_log_odds is None else picked_log_odds
+            gains |= {player: value - base for player, value in log_odds.items()}
+            (best,) = _rank(log_odds, 1)
+            picked.append(best)
+            picked_log_odds = log_odds[best]
+            del gains[best]
+        order = [*picked, *_rank(gains), *self._list_untried(picked, gains)][:max_size]
+        (largest,) = yield from self._estimate([order])
+        if len(order) == len(picked) or not self._rule.is_evidence(largest):
+            return None
+        return (yield from self._shrink_prefix(order, list, self._rule.is_evidence))
+
+    def find_removal(self, evidence: Sequence[int] = ()) -> SearchCoroutine[FoundSet | None]:
+        """Find a small set of players without which the model no longer predicts the target.
+
+        Players are removed in a fixed order until the prediction changes. Then every player that
+        can be put back is put back. The order starts with the evidence, and follows the heatmap or
+        else the value of each player alone.
+
+        Args:
+            evidence: The players of the evidence, if there is any.
+
+        Yields:
+            Queries about the image.
+
+        Returns:
+            A set of at least one player, or None if the search finds none.
+        """
+        ranking = self._heat_order
+        if ranking is None:
+            singles = yield from self._estimate([[player] for player in self._players])
+            ranking = _rank({player: single.log_odds for player, single in enumerate(singles)})
+        order = list(dict.fromkeys([*evidence, *ranking]))
+        return (yield from self._shrink_prefix(order, self._list_others, self._is_changed))
+
+    def _choose_candidates(self, picked: list[int], gains: Mapping[int, float]) -> list[list[int]]:
+        """Return the players that the next greedy step tries, in groups that are tried in turn."""
+        effort = self._effort
+        untried = self._list_untried(picked, gains)
+        if picked:
+            groups = [_rank(gains, effort.again), untried[: effort.fresh]]
+        else:
+            first = untried[: effort.first]
+            groups = [first[i : i + effort.group] for i in range(0, len(first), effort.group)]
+        return [group for group in groups if group]
+
+    def _list_untried(self, picked: list[int], gains: Mapping[int, float]) -> list[int]:
+        """Return the players that no step has tried yet, the hottest first."""
+        tried = {*picked, *gains}
+        return [player for player in self._heat_order or self._players if player not in tried]
+
+    def _list_others(self, players: Iterable[int]) -> list[int]:
+        """Return the players that stay visible when some players are removed."""
+        return sorted(set(self._players).difference(players))
+
+    def _is_changed(self, reading: Reading) -> bool:
+        """Return whether the model no longer predicts the target."""
+        return not self._rule.is_predicted(reading)
+
+    def _finish_evidence(
+        self, picked: list[int], tried: Mapping[int, Reading]
+    ) -> SearchCoroutine[FoundSet | None]:
+        """Return confirmed evidence if one of the tried players completes the picked players."""
+        tolerance = ESTIMATE_TOLERANCE if self._has_fast_copy else 0.0
+        promising = {
+            player: reading.log_odds
+            for player, reading in tried.items()
+            if self._rule.is_evidence(reading._replace(log_odds=reading.log_odds + tolerance))
+        }
+        if not promising:
+            return None
+        players = [*picked, *_rank(promising, 1)]
+        sets = yield from self._prune(players, list, self._rule.is_evidence)
+        return (yield from self._confirm_smallest(sets, list, self._rule.is_evidence))
+
+    def _shrink_prefix(
+        self,
+        order: list[int],
+        list_visible: Callable[[list[int]], list[int]],
+        is_goal: Callable[[Reading], bool],
+    ) -> SearchCoroutine[FoundSet | None]:
+        """Find a short prefix of an order that reaches a goal by bisection, and prune it."""
+        too_short, long_enough = 0, len(order)
+        while long_enough - too_short > 1:
+            size = (too_short + long_enough) // 2
+            (reading,) = yield from self._estimate([list_visible(order[:size])])
+            if is_goal(reading):
+                long_enough = size
+            else:
+                too_short = size
+        longer_prefixes = [order[:size] for size in range(len(order), long_enough, -1)]
+        pruned = yield from self._prune(order[:long_enough], list_visible, is_goal)
+        return (yield from self._confirm_smallest(longer_prefixes + pruned, list_visible, is_goal))
+
+    def _prune(
+        self,
+        players: list[int],
+        list_visible: Callable[[list[int]], list[int]],
+        is_goal: Callable[[Reading], bool],
+    ) -> SearchCoroutine[list[list[int]]]:
+        """Drop each player that the goal does not need, and return all sets along the way.
+
+        The last player is what reached the goal, so it is kept. The last set is the smallest.
+        """
+        sets = [players]
+        for player in reversed(players[:-1]):
+            smaller = [other for other in sets[-1] if other != player]
+            (reading,) = yield from self._estimate([list_visible(smaller)])
+            if is_goal(reading):
+                sets.append(smaller)
+        return sets
+
+    def _confirm_smallest(
+        self,
+        sets: list[list[int]],
+        list_visible: Callable[[list[int]], list[int]],
+        is_goal: Callable[[Reading], bool],
+    ) -> SearchCoroutine[FoundSet | None]:
+        """Return a late one of ever smaller sets for which the model itself reaches the goal.
+
+        After each failure the search goes back twice as far, and it ends with the first set.
+        """
+        index, stride = len(sets) - 1, 1
+        while True:
+            visible = list_visible(sets[index])
+            (reading,) = yield from self._read([visible], self._confirmed, is_estimate=False)
+            if is_goal(reading):
+                return FoundSet(sets[index], reading)
+            if index == 0:
+                return None
+            index, stride = max(0, index - stride), 2 * stride
+
+    def _estimate(self, sets: Sequence[list[int]]) -> SearchCoroutine[list[Reading]]:
+        """Return the output of the fast copy, or else of the model, for each visible set."""
+        return (yield from self._read(sets, self._estimated, is_estimate=self._has_fast_copy))
+
+    def _read(
+        self, sets: Sequence[list[int]], known: dict[frozenset[int], Reading], *, is_estimate: bool
+    ) -> SearchCoroutine[list[Reading]]:
+        """Evaluate the visible sets that are not known yet, and return the readings of all sets."""
+        keys = [frozenset(players) for players in sets]
+        if missing := [key for key in keys if key not in known]:
+            query = build_query(missing, len(self._players))
+            outputs = yield ReducedPrecisionQuery(query) if is_estimate else query
+            known.update(zip(missing, to_readings(outputs), strict=True))
+        return [known[key] for key in keys]
+
+
+def _rank(values: Mapping[int, float], count: int | None = None) -> list[int]:
+    """Return the players with the largest values, the largest first. The lowest index wins ties."""
+    remaining = dict(values)
+    ranked: list[int] = []
+    while remaining and len(ranked) != count:
+        threshold = max(remaining.values()) - TIE
+        ranked.append(min(player for player, value in remaining.items() if value >= threshold))
+        del remaining[ranked[-1]]
+    return ranked

@@ -1,0 +1,151 @@
+"""State the results of an audit in sentences, for the terminal, the report and trackers."""
+
+from collections.abc import Mapping
+from typing import Any
+
+MAX_SOUND_WRONG_CLASS_RATE = 0.05
+"""If the search succeeds for wrong classes significantly more often, the reader is warned."""
+
+Summary = Mapping[str, Any]
+
+
+def name_players(players: str) -> str:
+    """Return the everyday word for some players.
+
+    Args:
+        players: The column `players`, such as `grid7`.
+
+    Returns:
+        `patches` or `regions`.
+    """
+    return "patches" if players.startswith("grid") else "regions"
+
+
+def format_headline(summary: Summary) -> str:
+    """State the typical size of the evidence, and the probability that it gives.
+
+    Args:
+        summary: The statistics of one model with one set of settings.
+
+    Returns:
+        One sentence without a full stop.
+    """
+    if not summary["n"]:
+        return "No image could be audited"
+    if not summary["n_found"]:
+        return "No evidence was found for any prediction"
+    verb = "is" if summary["evidence_size_median"] == 1 else "are"
+    return (
+        f"{_format_size(summary, 'evidence')} {verb} enough for the model's decision, with a "
+        f"probability of {summary['evidence_probability_median']:.2f}"
+    )
+
+
+def list_results(summary: Summary) -> list[tuple[str, str]]:
+    """Explain the results of an audit to a reader who does not know its terms.
+
+    Args:
+        summary: The statistics of one model with one set of settings.
+
+    Returns:
+        A short title and a paragraph for each result that has any images.
+    """
+    if not summary["n"]:
+        return []
+    paragraphs = {
+        "Evidence": _describe_evidence(summary),
+        "Removal": _describe_removal(summary),
+        "Second fill": _describe_second_fill(summary),
+        "Wrong class": _describe_wrong_class(summary),
+        "Blank image": _describe_blank_images(summary),
+    }
+    return [(title, text) for title, text in paragraphs.items() if text]
+
+
+def _describe_evidence(summary: Summary) -> str:
+    """Define the evidence, and say for how many images there is any."""
+    text = (
+        f"For {_format_rate(summary, 'evidence_rate')}, a small set of "
+        f"{name_players(summary['players'])} alone gives the predicted class with at least "
+        f"{100 * summary['share']:g}% of the whole image's probability."
+    )
+    if summary["n_found"]:
+        text += (
+            f" The median is {_format_size(summary, 'evidence')}, with a probability of "
+            f"{summary['evidence_probability_median']:.2f} against "
+            f"{summary['probability_median']:.2f} for the whole image."
+        )
+    if summary["n_no_prediction"]:
+        text += f" The model predicts no label for {_count_images(summary['n_no_prediction'])}."
+    return text
+
+
+def _describe_removal(summary: Summary) -> str:
+    """Say how much of an image must be hidden to change the prediction."""
+    if not summary["removal_rate_count"]:
+        return "No set was found whose removal changes a prediction."
+    return (
+        f"Hiding a median of {_format_size(summary, 'removal')} changes the prediction. Such a set "
+        f"was found for {_format_rate(summary, 'removal_rate')}."
+    )
+
+
+def _describe_second_fill(summary: Summary) -> str:
+    """Say how often the evidence holds when the rest of the image is hidden in another way."""
+    if not summary["second_fill_rate_n"]:
+        return ""
+    return (
+        "When the rest of the image is hidden in another way, the evidence still holds for "
+        f"{_format_rate(summary, 'second_fill_rate')}."
+    )
+
+
+def _describe_wrong_class(summary: Summary) -> str:
+    """Say how often the search succeeds where it should fail."""
+    if not summary["wrong_class_rate_n"]:
+        return "No image was tested with a wrong class. Set evidence.controls=1 to test all images."
+    text = (
+        "As a control, the same search looked for evidence of a random wrong class. It succeeded "
+        f"for {_format_rate(summary, 'wrong_class_rate')}."
+    )
+    if summary["wrong_class_rate_low"] > MAX_SOUND_WRONG_CLASS_RATE:
+        text += (
+            " This model can be led to other classes too, which is usual with few classes. Its "
+            "evidence therefore says little by itself; compare it with the removal sets."
+        )
+    return text
+
+
+def _describe_blank_images(summary: Summary) -> str:
+    """Say for how many images the blank image already gives the predicted class."""
+    sentences = []
+    if summary["n_other_fill"]:
+        sentences.append(
+            f"For {_count_images(summary['n_other_fill'])}, another fill than {summary['masking']} "
+            "was used, so that hiding everything does not already give the predicted class."
+        )
+    if summary["n_default_class"]:
+        sentences.append(
+            f"For {_count_images(summary['n_default_class'])}, the model predicts the same class "
+            "for a blank image under every fill. That class is its default answer, so no part of "
+            "the image counts as evidence for it."
+        )
+    return " ".join(sentences)
+
+
+def _format_size(summary: Summary, name: str) -> str:
+    """Return the median size of the evidence or of the removal sets, as in `3 of 49 patches`."""
+    noun = name_players(summary["players"])
+    return f"{summary[f'{name}_size_median']:.0f} of {summary['n_players']:.0f} {noun}"
+
+
+def _format_rate(summary: Summary, name: str) -> str:
+    """Return a rate with its interval, as in `3 of 4 images (75% [30, 95])`."""
+    rate, low, high = (100 * summary[name + suffix] for suffix in ("", "_low", "_high"))
+    images = _count_images(summary[f"{name}_n"])
+    return f"{summary[f'{name}_count']} of {images} ({rate:.0f}% [{low:.0f}, {high:.0f}])"
+
+
+def _count_images(count: int) -> str:
+    """Return `1 image` or `<count> images`."""
+    return f"{count} {'image' if count == 1 else 'images'}"

@@ -1,0 +1,142 @@
+"""Compute the statistics of an audit: one summary for each model and set of settings."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..report import GroupName
+from ..statistics import IMAGE_COLUMNS, compute_bootstrap_intervals, group_rows
+from ..statistics.attributes import select_subset
+from ..statistics.certainty import estimate_proportion
+from ..storage import RunDir
+from ..studies import AggregationOptions
+from ..studies.titles import build_group_names
+from .rows import Outcome
+
+Summary = dict[str, Any]
+"""One row of audit.parquet. docs/audit.md explains its columns."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class AuditAggregate:
+    """The statistics of a whole run.
+
+    Attributes:
+        summaries: The summary of each group of rows with one fingerprint.
+        names: The name of each group, by fingerprint.
+        rows: The rows of the selected images, sorted by image.
+    """
+
+    summaries: list[Summary]
+    names: Mapping[str, GroupName]
+    rows: pa.Table
+
+
+def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggregate:
+    """Summarise the rows of an audit.
+
+    Args:
+        run: The run directory, opened for rows of the kind `AUDIT`.
+        options: The subset of images and the settings of the intervals.
+
+    Returns:
+        The statistics, and the rows from which they were computed.
+
+    Raises:
+        UsageError: If the run has no rows in the subset.
+    """
+    # With sorted rows, the resamples do not depend on which worker finished first.
+    rows = run.read().sort_by([(column, "ascending") for column in (*IMAGE_COLUMNS, "fingerprint")])
+    rows = rows.filter(pa.array(select_subset(run, rows, options.subset, options.plugins)))
+    keys, group_N = group_rows(rows)
+    groups = [rows.filter(pa.array(group_N == index)) for index in range(len(keys))]
+    for key, group in zip(keys, groups, strict=True):
+        # Some images may have needed another fill than the configured one.
+        key["masking"] = Counter(group["masking"].to_pylist()).most_common(1)[0][0]
+    all_metadata = run.read_all_metadata()
+    names = build_group_names(keys, all_metadata)
+    shares = {
+        fingerprint: metadata["config"]["evidence"]["share"]
+        for metadata in all_metadata
+        for fingerprint in metadata["fingerprints"].values()
+    }
+    summaries = [
+        {"title": names[key["fingerprint"]].title, **key, "share": shares[key["fingerprint"]]}
+        | summarize_group(group, key["masking"], options)
+        for key, group in zip(keys, groups, strict=True)
+    ]
+    return AuditAggregate(summaries=summaries, names=names, rows=rows)
+
+
+def summarize_group(all_rows: pa.Table, masking: str, options: AggregationOptions) -> Summary:
+    """Compute the statistics of the rows with one fingerprint.
+
+    Args:
+        all_rows: One row for each image, including failed rows.
+        masking: The name of the usual fill.
+        options: The settings of the intervals.
+
+    Returns:
+        The counts, rates and sizes. A statistic without any image is NaN.
+    """
+    rows = all_rows.filter(pc.equal(all_rows["status"], "ok"))
+    outcome_n = np.array(rows["outcome"].to_pylist(), dtype=object)
+    found = rows.filter(pc.equal(rows["outcome"], Outcome.FOUND.value))
+    summary: Summary = {
+        "subset": options.subset,
+        "n": len(rows),
+        "failed": len(all_rows) - len(rows),
+        **{f"n_{outcome}": int((outcome_n == outcome).sum()) for outcome in Outcome},
+        "n_other_fill": pc.sum(pc.not_equal(rows["masking"], masking)).as_py() or 0,
+        "n_players": _compute_median(rows["n_players"]),
+        "probability_median": _compute_median(found["probability"]),
+        "evidence_probability_median": _compute_median(found["evidence_probability"]),
+    }
+    rates = {
+        "accuracy": pc.equal(rows["prediction"], rows["label"]).drop_null().to_pylist(),
+        "evidence_rate": list(outcome_n == Outcome.FOUND),
+        "second_fill_rate": rows["second_holds"].drop_null().to_pylist(),
+        "removal_rate": rows["removal"].is_valid().to_pylist(),
+        "wrong_class_rate": rows["wrong_class_found"].drop_null().to_pylist(),
+    }
+    for name, flags in rates.items():
+        summary |= _summarize_rate(name, flags, options.confidence)
+    for name in ("evidence", "removal"):
+        summary |= _summarize_sizes(f"{name}_size", pc.list_value_length(rows[name]), options)
+    return summary | {"seconds": pc.mean(rows["seconds"]).as_py() or np.nan}
+
+
+def _compute_median(column: pa.ChunkedArray) -> float:
+    """Return the upper median of the values that are not null, or NaN if there are none."""
+    values = np.sort(column.drop_null().to_numpy())
+    return float(values[len(values) // 2]) if len(values) else np.nan
+
+
+def _summarize_rate(name: str, flags: Sequence[bool], confidence: float) -> Summary:
+    """Return the fraction of true flags with Wilson's interval, and the counts behind it."""
+    count = int(sum(flags))
+    estimate = estimate_proportion(count, len(flags), confidence) if flags else (np.nan,) * 3
+    columns = dict(zip((name, f"{name}_low", f"{name}_high"), estimate, strict=True))
+    return columns | {f"{name}_count": count, f"{name}_n": len(flags)}
+
+
+def _summarize_sizes(name: str, sizes: pa.ChunkedArray, options: AggregationOptions) -> Summary:
+    """Return the mean size of the sets that were found, with its interval, and their median."""
+    size_n1 = sizes.drop_null().to_numpy().astype(float)[:, None]
+    mean = low = high = np.nan
+    if len(size_n1):
+        mean = float(size_n1.mean())
+        (low,), (high,) = compute_bootstrap_intervals(
+            size_n1, resamples=options.resamples, seed=options.seed, confidence=options.confidence
+        )
+    return {
+        name: mean,
+        f"{name}_low": float(np.maximum(low, 1)),  # No set is empty.
+        f"{name}_high": float(high),
+        f"{name}_median": _compute_median(sizes),
+    }

@@ -1,0 +1,99 @@
+"""`pixel-quorum audit` with real Ray, on a network whose rule is known."""
+
+import os
+import signal
+
+import duckdb
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+
+from pipeline.audit.rows import AUDIT
+from pipeline.storage import RunDir
+from tests.support.colour_network import GREEN, RED, SETTINGS, save_image
+from tests.support.processes import Started, job
+from tests.support.shown import read_inline_images
+from tests.support.wandb_files import read_image_table, read_wandb_run
+
+pytestmark = pytest.mark.thorough
+
+N_IMAGES = 30
+N_GREY = 3
+
+
+@pytest.fixture(scope="module")
+def given(tmp_path_factory, shared_ray) -> list[str]:
+    """Images with four patches of one colour, and a few without any colour."""
+    photos = tmp_path_factory.mktemp("audit") / "photos"
+    rng = np.random.default_rng(0)
+    for index in range(N_IMAGES):
+        players = rng.choice(16, 4 if index >= N_GREY else 0, replace=False)
+        save_image(photos / f"{index:02}<b>.png", {(RED, GREEN)[index % 2]: players})
+    return [str(photos), *SETTINGS, shared_ray, "cluster.threads=1", "evidence.controls=0.5"]
+
+
+@pytest.fixture(scope="module")
+def finished(tmp_path_factory, given):
+    out = tmp_path_factory.mktemp("audit") / "run"
+    return out, job("audit", *given, f"out={out}", "cluster.actors=1", "tracking=offline").stdout
+
+
+def kill_process(*args, **kwargs):
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def read_rows(out) -> list[dict]:
+    rows = duckdb.read_parquet(f"{out}/audit/**/*.parquet").order("key").fetch_arrow_table()
+    return rows.drop_columns("seconds").to_pylist()
+
+
+def test_a_first_report_precedes_the_results(finished):
+    out, said = finished
+    headline = "2 of 16 patches are enough for the model's decision, with a probability of 0.72."
+    assert f"so far: {headline}" in said and f"\n{headline}\n" in said
+    assert "For 27 of 30 images (90% [74, 97])" in said and "Hiding a median of 3 of 16" in said
+    assert "For 3 images, the model predicts the same class for a blank image" in said
+    assert said.rstrip().endswith(f"report: {out}/report/index.html")
+    (summary,) = pq.read_table(out / "audit.parquet").to_pylist()
+    assert (summary["n"], summary["evidence_size"], summary["wrong_class_rate"]) == (30, 2, 0)
+
+
+def test_the_report_shows_both_sets_and_escapes_names(finished):
+    out, _ = finished
+    page = (out / "report" / "index.html").read_text()
+    assert page.count("2 of 16, probability 0.72</a>") == page.count("without 3: class 2</a>") == 8
+    assert "<b>.png" not in page and "03<b>" not in page
+    images = read_inline_images(page)
+    headings = {tuple(item["heading"] for item in image["views"][0]["items"]) for image in images}
+    assert headings == {("evidence",), ("evidence", "removal set")}
+
+
+def test_the_tracker_gets_the_numbers_and_the_pictures(finished):
+    out, _ = finished
+    runs = [read_wandb_run(path) for path in out.glob("wandb/offline-run-*")]
+    (run,) = (run for run in runs if "evidence/evidence_size" in run["state"]["summary"])
+    assert run["state"]["summary"]["evidence/evidence_rate"] == 0.9
+    samples, _ = read_image_table(run, "audit")
+    assert {"evidence", "removal"} <= set(samples[0])
+
+
+def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(finished, given, tmp_path):
+    arguments = [*given, f"out={tmp_path}", "cluster.actors=2", "findings.enabled=false"]
+    said = Started("audit", *arguments, patched={"jobs.audit.write_report": kill_process}).wait()
+    assert 0 < RunDir(str(tmp_path), AUDIT).count_rows() < N_IMAGES, said
+    assert "images are already done" in job("audit", *arguments).stdout
+    assert read_rows(tmp_path) == read_rows(finished[0])
+
+
+def test_other_commands_read_the_directory_of_an_audit(finished):
+    arguments = (f"out={finished[0]}", "plugins=[tests]")
+    assert "audit: 30 rows expected" in job("verify", *arguments).stdout
+    assert "2 of 16 patches" in job("aggregate", *arguments, "tracking=disabled").stdout
+
+
+def test_the_report_covers_only_the_settings_of_the_command(given, tmp_path):
+    arguments = [*given, f"out={tmp_path}", "findings.enabled=false", "dataset.limit=8"]
+    job("audit", *arguments)
+    said = job("audit", *arguments, "evidence.share=0.9", "dataset.limit=6").stdout
+    assert "3 of 16 patches are enough" in said and "For 3 of 6 images" in said
+    assert "2 of 16" not in said

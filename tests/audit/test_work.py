@@ -1,0 +1,115 @@
+"""The row of one image, for networks whose rule is known."""
+
+import math
+
+import pytest
+
+from jobs import audit
+from pipeline import studies
+from pipeline.engine import Engine
+from pipeline.errors import UsageError
+from tests.support.colour_network import GREEN, GREY, RED, SETTINGS, save_image
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+
+RED_PATCHES = [5, 6, 9, 10]
+
+
+def build_work(folder, *overrides, model=SETTINGS):
+    settings = audit.main.settings([f"dataset={folder}", *model, *overrides])
+    work = studies.build_work("audit", settings)
+    work.check_settings()
+    return work
+
+
+def compute_row(folder, patches, *overrides, model=SETTINGS):
+    save_image(folder / "image.png", patches)
+    work = build_work(folder, *overrides, model=model)
+    (ref,) = work.data.index()
+    task = work.compute_rows(work.prepare_image(ref, [], {}), work.expected_rows, {})
+    ((row,),) = Engine(work.model).run([task], in_flight=1)
+    assert row["status"] == "ok", row["error"]
+    assert set(row) <= set(work.kind.schema.names)
+    return row
+
+
+@pytest.mark.parametrize(
+    ("overrides", "is_guided"),
+    [
+        ([], True),
+        (["evidence.heatmap=false"], False),
+        (["+model.kwargs.has_gradients=false"], False),
+    ],
+)
+def test_the_sets_follow_the_rule_of_the_network(tmp_path, overrides, is_guided):
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, "evidence.controls=0", *overrides)
+    assert (row["outcome"], row["prediction"], row["guided"]) == ("found", RED, is_guided)
+    assert (row["evidence"], row["removal"]) == ([5, 6], [5, 6, 9])
+    assert row["evidence_probability"] == pytest.approx(
+        math.exp(4) / (math.exp(4) + 1 + math.exp(3))
+    )
+    assert (row["masking"], row["second_masking"], row["second_holds"]) == ("zero", "black", True)
+    assert row["removal_prediction"] == GREY and "wrong_class" not in row
+
+
+@pytest.mark.parametrize(("setting", "size"), [("share=0.9", 3), ("max_size=0.05", 0)])
+def test_the_share_and_the_size_limit_are_settings(tmp_path, setting, size):
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, f"evidence.{setting}")
+    assert len(row.get("evidence", [])) == size
+    assert row["outcome"] == ("found" if size else "not_found") and len(row["removal"]) == 3
+    assert row["fingerprint"] != compute_row(tmp_path, {RED: RED_PATCHES})["fingerprint"]
+
+
+def test_the_default_class_has_no_evidence(tmp_path):
+    row = compute_row(tmp_path, {RED: [0]})
+    assert (row["prediction"], row["outcome"]) == (GREY, "default_class") and "evidence" not in row
+
+
+def test_another_fill_is_used_where_the_blank_image_gives_the_class(tmp_path):
+    """Under black, the logit of GREY is 3 - 16 / 4, and each visible patch adds 1 / 4."""
+    row = compute_row(tmp_path, {}, "+model.kwargs.darkness=0.25")
+    assert (row["prediction"], row["masking"], len(row["evidence"])) == (GREY, "black", 7)
+    assert "second_holds" not in row  # Every other fill gives GREY by itself.
+
+
+def test_black_is_no_second_fill_if_it_equals_zero(tmp_path):
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, "model.preprocessing.mean=[0,0,0]")
+    assert (row["masking"], row["second_masking"]) == ("zero", "mean")
+
+
+@pytest.mark.parametrize(("green_patches", "is_found"), [([0], False), ([0, 1], True)])
+def test_the_control_finds_a_wrong_class_only_where_it_has_evidence(
+    tmp_path, green_patches, is_found
+):
+    patches = {RED: RED_PATCHES, GREEN: green_patches}
+    rows = [
+        compute_row(tmp_path, patches, "evidence.controls=1", f"evidence.seed={seed}")
+        for seed in range(8, 12)
+    ]
+    # The default class GREY cannot serve as a control.
+    controls = {(row.get("wrong_class"), row.get("wrong_class_found")) for row in rows}
+    assert controls == {(GREEN, is_found), (None, None)}
+
+
+def test_a_multi_label_model_is_held_to_its_threshold(tmp_path):
+    sigmoid = ("model.output=sigmoid", "+model.kwargs={bias:0,offset:-5}", "evidence.controls=1")
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, *sigmoid)
+    assert (len(row["evidence"]), len(row["removal"])) == (3, 2)
+    assert row["removal_probability"] < 0.5 and row["wrong_class_found"] is False
+    assert compute_row(tmp_path, {RED: [0]}, *sigmoid)["outcome"] == "no_prediction"
+
+
+@pytest.mark.parametrize(("grid", "masking"), [(5, "token_drop"), (4, "zero")])
+def test_a_vision_transformer_drops_tokens_where_the_grid_allows_it(tmp_path, grid, masking):
+    save_image(tmp_path / "image.png", {})
+    model = ("model=timm", "model.name=test_vit", "model.weights=random")
+    work = build_work(tmp_path, f"players.grid={grid}", model=model)
+    assert work.names["masking"] == masking and not work.uses_heatmap
+
+
+def test_unsuitable_settings_are_refused_before_the_first_image(tmp_path):
+    save_image(tmp_path / "image.png", {})
+    with pytest.raises(UsageError, match="not a supported plain Vision Transformer"):
+        build_work(tmp_path, "masking=token_drop")
+    with pytest.raises(UsageError, match="derived from a heatmap"):
+        build_work(tmp_path, "players=saliency_groups", model=SETTINGS[:-1])
