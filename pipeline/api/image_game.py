@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 
 from ..engine import Engine
 from ..errors import UsageError
@@ -12,13 +12,13 @@ from ..game import Coalitions, Read
 from ..game.session import EngineCoroutine, ImageSession
 from ..masking import Masking
 from ..methods.sampling import check_read
-from ..models import Model, OutputKind
+from ..models import OutputKind
 from ..players import Players
 from ..players.patch_grid import choose_patch_grid
 from .borrowing import borrow_module
 from .images import Images, collect_images, iterate_images
 from .inputs import get_input_channels, prepare_model_and_stream, resolve_model
-from .model_argument import unpack_model_arguments
+from .model_argument import ModelLike, unpack_model_arguments
 from .presets import resolve_component
 from .runner import open_image_game
 from .targets import find_class_names, parse_targets, resolve_target_names
@@ -80,7 +80,7 @@ class ValueFunction:
 
 
 def value_function(
-    model: str | nn.Module | Model,
+    model: ModelLike,
     image: Images,
     target: int | str | None = None,
     grid: int | None = None,

@@ -12,6 +12,9 @@ from ..models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
 from .inputs import choose_device
 from .presets import build_model_component
 
+ModelLike = Any
+"""A name, path, module, `Model`, model component, pipeline, exported program or function."""
+
 
 class ModelArguments(NamedTuple):
     """The arguments of `explain` that describe the model.
@@ -56,7 +59,8 @@ def unpack_model_arguments(model: Any, transform: Any, output: OutputKind | None
     is_component = is_dataclass(model) and hasattr(model, "load")
     settings = {item.name for item in fields(model)} if is_component else ()
     if output in OUTPUT_KINDS and "output" in settings:
-        return ModelArguments(replace(model, output=output), transform, None)
+        component: Any = model
+        return ModelArguments(replace(component, output=output), transform, None)
     return ModelArguments(model, transform, output)
 
 

@@ -192,8 +192,8 @@ def _target_layers(config: Any, layer_by_saved_name: Mapping[str, str]) -> None:
     from peft.utils.other import get_pattern_key
 
     for setting in ("rank_pattern", "alpha_pattern"):
-        values = getattr(config, setting) or {}
-        keys = {new: get_pattern_key(values, old) for old, new in layer_by_saved_name.items()}
+        values: dict[str, int] = getattr(config, setting) or {}
+        keys = {new: get_pattern_key([*values], old) for old, new in layer_by_saved_name.items()}
         setattr(config, setting, {new: values[key] for new, key in keys.items() if key in values})
     config.target_modules = set(layer_by_saved_name.values())
     config.exclude_modules = config.layers_to_transform = config.layers_pattern = None

@@ -107,7 +107,8 @@ def _read_batch_limits(batch_size: Any, range_by_symbol: Any) -> BatchLimits:
     """Return the allowed batch sizes. A derived size, such as `2 * n`, counts as fixed."""
     allowed = None if isinstance(batch_size, int) else range_by_symbol.get(batch_size.node.expr)
     if allowed is None or not batch_size.node.expr.is_Symbol:
-        return (_get_example_size(batch_size),) * 2
+        fixed_size = _get_example_size(batch_size)
+        return fixed_size, fixed_size
     is_bounded = allowed.upper < torch.iinfo(torch.int32).max
     return max(1, int(allowed.lower)), int(allowed.upper) if is_bounded else None
 

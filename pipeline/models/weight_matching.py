@@ -160,9 +160,9 @@ def _compare_head_rows(expected: StateDict, provided: StateDict) -> tuple[int, i
         for name, tensor in expected.items()
         if name in provided and tensor.shape != provided[name].shape
     ]
-    if any(len(own) != len(other) or own[1:] != other[1:] for own, other in shape_pairs):
+    if any(len(built) != len(saved) or built[1:] != saved[1:] for built, saved in shape_pairs):
         return None
-    return next(((own[0], other[0]) for own, other in shape_pairs if len(own) > 1), None)
+    return next(((built[0], saved[0]) for built, saved in shape_pairs if len(built) > 1), None)
 
 
 def _drop_step_counters(state: StateDict) -> dict[str, Tensor]:

@@ -2,6 +2,7 @@
 
 import copy
 import json
+from typing import Any
 
 import peft
 import pytest
@@ -123,7 +124,7 @@ def test_the_advice_for_a_base_model_that_has_moved_works(base, tmp_path):
 
 
 def test_an_adapter_of_a_timm_network_is_merged(tmp_path):
-    network = timm.create_model("test_resnet", num_classes=4)
+    network: Any = timm.create_model("test_resnet", num_classes=4)
     timm.models._hub.save_for_hf(network, tmp_path / "base", safe_serialization=True)
     network = copy.deepcopy(network)
     network.reset_classifier(3)

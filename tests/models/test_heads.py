@@ -2,6 +2,7 @@
 
 import json
 import re
+from typing import Any
 
 import pytest
 import timm
@@ -28,7 +29,7 @@ QUICK = {"method": "random_0", "grid": 2}
 IMAGE = Image.effect_noise((40, 40), 30).convert("RGB")
 
 
-def build_small_network(num_classes=10):
+def build_small_network(num_classes=10) -> Any:
     return timm.create_model("test_resnet", num_classes=num_classes).eval()
 
 
@@ -165,7 +166,7 @@ def test_label_names_of_timm_name_the_classes(names, tmp_path):
     save_file(network.state_dict(), tmp_path / "model.safetensors")
     config = {"architecture": "test_resnet", "num_classes": 3, "label_names": names}
     (tmp_path / "config.json").write_text(json.dumps(config | {"pretrained_cfg": {}}))
-    module = timm.create_model(f"local-dir:{tmp_path}", pretrained=True)
+    module: Any = timm.create_model(f"local-dir:{tmp_path}", pretrained=True)
     for model in (tmp_path, module):
         result = explain(model, IMAGE, target="cat", **QUICK)
         assert result.target == [1] and list(result.class_names) == ["fox", "cat", "dog"]
@@ -192,7 +193,7 @@ def test_a_thousand_outputs_do_not_make_a_checkpoint_an_imagenet_classifier(save
 @pytest.mark.thorough
 @pytest.mark.usefixtures("resnet18")
 def test_a_module_has_imagenet_names_as_long_as_it_has_the_released_head():
-    module = timm.create_model("resnet18", pretrained=True)
+    module: Any = timm.create_model("resnet18", pretrained=True)
     assert explain(module, IMAGE, target="tiger cat", **QUICK).target == [282]
     module.fc.weight.data[0] += 0.01
     assert not explain(module, IMAGE, **QUICK).class_names

@@ -1,5 +1,7 @@
 """Exported and scripted networks are explained like the networks that they were made from."""
 
+from typing import Any
+
 import numpy as np
 import pytest
 import timm
@@ -77,7 +79,7 @@ def test_a_program_in_training_mode_is_refused():
 @pytest.mark.filterwarnings("ignore:images")
 def test_cam_methods_name_the_format_that_hides_the_layers(tmp_path):
     network = Small().eval()
-    scripted = torch.jit.trace(network, IMAGES_BCHW)
+    scripted: Any = torch.jit.trace(network, IMAGES_BCHW)
     for model in (scripted, nn.Sequential(scripted)):
         with pytest.raises(UsageError, match="TorchScript"):
             explain(model, IMAGES_BCHW, method="gradcam")
