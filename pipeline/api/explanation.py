@@ -5,14 +5,14 @@ from itertools import repeat
 from typing import Any
 
 import numpy as np
-from torch import Tensor, nn
+from torch import Tensor
 
 from ..answers import Answer
 from ..errors import UsageError
 from ..masking import Masking
 from ..methods import Method
 from ..metrics import Judge
-from ..models import Model, OutputKind
+from ..models import OutputKind
 from ..players import Players
 from .heatmaps import PrecomputedHeatmaps
 from .images import Images, collect_images, iterate_images
@@ -22,7 +22,7 @@ from .inputs import (
     resolve_model,
     zip_with_images,
 )
-from .model_argument import unpack_model_arguments
+from .model_argument import ModelLike, unpack_model_arguments
 from .presets import build_box_answer, resolve_component, select_answer
 from .results import Explained
 from .runner import explain_stream
@@ -33,7 +33,7 @@ DEFAULT_METRIC = "regions"
 
 
 def explain(
-    model: str | nn.Module | Model,
+    model: ModelLike,
     images: Images,
     target: int | str | Sequence[int | str] | None = None,
     method: str | Method = "moxi_fast",
@@ -167,7 +167,7 @@ def explain(
 
 def judge(
     attributions_BHW: Tensor | np.ndarray | Sequence[Any],
-    model: str | nn.Module | Model,
+    model: ModelLike,
     images: Images,
     target: int | str | Sequence[int | str] | None = None,
     grid: int | None = None,
