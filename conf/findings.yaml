@@ -3,14 +3,21 @@ defaults:
   - findings_schema
   - _self_
 
-out: ???  # The run directory, which must hold results of `pixel-quorum evaluate`.
-method: null  # The method whose orders are used. null chooses the run's best MoXI search.
+out: ???  # The run directory, which must hold results of `audit`, `run` or `evaluate`.
+method: null  # Use the model and the images with which this method last ran. null uses those of the last command.
+concepts: 5  # The number of concepts for each class. With 0, no concepts are looked for.
+encoder: null  # A timm model by whose features regions are grouped. null uses the model's own features, or DINOv2 if it exposes none.
+objects: null  # The IDs of concepts that are the object, such as 'objects=[concept-0-3fa2]'. null keeps your earlier marks.
+context: null  # The IDs of concepts that are not the object. They become findings if the model relies on them. null keeps your earlier marks.
 images: 24  # The largest number of a group's images from which its cues are estimated.
 groups: 10000  # The largest number of groups to test. Large groups are tested first.
 confidence: 0.95  # The confidence level of the intervals.
-boxes:  # Bounding boxes, used to report how much of the evidence lies outside the objects.
+boxes:  # Bounding boxes, which tell the object from its context.
   field: boxes  # The field of a sample's JSON that holds the boxes. null ignores boxes.
   form: xyxy  # xyxy (left, top, right, bottom) | xywh (left, top, width, height)
-to: null  # A directory to export the findings' images to, as a table and as a FiftyOne dataset.
+masks:  # Masks of the objects, used instead of boxes. The value 0 is the background.
+  member: null  # The extension of the mask in a sample, such as seg.png for <key>.seg.png.
+  folder: null  # A directory that holds <key>.png or <key>.npz for each image.
+to: null  # A directory to export to: the findings' images as a table and a FiftyOne dataset, and the concepts' sheets.
 retry: none  # none | failed. With failed, rows that failed earlier are computed again.
 plugins: []  # Packages whose classes the run's stored settings may name, such as plugins=[mypkg].

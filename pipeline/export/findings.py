@@ -8,6 +8,10 @@
 - `<to>/labels.json` and `data.json` are a `FiftyOneImageDetectionDataset` with only the boxes. Load
   it with `data_path="data.json"`.
 
+- `<to>/sheets/<ID>.png` shows the cut-outs of each concept and context, finding or not.
+
+For a concept or a context, only the images that were examined are listed.
+
 The datasets refer to the original image files. An image that is not a local file is copied.
 """
 
@@ -27,7 +31,7 @@ from ..data import IMAGE_EXTENSIONS
 from ..data.locations import to_local_path
 from ..data.members import WholeFile
 from ..findings.cells import upsample_cells, upsample_cells_to_mask
-from ..findings.study import load_findings
+from ..findings.results import load_findings
 from ..report.image_reader import RunImageReader
 from ..storage import RunDir, Storage
 from ..studies.options import AggregationOptions
@@ -35,7 +39,8 @@ from .file_names import key_to_path, shard_to_name
 from .projection import get_original_size, project_to_original
 
 IMAGE_COLUMNS = ("dataset", "shard", "key", "label", "prediction", "without")
-EFFECT_COLUMNS = ("put", "put_low", "put_high")
+EFFECT_COLUMNS = {"put": "added", "put_low": "added_low", "put_high": "added_high"}
+"""The columns with the effect of pasting a cue, and the columns that hold it for a concept."""
 BOX_COLUMNS = ("x", "y", "width", "height")
 WHOLE_IMAGE_BOX = [0.0, 0.0, 1.0, 1.0]
 MAX_HEATMAP_SIDE_PIXELS = 256
@@ -57,7 +62,8 @@ class _ExportOptions:
 def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     """Export the images that rely on a finding, as a table and as FiftyOne datasets.
 
-    A finding is a visual cue on which the model's predictions depend, such as a watermark.
+    A finding is a visual cue on which the model's predictions depend, such as a watermark, or a
+    context or concept that is not the object.
 
     Args:
         run: The run directory, opened for the rows of `pixel-quorum findings`.
@@ -70,7 +76,8 @@ def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     options = read_options(_ExportOptions, settings)
     destination = Storage(options.to)
     aggregation = AggregationOptions(confidence=options.confidence, plugins=options.plugins)
-    _, findings, evidence, _, reader = load_findings(run, aggregation)
+    stored = load_findings(run, aggregation)
+    findings, evidence, reader = stored.findings, stored.evidence, stored.image_reader
     images = zip(evidence["shard"].to_pylist(), evidence["key"].to_pylist(), strict=True)
     evidence_indices = {image: index for index, image in enumerate(images)}
     rows: list[dict[str, Any]] = []
@@ -78,8 +85,11 @@ def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     errors: list[str] = []
     for finding in findings:
         assert reader is not None
-        attributes = {"finding": finding.group["name"], "what": finding.description}
-        attributes |= {column: finding.summary[column] for column in EFFECT_COLUMNS}
+        attributes = {"finding": finding.summary["name"], "what": finding.description}
+        attributes |= {
+            column: finding.summary.get(column, finding.summary.get(concept_column))
+            for column, concept_column in EFFECT_COLUMNS.items()
+        }
         for image in finding.images:
             shard, key = image["shard"], image["key"]
             try:
@@ -89,13 +99,20 @@ def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
                 continue
             box = next(iter(_compute_boxes(image["cells"], reader)), WHOLE_IMAGE_BOX)
             row = {column: image[column] for column in IMAGE_COLUMNS}
-            rows.append(row | attributes | dict(zip(BOX_COLUMNS, box, strict=True)))
+            row |= attributes | dict(zip(BOX_COLUMNS, box, strict=True))
+            rows.append(row | {"id": finding.id})
+            if (known := samples.get(f"{shard}/{key}")) is not None:
+                known["tags"] = [*known["tags"], f"finding {attributes['finding']}"]
+                continue  # The image keeps the box of its most severe finding.
             (evidence_row,) = evidence.slice(evidence_indices[shard, key], 1).to_pylist()
             sample = _write_sample(evidence_row, attributes, box, reader, destination)
             samples[f"{shard}/{key}"] = sample
     statistics.save_summary(destination, "findings", rows)
     _write_json(destination, "samples.json", {"samples": list(samples.values())})
     _write_detection_dataset(destination, samples)
+    for concept in stored.concepts:
+        if sheet := concept.sheet:
+            destination.write(destination.path(f"sheets/{concept.id}.png"), _encode_png(sheet))
     summary = f"{len(rows)} images of {len(findings)} findings: {destination.out}"
     if errors:
         summary += f"; {len(errors)} images could not be read, for example {errors[0]}"
@@ -163,6 +180,11 @@ def _encode_heatmap(heat_P: Any, reader: RunImageReader) -> bytes:
     heat_hw = upsample_cells(heat_P, reader.pixels_HWC.shape[:2])
     image = Image.fromarray((255 * _project_to_image(heat_hw, reader)).astype(np.uint8))
     image.thumbnail((MAX_HEATMAP_SIDE_PIXELS, MAX_HEATMAP_SIDE_PIXELS))
+    return _encode_png(image)
+
+
+def _encode_png(image: Image.Image) -> bytes:
+    """Return the bytes of an image as a PNG file."""
     buffer = io.BytesIO()
     image.save(buffer, "PNG")
     return buffer.getvalue()

@@ -24,6 +24,20 @@ def pool_to_cells(region_HW: Tensor) -> np.ndarray:
     return cells_1cc.flatten().half().numpy()
 
 
+def upsample_grid(values_hw: Tensor, size: Sequence[int]) -> Tensor:
+    """Give each pixel the value of its cell, for a grid with any number of cells.
+
+    Args:
+        values_hw: A value for each cell.
+        size: The height and width of the image in pixels.
+
+    Returns:
+        A map (H, W) of the same dtype.
+    """
+    maps_11HW = interpolate(values_hw[None, None].float(), tuple(size), mode="nearest-exact")
+    return maps_11HW[0, 0].to(values_hw.dtype)
+
+
 def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
     """Give each pixel the value of its cell.
 
@@ -35,8 +49,7 @@ def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
         A float32 map (H, W).
     """
     cells = torch.tensor(np.asarray(cells_P, np.float32))
-    cells_11cc = cells.view(1, 1, CELLS_PER_SIDE, CELLS_PER_SIDE)
-    return interpolate(cells_11cc, tuple(size), mode="nearest-exact")[0, 0].numpy()
+    return upsample_grid(cells.view(CELLS_PER_SIDE, CELLS_PER_SIDE), size).numpy()
 
 
 def upsample_cells_to_mask(cells_P: Any, size: Sequence[int]) -> np.ndarray:

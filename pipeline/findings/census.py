@@ -2,62 +2,67 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import ClassVar
 
 import torch
 
-from ..evaluation.work import PreparedImage
 from ..game.session import EngineCoroutine
+from ..players import View
 from ..studies.work import Row
 from .cells import pool_to_cells
 from .class_probe import ClassProbe
 from .cues import ImageBatch
-from .evidence import EvidenceWork, build_player_mask
+from .evidence import EvidenceWork
 from .rows import Group, decode_cells
-from .trial_images import CueDetector, TrialImageLoader
+from .trial_images import FittedCue, TrialImageLoader
 
 
 @dataclass(frozen=True, kw_only=True)
 class CensusWork(EvidenceWork):
     """The work that assigns each image to the strongest finding whose cue it has, if any.
 
+    It also removes the cue from every image that has it. The images that a cue was fitted to would
+    not do for that test, because they resemble each other more than a random sample does.
+
     Attributes:
         groups: The groups of the findings, the strongest first. Each has the key `cue`.
         image_loader: The reader of the images to which the cues are fitted.
     """
 
+    forwards_per_row: ClassVar[int] = 3
     groups: Sequence[Group]
     image_loader: TrialImageLoader
-    _detectors: dict[str, CueDetector | None] = field(default_factory=dict)
+    _fitted_cues: dict[str, FittedCue | None] = field(default_factory=dict)
 
-    def _compute_columns(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[Row]:
-        """Return the image's finding, the region of its cue, and the prediction without the cue.
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Return the image's finding, the region of its cue, and the predictions after two edits.
 
-        If the image has the cue of no finding, the only column is `evaluations`.
-
-        Only findings for the image's predicted class are tried, and the first match is used.
+        `without` is the prediction without the cue, and `without_control` that after a comparable
+        edit which keeps the cue. Only findings for the image's predicted class are tried, and the
+        first match is used. An image without a match only gets `prediction` and the cost.
         """
-        evidence = yield from self._find_evidence(image, order_row)
-        evidence_cc = torch.tensor(decode_cells(pool_to_cells(build_player_mask(image, evidence))))
-        batch = ImageBatch(image.view.image_CHW[None], evidence_cc[None])
+        evidence = yield from self.find_evidence(image.image_CHW)
+        prediction = int(evidence.logits_K.argmax())
+        evidence_cc = decode_cells(pool_to_cells(evidence.build_mask(image.image_CHW.shape[1:])))
+        batch = ImageBatch(image.image_CHW[None], torch.tensor(evidence_cc)[None])
+        probe = ClassProbe(self.model, prediction, evidence.cost)
+        row: Row = {"prediction": prediction}
         for group in self.groups:
-            if group["predicted"] != order_row["prediction"]:
+            fitted = self._get_fitted_cue(group) if group["predicted"] == prediction else None
+            if fitted is None or not fitted.detector.detect(batch):
                 continue
-            detector = self._get_detector(group)
-            if detector is not None and detector.cue.measure_presence(batch) >= detector.threshold:
-                probe = ClassProbe(self.model, group["predicted"])
-                logits_1K = yield from probe.run_model(detector.cue.remove_from(batch))
-                return {
-                    "finding": group["name"],
-                    "without": int(logits_1K.argmax()),
-                    **self._describe_region(image, detector.cue.locate(batch)[0]),
-                    **probe.cost,
-                }
-        return {"evaluations": 0}
+            cue = fitted.detector.cue
+            edits = [cue.remove_from(batch), cue.remove_control_from(batch, fitted.control)]
+            logits_2K = yield from probe.run_model(torch.cat(edits))
+            row["without"], row["without_control"] = logits_2K.argmax(1).tolist()
+            row["finding"] = group["name"]
+            row |= self.describe_region(image, cue.locate(batch)[0], prediction)
+            break
+        return [row | probe.cost]
 
-    def _get_detector(self, group: Group) -> CueDetector | None:
-        """Return the detector of a group's cue, fitted on first use, or None if no cue fits."""
-        if group["name"] not in self._detectors:
+    def _get_fitted_cue(self, group: Group) -> FittedCue | None:
+        """Return a group's cue, fitted on first use, or None if no cue fits."""
+        if group["name"] not in self._fitted_cues:
             images = self.image_loader.load(group)
-            cue = images.fit_cue(group["cue"])
-            self._detectors[group["name"]] = images.fit_detector(cue) if cue else None
-        return self._detectors[group["name"]]
+            self._fitted_cues[group["name"]] = images.fit_cue_with_control(group["cue"])
+        return self._fitted_cues[group["name"]]

@@ -1,6 +1,8 @@
 """Run the model on edited images through the engine, and read its response to one class."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import islice
 
 import torch
 from torch import Tensor
@@ -14,6 +16,29 @@ from ..players import View
 from ..report.encoding import encode_rgb_image
 from ..studies.work import Row
 from .cues import compute_background_colour
+
+MAX_LOG_ODDS = 13.8
+"""Trials clip log-odds to this size, the probability 1e-6, so that no image dominates a mean."""
+PAIRS_PER_REQUEST = 16
+"""Edited images are built in portions of this many pairs, which bounds their memory."""
+
+
+def compute_log_odds(model: Model, logits_BK: Tensor, target: int) -> Tensor:
+    """Compute the log-odds of one class, without rounding them to a probability first.
+
+    Args:
+        model: The classifier, whose `output` says what the logits mean.
+        logits_BK: Its logits.
+        target: The class.
+
+    Returns:
+        The log-odds (B,) in float64.
+    """
+    logits_BK = logits_BK.double()
+    if model.output == "sigmoid":
+        return logits_BK[:, target]
+    rivals_BK = logits_BK.index_fill(1, torch.tensor([target]), -torch.inf)
+    return logits_BK[:, target] - rivals_BK.logsumexp(1)
 
 
 @dataclass(frozen=True)
@@ -69,7 +94,7 @@ class ClassProbe:
         self.cost["seconds"] += seconds
         return torch.stack(list(outputs))
 
-    def classify(self, pixels_BCHW: Tensor) -> EngineCoroutine[tuple[list[bool], Tensor]]:
+    def measure(self, pixels_BCHW: Tensor) -> EngineCoroutine[tuple[list[bool], Tensor]]:
         """Measure how strongly the model predicts the target for each image.
 
         Args:
@@ -79,21 +104,46 @@ class ClassProbe:
             Whether the target is the top class of each image, and its log-odds (B,).
         """
         logits_BK = yield from self.run_model(pixels_BCHW)
-        probability_B = self.model.probabilities(logits_BK.double())[:, self.target]
         is_top_class = (logits_BK.argmax(1) == self.target).tolist()
-        return is_top_class, torch.logit(probability_B, 1e-6)
+        return is_top_class, compute_log_odds(self.model, logits_BK, self.target)
 
-    def measure_mean_log_odds(self, pixels_BCHW: Tensor) -> EngineCoroutine[float]:
-        """Average the target's log-odds over images.
+    def classify(self, pixels_BCHW: Tensor) -> EngineCoroutine[tuple[list[bool], Tensor]]:
+        """Do the same as `measure`, but clip the log-odds to `MAX_LOG_ODDS`.
 
         Args:
             pixels_BCHW: Normalised images.
 
         Returns:
-            The mean log-odds.
+            Whether the target is the top class of each image, and its clipped log-odds (B,).
         """
-        _, log_odds_B = yield from self.classify(pixels_BCHW)
-        return float(log_odds_B.mean())
+        is_top_class, log_odds_B = yield from self.measure(pixels_BCHW)
+        return is_top_class, log_odds_B.clamp(-MAX_LOG_ODDS, MAX_LOG_ODDS)
+
+    def compare_pairs(self, pairs: Iterable[tuple[Tensor, Tensor]]) -> EngineCoroutine[list[Row]]:
+        """Measure the target in edited images and in their controls.
+
+        Args:
+            pairs: Each edited image (C, H, W) with its control.
+
+        Returns:
+            The `hit`, `hit_control`, `log_odds` and `log_odds_control` of each pair. A hit is an
+            image whose top class is the target.
+        """
+        outcomes: list[Row] = []
+        remaining = iter(pairs)
+        while portion := list(islice(remaining, PAIRS_PER_REQUEST)):
+            images_BCHW = torch.stack([image_CHW for pair in portion for image_CHW in pair])
+            hits, log_odds_B = yield from self.measure(images_BCHW)
+            outcomes += [
+                {
+                    "hit": hits[index],
+                    "hit_control": hits[index + 1],
+                    "log_odds": float(log_odds_B[index]),
+                    "log_odds_control": float(log_odds_B[index + 1]),
+                }
+                for index in range(0, len(hits), 2)
+            ]
+        return outcomes
 
     def measure_content(self, pixels_BCHW: Tensor) -> EngineCoroutine[float]:
         """Measure how much the model sees in images beyond their plain background colour.

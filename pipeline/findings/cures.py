@@ -1,46 +1,54 @@
-"""The cure step: find the players to hide so that a misclassified image becomes correct."""
+"""The cure step: find the patches to hide so that a misclassified image becomes correct."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import ClassVar
 
-from ..evaluation.work import PreparedImage
+import torch
+
 from ..game.session import EngineCoroutine
-from ..methods.subset import Subset
-from ..scores.target import Target
-from ..searches.greedy import Greedy
+from ..players import View
 from ..studies.work import Row
 from .cells import pool_to_cells
-from .evidence import EvidenceWork, build_player_mask
+from .class_probe import ClassProbe
+from .evidence import build_patch_masks
+from .work import StepWork
 
-CURE_SEARCH = Subset(
-    score=Target(visible="others"), search=Greedy(), stop="flip", gain=True, area=0.25
-)
-"""The search hides the player that most raises the label, and repeats this until the model predicts
-the label or a quarter of the image is hidden."""
+MAX_HIDDEN_FRACTION = 0.25
 
 
 @dataclass(frozen=True, kw_only=True)
-class CureWork(EvidenceWork):
-    """The work that searches each image for a small region whose hiding gives the true label."""
+class CureWork(StepWork):
+    """The work that searches each image for a small region whose hiding gives the true label.
 
-    def _compute_columns(self, image: PreparedImage, order_row: Row) -> EngineCoroutine[Row]:
-        """Return the column `cure`, with the cells to hide so that the model predicts the label.
+    The search hides the patch that most raises the label. It repeats this until the model predicts
+    the label or `MAX_HIDDEN_FRACTION` of the image is hidden.
+    """
 
-        It is an empty list if the search fails, or if the label is not a class of the model. The
-        other columns hold the cost.
+    forwards_per_row: ClassVar[int] = 32
 
-        The cells are the squares of a fixed, coarse grid over the image, and the column holds the
-        fraction of each cell to hide.
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Return the column `cure`, with the fraction of each cell to hide.
+
+        It is an empty list if the search fails, or if the label is not a class of the model.
         """
-        session = yield from self._open_target_session(image, order_row)
-        label = order_row["label"]
-        _, n_classes = yield from session.evaluate_full_image(self.masking, max(label, 0))
-        if not 0 <= label < n_classes:
-            return {"cure": [], "evaluations": 1}
-        game = yield from session.open_game(self.masking)
-        attributions, cost = yield from session.play(CURE_SEARCH.explain(game), self.masking)
-        (attribution,) = attributions.values()
-        path = attribution.path
-        cure: list[float] = []
-        if path is not None and len(path) and path.top1_C[-1]:
-            cure = pool_to_cells(build_player_mask(image, list(attribution.order))).tolist()
-        return {"cure": cure, "evaluations": 2 + attribution.evaluations, "seconds": cost.seconds}
+        assert image.sample is not None
+        label = image.sample.label
+        probe = ClassProbe(self.model, label or 0)
+        (logits_K,) = yield from probe.run_model(image.image_CHW[None])
+        row: Row = {"prediction": int(logits_K.argmax()), "cure": []}
+        if label is None or not 0 <= label < len(logits_K):
+            return [row | probe.cost]
+        patches_NHW = build_patch_masks(image.image_CHW.shape[1:])
+        hidden_HW = torch.zeros_like(patches_NHW[0])
+        for _ in range(round(MAX_HIDDEN_FRACTION * len(patches_NHW))):
+            candidates_BHW = hidden_HW | patches_NHW[~(patches_NHW & hidden_HW).any(2).any(1)]
+            is_correct_B, log_odds_B = yield from probe.measure(
+                image.image_CHW * ~candidates_BHW[:, None]
+            )
+            best = int(log_odds_B.argmax())
+            hidden_HW = candidates_BHW[best]
+            if is_correct_B[best]:
+                row["cure"] = pool_to_cells(hidden_HW).tolist()
+                break
+        return [row | probe.cost]

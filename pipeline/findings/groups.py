@@ -1,12 +1,13 @@
 """Cluster the images of each prediction by the features and the position of their evidence.
 
-The evidence is the region that is enough for the prediction, and a class is a predicted class. Each
+The evidence is the region that the prediction rests on, and a class is a predicted class. Each
 class is clustered separately, and only a random sample of a large class is used, so no step
 compares all images with each other.
 """
 
 import math
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import numpy as np
@@ -14,6 +15,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from scipy.cluster.hierarchy import linkage, to_tree
 from scipy.spatial.distance import pdist
+
+from .class_probe import MAX_LOG_ODDS
+from .rows import Group, ImageRecord
+from .sampling import select_others, shuffle_images
 
 MAX_COMPARED_IMAGES = 2000
 """The largest number of images whose pairwise distances are computed."""
@@ -27,10 +32,62 @@ POSITION_WEIGHT = 0.01
 the images of a moving mark. If a model relies on a position, its features show that anyway."""
 
 
+def build_groups(
+    evidence: pa.Table,
+    images: Sequence[ImageRecord],
+    shuffled: Sequence[ImageRecord],
+    images_per_group: int,
+) -> list[Group]:
+    """Group the images that get the same prediction from similar regions.
+
+    A group is left out if too few images are of other classes. Every group gets a different first
+    image, because its trial rows are stored under that image.
+
+    Args:
+        evidence: The rows of the evidence step.
+        images: The record of each of these rows.
+        shuffled: The same records in random order.
+        images_per_group: The largest number of a group's images that cues are fitted to.
+
+    Returns:
+        The groups, the largest first.
+    """
+    prediction_n = np.asarray(evidence["prediction"])
+    log_odds_n = np.clip(evidence["log_odds"], -MAX_LOG_ODDS, MAX_LOG_ODDS)
+    log_odds_by_image = dict(zip(images, log_odds_n, strict=True))
+    images_by_class = Counter(prediction_n)
+    mistakes_by_class = Counter(prediction_n[is_misclassified(evidence)])
+    groups: list[Group] = []
+    used_first_images = set[ImageRecord]()
+    name_counts = Counter[str]()
+    # Small groups choose their first image first, because they have the least choice.
+    for members in sorted(find_candidate_groups(evidence), key=len):
+        candidates = shuffle_images(images[index] for index in members)
+        first = next(image for image in candidates if image not in used_first_images)
+        if len(select_others(shuffled, first.prediction, MIN_GROUP_SIZE)) < MIN_GROUP_SIZE:
+            continue
+        used_first_images.add(first)
+        name = f"{first.prediction}/{first.key}"
+        name_counts[name] += 1  # Different shards may contain the same key.
+        tried = [first, *(image for image in candidates if image != first)][:images_per_group]
+        groups.append(
+            {
+                "name": name if name_counts[name] == 1 else f"{name} ({name_counts[name]})",
+                "predicted": first.prediction,
+                "of_images": images_by_class[first.prediction],
+                "of_mistakes": mistakes_by_class[first.prediction],
+                "members": members,
+                "tried": tried,
+                "log_odds": round(float(np.mean([log_odds_by_image[image] for image in tried])), 2),
+            }
+        )
+    return groups[::-1]
+
+
 def find_candidate_groups(rows: pa.Table, seed: int = 0) -> Iterator[list[int]]:
     """Find sets of images that get the same prediction from similar regions.
 
-    Images are compared by their evidence, the region that is enough for the prediction. The groups
+    Images are compared by their evidence, the region that the prediction rests on. The groups
     overlap: they range from all images with one prediction down to small clusters among them. At
     most `MAX_COMPARED_IMAGES` images of each prediction are used.
 

@@ -1,6 +1,6 @@
 """The formats in which the steps of `pixel-quorum findings` store their results.
 
-All four steps write rows of one schema, and each step fills only its own columns. Column names and
+All steps write rows of one schema, and each step fills only its own columns. Column names and
 JSON keys are a stored format, so some of them are older than the terms in the code.
 """
 
@@ -12,10 +12,18 @@ import pyarrow as pa
 
 from ..storage import RowKind
 
-ROWS_VERSION = 5
+ROWS_VERSION = 6
 """This is part of every fingerprint. Raise it when a change alters the values of any row."""
 MIN_TRUSTED_VERSION = 4
 """Trials of earlier versions are not shown, because they mistook objects for marks."""
+METHOD = "findings"
+"""The column `method` of all rows. Up to version 5, it named the method whose orders were used."""
+FAMILYWISE_ALPHA = 0.05
+"""The probability of any false finding among all cues, and likewise among all concepts."""
+ID_DIGITS = 4
+"""The number of hexadecimal digits that tell the findings of one kind and class apart."""
+MAX_OBJECT_OUTSIDE = 0.5
+"""A concept is context if more than this fraction of it lies outside the annotated objects."""
 CELLS_PER_SIDE = 14
 """Regions and heatmaps are stored on a grid with this many cells per side."""
 MIN_CELL_COVERAGE = 0.25
@@ -24,14 +32,22 @@ MANIFEST_PATH = "findings/trials.json"
 """The file in a run directory that describes the last `pixel-quorum findings`. Its keys are:
 
 - `version`: The `ROWS_VERSION` that wrote it.
-- `evidence`, `trials`, `census`, `cures`: The fingerprint of each step's rows, if the step ran.
+- Each key of `STEP_DESCRIPTIONS`: The fingerprint of that step's rows, if the step ran.
 - `gone`: The images that have rows but are no longer in the dataset, as "<shard><tab><key>".
 - `groups`: The groups that were tried. See `Group`.
 - `untried`: The number of further groups, which the setting `groups` cut off.
 - `classes`: The number of distinct predictions.
+- `context_groups`, `concept_groups`: The classes of these two steps, each as a `Group`.
+- `encoder`: The timm model whose features formed the concepts, or None for the model's own.
+- `no_concepts`: A sentence on why concepts were not looked for, if the images are not the reason.
+- `marks`: `object` or `context` by the ID of each concept that the user has marked.
+
+Version 5 and earlier lack the last five keys.
 """
 STEP_DESCRIPTIONS = {
-    "evidence": "Evidence: finding the pixels that are enough for each prediction.",
+    "evidence": "Evidence: finding the regions that each prediction rests on.",
+    "context": "Context: hiding the object of each class's images.",
+    "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
     "trials": "Trials: adding what similar images have in common to images of other classes.",
     "census": "Census: finding all images that have the cue of a finding.",
     "cures": "Cures: finding the regions to hide so that misclassified images become correct.",
@@ -41,25 +57,36 @@ OUTCOME_COLUMNS = (
     "put",  # The test images with the cue added.
     "put_control",  # The test images with the control added.
     "moved",  # The test images with the cue added at another position.
-    "covered",  # The group's images with the cue removed.
-    "covered_control",  # The group's images after a comparable change that keeps the cue.
 )
 """The columns of a trial that hold, for each changed image, whether it gets the group's class."""
+PAIR_TYPE = pa.struct(
+    [
+        ("test", pa.string()),
+        # The index of the image in the class's `tried`, and those of its partners in the pool.
+        *((name, pa.int32()) for name in ("image", "donor", "host")),
+        *((name, pa.bool_()) for name in ("hit", "hit_control")),
+        *((name, pa.float64()) for name in ("log_odds", "log_odds_control")),
+    ]
+)
+"""One edited image and its control, in a test of a concept or a context."""
 
 SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "shard", "key", "model", "weights")),
-        # In the row of a trial, `objective` is the kind of cue.
+        # In the row of a trial, `objective` is the kind of cue. In the row of a class, it is
+        # "context" or "concept <number>".
         *((name, pa.string()) for name in ("method", "objective", "fingerprint", "content")),
-        ("order_fingerprint", pa.string()),
-        *((name, pa.int32()) for name in ("label", "prediction", "target", "n_players")),
-        ("evidence", pa.list_(pa.uint16())),  # The players that form the evidence.
-        # The region of the evidence or of the cue, and the order as a heatmap.
+        *((name, pa.int32()) for name in ("label", "prediction")),
+        # Of the prediction. In the row of a class, they are those of the class in a blank image.
+        ("log_odds", pa.float64()),
+        ("grid", pa.list_(pa.int32())),  # The cells of the feature map. It is null without one.
+        ("object_share", pa.float64()),  # The fraction of the image in the object's rectangles.
+        ("object_error", pa.string()),  # Why the image's annotations cannot be used.
+        # The region of the evidence or of the cue, and the contribution of each cell.
         *((name, pa.list_(pa.float16())) for name in ("cells", "heat")),
         # The region's fraction of the image, and the fraction of it outside the object's boxes.
         *((name, pa.float64()) for name in ("share", "outside")),
-        ("probability", pa.float64()),  # Of the target, with only the evidence visible.
-        # The projected features of the evidence alone, followed by those of the whole image.
+        # The projected features of the evidence, followed by those of the whole image.
         ("features", pa.list_(pa.float16())),
         ("cure", pa.list_(pa.float16())),  # The cells to hide. It is empty if nothing helps.
         ("finding", pa.string()),  # The name of the group.
@@ -71,11 +98,20 @@ SCHEMA = pa.schema(
         ("distinct", pa.float64()),  # See `CueDetector.distinctness`.
         # How much the model still sees in the group without the cue, relative to the test images.
         ("beside", pa.float64()),
-        # Encoded test images whose prediction the cue changed, with the cue and without it.
+        # Encoded test images whose prediction the cue changed, with the cue and without it. For
+        # a concept or a context, `shown` holds the tiles of its sheet.
         *((name, pa.list_(pa.string())) for name in ("shown", "shown_before")),
         ("alone", pa.string()),  # An encoded image of the cue alone.
         ("said_before", pa.list_(pa.int32())),  # The predictions for `shown_before`.
-        ("without", pa.int32()),  # In the census, the prediction after the cue is removed.
+        # In the census, the predictions after the cue is removed and after the control edit. In the
+        # row of a class, `without` is the prediction for a blank image.
+        *((name, pa.int32()) for name in ("without", "without_control")),
+        # The cells of `grid` that a concept has in each image of the class's `tried`.
+        ("regions", pa.list_(pa.list_(pa.uint16()))),
+        ("cut_object", pa.bool_()),  # Whether the tests leave the objects out of these regions.
+        ("held_out", pa.int32()),  # The number of images in which the concept could be tested.
+        ("component", pa.list_(pa.float32())),  # The concept's direction in feature space.
+        ("pairs", pa.list_(PAIR_TYPE)),
         ("evaluations", pa.int64()),
         ("seconds", pa.float64()),
         ("status", pa.string()),
@@ -94,19 +130,24 @@ Group = Mapping[str, Any]
 - `members`: The indices of its images in the sorted evidence rows.
 - `tried`: The `ImageRecord`s of the images that cues are fitted to. The rows of the group's trials
   have the shard and key of the first record.
+- `log_odds`: The mean log-odds of the class in those images.
 - `cue`: The kind of cue that became a finding. Only the census has this key.
+
+The group of a whole class has only `name`, `predicted`, `of_images` and `tried`.
 """
 
 
 class ImageRecord(NamedTuple):
-    """The facts about one image that a trial needs. It is stored in JSON as a list.
+    """The facts about one image that the later steps need. It is stored in JSON as a list.
 
     Attributes:
         shard: The shard of the image.
         key: The key of the image within its shard.
         content: The hash of the image's bytes. A changed image thus changes a trial's fingerprint.
         prediction: The class that the model predicts for the image.
-        cells: The region that is enough for that prediction, from `encode_cells`.
+        cells: The region that this prediction rests on, from `encode_cells`.
+        label: The true class, if it is known.
+        object_share: The fraction of the image that its object covers, if that is annotated.
     """
 
     shard: str
@@ -114,6 +155,8 @@ class ImageRecord(NamedTuple):
     content: str
     prediction: int
     cells: str
+    label: int | None = None
+    object_share: float | None = None
 
 
 def encode_cells(cells_P: np.ndarray) -> str:

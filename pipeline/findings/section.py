@@ -1,6 +1,5 @@
 """Build the findings section of the HTML report, and the sample images for experiment trackers."""
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,12 +12,18 @@ from ..report.image_reader import RunImageReader
 from ..report.tables import Table
 from ..report.templates import render_template
 from ..storage import RunDir
+from . import tables
 from .cells import upsample_cells_to_mask
+from .concepts.verdicts import Concept
 from .cues import CUE_TYPES
+from .results import StoredFindings
 from .verdicts import Finding
+from .wording import CONTEXT_EXPLANATION, TEST_EXPLANATIONS, quote_class_name
 
 MAX_IMAGES_PER_FINDING = 8
 MAX_REPORTED_FINDINGS = 12
+MAX_REPORTED_CLASSES = 30
+"""The sheets of further classes would make the page too large."""
 N_EXPANDED_FINDINGS = 3
 """The report shows this many findings at once. The reader has to unfold the rest."""
 
@@ -28,21 +33,17 @@ _RowWithRegion = tuple[Mapping[str, Any], Any]
 
 def build_section(
     run: RunDir,
-    verdict: str,
-    findings: Sequence[Finding],
-    outside_table: Table | None,
-    image_reader: RunImageReader | None,
+    stored: StoredFindings,
+    confidence: float,
     gallery_size: int,
     linked_images: object = (),
 ) -> Section:
-    """Render each finding with its example images and the results of its trial.
+    """Render the findings, the concepts of each class, and the limits of the search.
 
     Args:
         run: The run directory.
-        verdict: The text to show if there are no findings.
-        findings: The findings to show, the most severe first.
-        outside_table: The table of the decisive pixels outside the objects' boxes, or None.
-        image_reader: The reader of the run's images. It may be None only without findings.
+        stored: The results of the search.
+        confidence: The confidence level of the intervals.
         gallery_size: The setting `gallery`. If it is 0, the section contains no images.
         linked_images: Unused, because this section has no gallery of its own.
 
@@ -51,85 +52,157 @@ def build_section(
     """
     sheets: list[dict[str, Any]] = []
     image_groups: dict[str, list[str]] = {}
-    for number, finding in enumerate(findings, start=1):
-        assert image_reader is not None
-        class_name = image_reader.format_class(finding.group["predicted"])
-        filter_name = f"{number}. {class_name}: {finding.description}"
+    has_images = bool(gallery_size)
+    for number, finding in enumerate(stored.findings[:MAX_REPORTED_FINDINGS], start=1):
+        if isinstance(finding, Concept):
+            sheets.append(_build_concept_sheet(stored, finding, has_images=has_images))
+            continue
+        filter_name = f"{number}. {stored.format_class(finding.target)}: {finding.description}"
         image_groups[filter_name] = ["/".join(_get_image_id(row)) for row in finding.images]
-        sheet = finding.summary | {
-            "class_name": _quote_class_name(class_name),
-            "control_description": CUE_TYPES[finding.cue_kind].control_description,
-            "confidence": finding.confidence,
-            "gallery_link": f"#/images?finding={quote(filter_name)}",
-        }
-        if gallery_size:
-            sheet |= _build_sheet_images(finding, image_reader)
-        else:
-            sheet |= {"cue_image": "", "cue_tiles": [], "flipped_examples": [], "cure_tiles": []}
-        sheets.append(sheet)
+        sheet = _build_cue_sheet(stored, finding, has_images=has_images)
+        sheets.append(sheet | {"gallery_link": f"#/images?finding={quote(filter_name)}"})
+    classes = _group_concepts_by_class(stored)
     html = render_template(
         Path(__file__).with_name("section.html"),
+        out=run.out,
+        confidence=confidence,
+        verdict=stored.verdict,
+        coverage=stored.coverage,
         findings=sheets,
+        n_unlisted_findings=len(stored.findings) - len(sheets),
         n_expanded=N_EXPANDED_FINDINGS,
         max_tiles=MAX_IMAGES_PER_FINDING,
-        outside_table=outside_table,
-        verdict=verdict,
+        suspects=[
+            _build_concept_sheet(stored, concept, has_images=has_images)
+            for concept in stored.suspects
+        ],
+        classes=[
+            (
+                stored.format_class(concepts[0].target),
+                [_build_concept_sheet(stored, one, has_images=has_images) for one in concepts],
+            )
+            for concepts in classes[:MAX_REPORTED_CLASSES]
+        ],
+        n_unlisted_classes=len(classes[MAX_REPORTED_CLASSES:]),
+        context_table=tables.build_context_table(stored),
+        context_explanation=CONTEXT_EXPLANATION,
+        test_explanations=TEST_EXPLANATIONS,
+        outside_table=tables.build_outside_table(stored, confidence),
     )
     return Section(
         html=html,
-        models=list(dict.fromkeys(finding.row["model"] for finding in findings)),
-        datasets=list(dict.fromkeys(finding.row["dataset"] for finding in findings)),
+        models=list(dict.fromkeys(finding.row["model"] for finding in stored.findings)),
+        datasets=list(dict.fromkeys(finding.row["dataset"] for finding in stored.findings)),
         run=run,
         image_groups=image_groups,
         show_first=bool(sheets),
     )
 
 
-def list_linked_images(finding: Finding) -> list[tuple[str, str, str]]:
-    """List the images that the report links to for a finding, which its gallery must contain.
+def list_linked_images(stored: StoredFindings) -> list[tuple[str, str, str]]:
+    """List the images that the section links to, which the report's gallery must contain.
 
     Args:
-        finding: A finding with its images.
+        stored: The results of the search.
 
     Returns:
         The dataset, shard and key of each image, without duplicates.
     """
-    rows = [row for row, _ in (*_select_cue_images(finding), *_select_cured_images(finding))]
+    rows = [
+        row
+        for finding in stored.findings[:MAX_REPORTED_FINDINGS]
+        if isinstance(finding, Finding)
+        for row, _ in (*_select_cue_images(finding), *_select_cured_images(finding))
+    ]
     return list(dict.fromkeys(map(_get_image_id, rows)))
 
 
-def build_tracker_samples(
-    findings: Sequence[Finding], image_reader: RunImageReader | None, limit: int
-) -> Iterator[dict[str, Any]]:
-    """Build the rows of the table of findings that is sent to an experiment tracker.
+def build_tracker_samples(stored: StoredFindings, limit: int) -> Iterator[dict[str, Any]]:
+    """Build the rows of the table of findings and concepts that is sent to an experiment tracker.
 
     Args:
-        findings: The findings, the most severe first.
-        image_reader: The reader of the run's images. It may be None only without findings.
-        limit: The largest number of findings to include.
+        stored: The results of the search.
+        limit: The largest number of rows. The findings come first, and then the concepts in the
+            order of the report.
 
     Yields:
-        The summary of each finding. If any of its images can be read, the key `cut-outs` holds them
-        side by side in one uint8 array (H, W, 3).
+        The result of `build_record`. The key `cut-outs` holds any images side by side in one uint8
+        array (H, W, 3), and the key `finding` tells findings from other concepts.
     """
-    for finding in findings[:limit]:
-        assert image_reader is not None
-        highlighted = _highlight_regions(_select_cue_images(finding), image_reader)
-        images = [pixels_HWC for _, pixels_HWC in highlighted]
-        sample: dict[str, Any] = {
-            "key": finding.group["name"],
-            "class": image_reader.format_class(finding.group["predicted"]),
-        }
-        if images:
-            sample["cut-outs"] = np.hstack(images)
-        yield sample | finding.summary
+    concepts = [concept for concepts in _group_concepts_by_class(stored) for concept in concepts]
+    entries = {entry.id: entry for entry in (*stored.findings, *stored.suspects, *concepts)}
+    for number, entry in enumerate(list(entries.values())[:limit]):
+        sample: dict[str, Any] = {"key": entry.id, "finding": number < len(stored.findings)}
+        if isinstance(entry, Finding):
+            assert stored.image_reader is not None
+            highlighted = _highlight_regions(_select_cue_images(entry), stored.image_reader)
+            if images := [pixels_HWC for _, pixels_HWC in highlighted]:
+                sample["cut-outs"] = np.hstack(images)
+        elif sheet := entry.sheet:
+            sample["cut-outs"] = np.asarray(sheet)
+        yield sample | tables.build_record(stored, entry)
+
+
+def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
+    """Return the concepts of each class. Findings and suspicious concepts come first."""
+    classes_with_findings = {finding.target for finding in stored.findings}
+    concepts_by_class: dict[int, list[Concept]] = {}
+    for concept in sorted(
+        (concept for concept in stored.concepts if concept.kind == "concept"),
+        key=lambda concept: (
+            concept.target not in classes_with_findings,
+            -(concept.suspicion or 0),
+            concept.role != "context",
+            -concept.severity,
+        ),
+    ):
+        concepts_by_class.setdefault(concept.target, []).append(concept)
+    return list(concepts_by_class.values())
+
+
+def _build_concept_sheet(
+    stored: StoredFindings, concept: Concept, *, has_images: bool
+) -> dict[str, Any]:
+    """Return the template's values for a concept, or for a context and the concepts within it."""
+    rows = [[test, *tables.format_effect(effect)] for test, effect in concept.effects.items()]
+    parts = [
+        part
+        for part in (stored.concepts if concept.kind == "context" else ())
+        if part.kind == "concept" and part.target == concept.target and part.role == "context"
+    ]
+    parts.sort(key=lambda part: -part.summary.get("alone_log_odds", 0))
+    return {
+        "id": concept.id,
+        "kind": concept.kind,
+        "what": concept.description,
+        "class_name": quote_class_name(stored.format_class(concept.target)),
+        "statement": stored.describe(concept),
+        "tiles": concept.row["shown"] if has_images else [],
+        "table": Table(["test", *tables.EFFECT_HEADINGS], rows),
+        "parts": [_build_concept_sheet(stored, part, has_images=has_images) for part in parts],
+    }
+
+
+def _build_cue_sheet(
+    stored: StoredFindings, finding: Finding, *, has_images: bool
+) -> dict[str, Any]:
+    """Return the template's values for a cue."""
+    sheet = finding.summary | {
+        "kind": finding.kind,
+        "class_name": quote_class_name(stored.format_class(finding.target)),
+        "control_description": CUE_TYPES[finding.kind].control_description,
+    }
+    if not has_images:
+        return sheet | {"cue_image": "", "cue_tiles": [], "flipped_examples": [], "cure_tiles": []}
+    assert stored.image_reader is not None
+    return sheet | _build_sheet_images(finding, stored.image_reader)
 
 
 def _build_sheet_images(finding: Finding, image_reader: RunImageReader) -> dict[str, Any]:
     """Return the encoded images that the report shows for a finding, by their template names."""
     trial = finding.row
     classes_before = [
-        _quote_class_name(image_reader.format_class(prediction))
+        quote_class_name(image_reader.format_class(prediction))
         for prediction in trial["said_before"]
     ]
     flipped = zip(classes_before, trial["shown_before"], trial["shown"], strict=True)
@@ -159,7 +232,7 @@ def _build_tiles(
     for row, pixels_HWC in _highlight_regions(images, image_reader):
         label = ""
         if row["label"] not in (None, finding.group["predicted"]):
-            label = _quote_class_name(image_reader.format_class(row["label"]))
+            label = quote_class_name(image_reader.format_class(row["label"]))
         tiles.append(
             {
                 "link": f"#/image/{quote('/'.join(_get_image_id(row)))}",
@@ -188,8 +261,3 @@ def _highlight_regions(
 def _get_image_id(row: Mapping[str, Any]) -> tuple[str, str, str]:
     """Return the dataset, shard and key of a row's image."""
     return row["dataset"], row["shard"], row["key"]
-
-
-def _quote_class_name(name: str) -> str:
-    """Put a class name in quotes and drop its index, which a reader would take for a count."""
-    return "“" + re.sub(r" \(\d+\)$", "", name) + "”"

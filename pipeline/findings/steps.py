@@ -1,4 +1,4 @@
-"""Run the four steps in turn: evidence, trials, census and cures.
+"""Run the steps of a search for findings in turn, and record them in the manifest.
 
 Each step is a run of its own, whose rows are kept. The input of a step is written to files that are
 named by a hash of their content. That name enters the step's fingerprint, so rows about other
@@ -7,10 +7,10 @@ groups are never mistaken for rows about the current groups.
 
 import hashlib
 import json
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Any, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -18,238 +18,278 @@ import pyarrow.compute as pc
 
 from ..data import build_dataset
 from ..data.key_lists import format_key_list
-from ..statistics.bootstrap import hash_unit
+from ..errors import UsageError
 from ..storage import RunDir, rewrite
 from . import verdicts
-from .groups import MIN_GROUP_SIZE, find_candidate_groups, is_misclassified
+from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
+from .features import DEFAULT_ENCODER, load_encoder
+from .groups import build_groups
+from .options import FindingsOptions
+from .results import format_image_ids, load_concepts, read_step_rows
 from .rows import (
+    EVIDENCE,
     MANIFEST_PATH,
+    METHOD,
     ROWS_VERSION,
     STEP_DESCRIPTIONS,
     Group,
     ImageRecord,
     encode_cells,
 )
+from .sampling import build_pool, shuffle_images
+from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
-MAX_TEST_IMAGES = 120
-"""The size of the pool of test images, which is drawn from as many classes as possible."""
 MAX_CURES_PER_FINDING = 8
 """The number of a finding's misclassified images for which a cure is searched."""
-
-ComputeRows = Callable[[Mapping[str, Any], str], str]
-"""A function that takes a step's settings and description, computes all of its rows, and returns
-their fingerprint."""
+RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry", "max_failed")
+"""The settings of a run that the steps take over, besides `engine`."""
 
 
-def run_steps(
-    run: RunDir,
-    evaluation: Mapping[str, Any],
-    compute_rows: ComputeRows,
-    *,
-    images_per_group: int,
-    max_groups: int,
-    confidence: float,
+class Session(Protocol):
+    """The part of a `RunSession` of the study `evidence` that the steps use."""
+
+    def complete(self, settings: Mapping[str, Any]) -> Any:
+        """Compute the missing rows of a step.
+
+        Args:
+            settings: The complete settings of the step.
+
+        Returns:
+            The `Outcome`.
+        """
+        ...
+
+
+def compute_findings(
+    settings: Mapping[str, Any], session: Session, options: FindingsOptions | None = None
 ) -> None:
     """Compute the missing rows of all steps, and write the manifest that `load_findings` reads.
 
-    A step is skipped if the step before it leaves nothing to do. Finally, the rows of trials that
-    the new trials replace are deleted.
+    No stored orders are needed. A step is skipped if it has too few images. Finally, the rows that
+    the new rows replace are deleted.
 
     Args:
-        run: The run directory, opened for rows of the kind `EVIDENCE`.
-        evaluation: The settings of the evaluation whose orders are used, with one method and with
-            `boxes`. The workers build their components from them.
-        compute_rows: The function that has the workers compute the rows of one step.
-        images_per_group: The largest number of a group's images that cues are fitted to.
-        max_groups: The largest number of groups to try. Large groups are tried first.
-        confidence: The confidence level of the findings' intervals.
+        settings: The settings of a run. Only `RUN_SETTINGS` and `engine` are used.
+        session: A `RunSession` of the study `evidence`, whose workers compute the rows.
+        options: The options of the search, or None for the defaults.
+
+    Raises:
+        UsageError: If the model is no classifier, or if an option is invalid.
+        RunError: If a step is stopped, or if too many of its rows fail.
     """
-    runner = _StepRunner(run, evaluation, compute_rows)
-    manifest: dict[str, Any] = {"version": ROWS_VERSION}
-    manifest["evidence"] = compute_rows(evaluation, STEP_DESCRIPTIONS["evidence"])
-    manifest["gone"] = _list_removed_images(run, evaluation)
-    evidence = read_step_rows(run, manifest, "evidence")
-    evidence = evidence.sort_by([("shard", "ascending"), ("key", "ascending")])
+    options = options or FindingsOptions()
+    search = _Search(_build_step_settings(settings, options), session, options)
+    previous_marks = search.run.read_optional_json(MANIFEST_PATH, dict).get("marks", {})
+    evidence = search.find_evidence()
     images = _build_image_records(evidence)
-    test_pool = _select_test_images(images)
+    shuffled = shuffle_images(images)
+    search.test_classes(shuffled, has_feature_map=evidence["grid"].null_count < len(evidence))
+    search.test_cues(evidence, images, shuffled)
 
-    all_groups = _build_groups(evidence, images, test_pool, images_per_group)
-    groups = all_groups[:max_groups]
-    n_classes = len(pc.unique(evidence["prediction"]))
-    manifest |= {"groups": groups, "untried": len(all_groups) - len(groups), "classes": n_classes}
-    if groups:
-        first_images = [group["tried"][0] for group in groups]
-        step_file = _write_step_file(run, groups, test_pool)
-        manifest["trials"] = runner.run_step("trials", step_file, first_images)
-
-    trials = read_step_rows(run, manifest, "trials")
-    findings = verdicts.select_significant_cues(groups, trials, n_classes, confidence)
-    if findings:
-        classes = {finding.group["predicted"] for finding in findings}
-        candidates = [image for image in images if image.prediction in classes]
-        cue_groups = [{**finding.group, "cue": finding.cue_kind} for finding in findings]
-        step_file = _write_step_file(run, cue_groups, test_pool)
-        manifest["census"] = runner.run_step("census", step_file, candidates)
-        mistakes = _select_images_to_cure(findings, read_step_rows(run, manifest, "census"))
-        if mistakes:
-            manifest["cures"] = runner.run_step("cures", True, mistakes)
-
-    run.write(run.path(MANIFEST_PATH), json.dumps(manifest).encode())
-    _discard_replaced_rows(run, evaluation, manifest)
+    ids = {concept.id for concept in load_concepts(search.run, search.manifest, options.confidence)}
+    search.manifest["marks"] = {
+        concept_id: role for concept_id, role in previous_marks.items() if concept_id in ids
+    }
+    if n_lost := len(previous_marks) - len(search.manifest["marks"]):
+        print(f"The concepts have changed, so {n_lost} of your marks no longer apply.")
+    try:
+        search.manifest["marks"] = _update_marks(search.manifest["marks"], options, ids)
+    finally:  # A mistyped ID must not hide the results, which list the valid IDs.
+        search.run.write(search.run.path(MANIFEST_PATH), json.dumps(search.manifest).encode())
+        search.discard_replaced_rows()
 
 
-def read_step_rows(run: RunDir, manifest: Mapping[str, Any], step: str) -> pa.Table:
-    """Read the successful rows of one step, without the images that have left the dataset.
+@dataclass
+class _Search:
+    """The state of one call of `compute_findings`.
 
-    Args:
-        run: The run directory, opened for rows of the kind `EVIDENCE`.
-        manifest: The content of the file `MANIFEST_PATH`.
-        step: A key of `STEP_DESCRIPTIONS`.
-
-    Returns:
-        The rows. The table is empty if the step did not run.
+    Attributes:
+        settings: The settings that all steps share.
+        session: The session that computes the rows.
+        options: The options of the search.
+        manifest: The content of the file `MANIFEST_PATH` so far.
     """
-    if step not in manifest:
-        return run.kind.schema.empty_table()
-    rows = run.read(fingerprint=manifest[step], status="ok")
-    removed_images = manifest.get("gone")
-    if not removed_images:
-        return rows
-    return rows.filter(pc.invert(pc.is_in(_format_image_ids(rows), pa.array(removed_images))))
 
+    settings: Mapping[str, Any]
+    session: Session
+    options: FindingsOptions
+    manifest: dict[str, Any] = field(default_factory=lambda: {"version": ROWS_VERSION})
 
-@dataclass(frozen=True)
-class _StepRunner:
-    """A helper that runs a step on selected images. See `run_steps` for the attributes."""
+    @property
+    def run(self) -> RunDir:
+        """The run directory."""
+        return RunDir(self.settings["out"], EVIDENCE)
 
-    run: RunDir
-    evaluation: Mapping[str, Any]
-    compute_rows: ComputeRows
+    def find_evidence(self) -> pa.Table:
+        """Run the evidence step, and return the rows of the dataset's images in a fixed order."""
+        self._complete("evidence", {})
+        current = {f"{ref.shard}\t{ref.key}" for ref in build_dataset(self.settings).index()}
+        stored = set(format_image_ids(self.run.read(["shard", "key"])).to_pylist())
+        self.manifest["gone"] = sorted(stored - current)
+        evidence = read_step_rows(self.run, self.manifest, "evidence")
+        return evidence.sort_by([("shard", "ascending"), ("key", "ascending")])
 
-    def run_step(self, step: str, value: str | bool, images: Iterable[Sequence[Any]]) -> str:
-        """Compute a step's rows and return their fingerprint.
+    def test_classes(self, shuffled: Sequence[ImageRecord], *, has_feature_map: bool) -> None:
+        """Run the context step and the concept step, given all images in random order."""
+        groups = self.manifest["context_groups"] = plan_context_classes(shuffled)
+        self._run_group_step("context", groups, build_donor_pool(shuffled, groups))
 
-        Args:
-            step: The name of the step, which is also the setting that selects it in `build`.
-            value: The value of that setting: the step's JSON file, or True if it has none.
-            images: The images to process. Each starts with its shard and key.
-        """
+        groups = plan_concept_classes(shuffled)
+        encoder = self.options.encoder or (None if has_feature_map else DEFAULT_ENCODER)
+        if not self.options.concepts:
+            self.manifest["no_concepts"] = "They are switched off by concepts=0."
+        elif groups and encoder:
+            try:
+                load_encoder(encoder)
+            except UsageError as error:
+                if self.options.encoder:
+                    raise
+                self.manifest["no_concepts"] = f"The model exposes no feature map. {error}"
+        if "no_concepts" in self.manifest:
+            groups = []
+        self.manifest |= {"concept_groups": groups, "encoder": encoder}
+        pool = build_donor_pool(shuffled, groups)
+        self._run_group_step(
+            "concepts", groups, pool, concepts=self.options.concepts, encoder=encoder
+        )
+
+    def test_cues(
+        self, evidence: pa.Table, images: Sequence[ImageRecord], shuffled: Sequence[ImageRecord]
+    ) -> None:
+        """Run the trials, and then the census and the cures of those cues that are findings."""
+        all_groups = build_groups(evidence, images, shuffled, self.options.images)
+        groups = all_groups[: self.options.groups]
+        n_classes = len(pc.unique(evidence["prediction"]))
+        self.manifest |= {"groups": groups, "classes": n_classes}
+        self.manifest["untried"] = len(all_groups) - len(groups)
+        targets = (group["predicted"] for group in groups)
+        pool = build_pool(shuffled, targets, MAX_IMAGES_OF_OTHER_CLASSES)
+        self._run_group_step("trials", groups, pool)
+
+        trials = read_step_rows(self.run, self.manifest, "trials")
+        confidence = self.options.confidence
+        findings = verdicts.select_significant_cues(groups, trials, n_classes, confidence)
+        if not findings:
+            return
+        classes = {finding.target for finding in findings}
+        cue_groups = [{**finding.group, "cue": finding.kind} for finding in findings]
+        candidates = [image for image in images if image.prediction in classes]
+        self._run_step("census", candidates, _write_step_file(self.run, cue_groups, pool))
+        census = read_step_rows(self.run, self.manifest, "census")
+        mistakes = [
+            (row["shard"], row["key"])
+            for finding in verdicts.attach_images(findings, census, census.schema.empty_table())
+            for row in finding.misclassified_images[:MAX_CURES_PER_FINDING]
+        ]
+        if mistakes:
+            self._run_step("cures", mistakes, None)
+
+    def discard_replaced_rows(self) -> None:
+        """Delete the rows about earlier groups and classes of the same model."""
+        stored = set[str]()
+        for metadata in self.run.read_all_metadata():
+            config = metadata["config"]
+            # Up to version 5, the settings `trials` and `census` named the step's file.
+            is_about_groups = any(map(config.get, ("step_file", "trials", "census")))
+            if is_about_groups and config["model"] == self.settings["model"]:
+                stored.update(metadata["fingerprints"].values())
+        replaced = list(stored - {self.manifest.get(step) for step in STEP_DESCRIPTIONS})
+        if replaced:
+            rewrite.discard_rows(
+                self.run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), replaced)
+            )
+
+    def _run_group_step(
+        self, step: str, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
+    ) -> None:
+        """Run a step on the first image of each group, if any. `values` go into the step's file."""
+        if groups:
+            step_file = _write_step_file(self.run, groups, pool, **values)
+            self._run_step(step, [group["tried"][0] for group in groups], step_file)
+
+    def _run_step(self, step: str, images: Iterable[Sequence[Any]], step_file: str | None) -> None:
+        """Run a step on some images, each of which starts with its shard and key."""
         # The list of keys replaces every other way to select images.
         selection: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
         selection["keys"] = self.run.location(_write_key_list(self.run, images))
-        dataset = self.evaluation["dataset"] | selection
-        settings = {**self.evaluation, step: value, "dataset": dataset}
-        return self.compute_rows(settings, STEP_DESCRIPTIONS[step])
+        dataset = self.settings["dataset"] | selection
+        self._complete(step, {"step_file": step_file, "dataset": dataset})
+
+    def _complete(self, step: str, overrides: Mapping[str, Any]) -> None:
+        """Announce a step, compute its missing rows, and note their fingerprint in the manifest."""
+        print(f"\n{STEP_DESCRIPTIONS[step]}", flush=True)
+        outcome = self.session.complete({**self.settings, "step": step, **overrides})
+        if outcome.failure is not None:
+            raise outcome.failure
+        if outcome.failure_summary:
+            print(outcome.failure_summary, flush=True)
+        self.manifest[step] = outcome.fingerprints[METHOD]
 
 
-def _format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """Join the shard and the key of each row with a tab."""
-    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")
+def _build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -> dict[str, Any]:
+    """Return the settings that all steps share, or raise UsageError if they cannot work."""
+    if settings.get("answer") or settings["model"].get("output") == "scalar":
+        raise UsageError(
+            f"out={settings['out']}: The model of this run predicts no classes. Findings need the "
+            "run of a classifier."
+        )
+    if options.masks.member and options.masks.folder:
+        raise UsageError(
+            "masks: Masks come either from the samples or from a directory. Set only one of "
+            "masks.member and masks.folder."
+        )
+    if both := sorted(set(options.objects or ()) & set(options.context or ())):
+        raise UsageError(
+            f"context={both[0]}: This concept is listed in objects too. Remove it from one list."
+        )
+    return {name: settings[name] for name in RUN_SETTINGS if name in settings} | {
+        # No step searches among candidates, so none needs a fast copy of the model.
+        "engine": {name: value for name, value in settings["engine"].items() if name != "ranking"},
+        "methods": {METHOD: {}},
+        "target": "prediction",  # Findings explain predictions, even if the run explained labels.
+        "boxes": asdict(options.boxes),
+        "masks": asdict(options.masks),
+    }
 
 
-def _list_removed_images(run: RunDir, evaluation: Mapping[str, Any]) -> list[str]:
-    """Return the IDs of the images that have rows but are no longer in the selected dataset."""
-    current = {f"{ref.shard}\t{ref.key}" for ref in build_dataset(evaluation).index()}
-    stored = set(_format_image_ids(run.read(["shard", "key"])).to_pylist())
-    return sorted(stored - current)
+def _update_marks(
+    marks: Mapping[str, str], options: FindingsOptions, ids: set[str]
+) -> dict[str, str]:
+    """Replace the marks of each role that the options list. An unknown ID raises UsageError."""
+    updated = dict(marks)
+    for name, role, listed in (
+        ("objects", "object", options.objects),
+        ("context", "context", options.context),
+    ):
+        if listed is None:
+            continue
+        if unknown := [concept_id for concept_id in listed if concept_id not in ids]:
+            raise UsageError(
+                f"{name}={unknown[0]}: No concept has this ID. Copy the ID from the report or from "
+                "concepts.parquet, which `pixel-quorum aggregate` writes."
+            )
+        updated = {concept_id: mark for concept_id, mark in updated.items() if mark != role}
+        updated |= dict.fromkeys(listed, role)
+    return updated
 
 
 def _build_image_records(evidence: pa.Table) -> list[ImageRecord]:
-    """Return each image's identity, prediction and decisive region from the evidence rows."""
-    columns = [evidence[name].to_pylist() for name in ("shard", "key", "content", "prediction")]
-    cells = map(encode_cells, evidence["cells"].to_numpy())
-    return [ImageRecord(*values) for values in zip(*columns, cells, strict=True)]
+    """Return what the later steps need to know about each image of the evidence rows."""
+    columns = {name: evidence[name].to_pylist() for name in ImageRecord._fields if name != "cells"}
+    columns["cells"] = list(map(encode_cells, evidence["cells"].to_numpy()))
+    return list(map(ImageRecord, *(columns[name] for name in ImageRecord._fields)))
 
 
-def _select_test_images(images: Sequence[ImageRecord]) -> list[ImageRecord]:
-    """Draw the pool of test images reproducibly, taking one image of each prediction in turn."""
-    shuffled = sorted(images, key=lambda image: hash_unit(image.shard, image.key, image.prediction))
-    class_counts = Counter[int]()
-    images_with_turn: list[tuple[int, ImageRecord]] = []
-    for image in shuffled:
-        class_counts[image.prediction] += 1
-        images_with_turn.append((class_counts[image.prediction], image))
-    images_with_turn.sort(key=lambda pair: pair[0])
-    return [image for _, image in images_with_turn[:MAX_TEST_IMAGES]]
-
-
-def _build_groups(
-    evidence: pa.Table,
-    images: Sequence[ImageRecord],
-    test_pool: Sequence[ImageRecord],
-    images_per_group: int,
-) -> list[Group]:
-    """Group the images that get the same prediction from similar regions, the largest group first.
-
-    A group is left out if too few test images have another prediction. Every group gets a different
-    first image, because its trial rows are stored under that image.
-    """
-    prediction_n = np.asarray(evidence["prediction"])
-    images_by_class = Counter(prediction_n)
-    mistakes_by_class = Counter(prediction_n[is_misclassified(evidence)])
-    groups: list[Group] = []
-    used_first_images = set[ImageRecord]()
-    name_counts = Counter[str]()
-    # Small groups choose their first image first, because they have the least choice.
-    for members in sorted(find_candidate_groups(evidence), key=len):
-        shuffled = sorted(
-            (images[index] for index in members),
-            key=lambda image: hash_unit(image.shard, image.key),
-        )
-        first = next(image for image in shuffled if image not in used_first_images)
-        if sum(image.prediction != first.prediction for image in test_pool) < MIN_GROUP_SIZE:
-            continue
-        used_first_images.add(first)
-        name = f"{first.prediction}/{first.key}"
-        name_counts[name] += 1  # Different shards may contain the same key.
-        tried = [first, *(image for image in shuffled if image != first)]
-        groups.append(
-            {
-                "name": name if name_counts[name] == 1 else f"{name} ({name_counts[name]})",
-                "predicted": first.prediction,
-                "of_images": images_by_class[first.prediction],
-                "of_mistakes": mistakes_by_class[first.prediction],
-                "members": members,
-                "tried": tried[:images_per_group],
-            }
-        )
-    return groups[::-1]
-
-
-def _select_images_to_cure(
-    findings: Sequence[verdicts.Finding], census: pa.Table
-) -> list[tuple[str, str]]:
-    """Return the shard and key of a few misclassified images of each finding."""
-    no_cures = census.schema.empty_table()
-    return [
-        (row["shard"], row["key"])
-        for finding in verdicts.attach_images(findings, census, no_cures)
-        for row in finding.misclassified_images[:MAX_CURES_PER_FINDING]
-    ]
-
-
-def _discard_replaced_rows(
-    run: RunDir, evaluation: Mapping[str, Any], manifest: Mapping[str, Any]
-) -> None:
-    """Delete the trial and census rows of earlier groups of the same model and method."""
-    stored_fingerprints = set[str]()
-    for metadata in run.read_all_metadata():
-        config = metadata["config"]
-        is_about_groups = "trials" in config or "census" in config
-        if is_about_groups and all(config[key] == evaluation[key] for key in ("model", "methods")):
-            stored_fingerprints.update(metadata["fingerprints"].values())
-    replaced = list(stored_fingerprints - {manifest.get(step) for step in STEP_DESCRIPTIONS})
-    if replaced:
-        rewrite.discard_rows(run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), replaced))
-
-
-def _write_step_file(run: RunDir, groups: Sequence[Group], test_pool: Sequence[ImageRecord]) -> str:
-    """Write the input of the trial or census step, and return its path in the run directory."""
+def _write_step_file(
+    run: RunDir, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
+) -> str:
+    """Write the input of a step that reads groups, and return its path in the run directory."""
     group_images = [image for group in groups for image in group["tried"]]
     step = {
         "groups": [{**group, "members": None} for group in groups],
-        "others": test_pool,
-        "images": _write_key_list(run, [*test_pool, *group_images]),
+        "others": pool,
+        "images": _write_key_list(run, [*pool, *group_images]),
+        **values,
     }
     return _write_hashed_file(run, json.dumps(step), "json")
 
@@ -261,8 +301,14 @@ def _write_key_list(run: RunDir, images: Iterable[Sequence[Any]]) -> str:
 
 
 def _write_hashed_file(run: RunDir, text: str, extension: str) -> str:
-    """Write text to a file that is named by its hash, and return its path in the run directory."""
-    path = f"findings/{hashlib.sha256(text.encode()).hexdigest()[:16]}.{extension}"
-    if not run.fs.exists(run.path(path)):
-        run.write(run.path(path), text.encode())
+    """Write text to a file that is named by its hash, and return its path in the run directory.
+
+    An intact file is left alone, and a damaged file is replaced.
+    """
+    content = text.encode()
+    path = f"findings/{hashlib.sha256(content).hexdigest()[:16]}.{extension}"
+    with suppress(FileNotFoundError):
+        if run.fs.cat_file(run.path(path)) == content:
+            return path
+    run.write(run.path(path), content)
     return path

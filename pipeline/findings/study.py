@@ -1,91 +1,28 @@
-"""Load the findings of a run and summarise them. Other packages reach this through `STUDY`."""
+"""Summarise the findings of a run. Other packages reach this through `STUDY`."""
 
-from collections.abc import Callable, Mapping, Sequence
+import textwrap
+from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
-import pyarrow as pa
-
-from ..report.image_reader import RunImageReader
-from ..report.tables import Table, format_interval
+from ..report.tables import Table
+from ..statistics.summary_files import build_typed_table
 from ..storage import RunDir
 from ..studies import AggregationOptions, Study, StudySummary
-from . import verdicts
-from .groups import MIN_GROUP_SIZE
-from .rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
-from .section import (
-    MAX_REPORTED_FINDINGS,
-    build_section,
-    build_tracker_samples,
-    list_linked_images,
-)
-from .steps import read_step_rows
+from . import tables
+from .results import StoredFindings, load_findings
+from .rows import EVIDENCE
+from .section import build_section, build_tracker_samples, list_linked_images
 from .verdicts import Finding
+from .wording import CONTEXT_EXPLANATION, TEST_EXPLANATIONS
 
-FINDINGS_HEADINGS = (
-    "prediction",
-    "cue",
-    "images",
-    "cue added",
-    "control",
-    "moved",
-    "cue removed",
-    "misclassified",
+MAX_PRINTED_CLASSES = 20
+TEXT_WIDTH = 100
+SUSPECTS_TITLE = (
+    "A guess at concepts that may be shortcuts: they give the class alone, but do little beside "
+    "another object"
 )
-FINDINGS_LEGEND = """\
-images: How many of the images with this prediction have the cue.
-cue added: The fraction of images of other classes that get this prediction when the cue is added.
-control: The same fraction after a comparable edit that should have no effect.
-moved: The same fraction when the cue is added at another position.
-cue removed: The fraction of images with the cue that keep this prediction when it is removed.
-misclassified: How many of the images that wrongly get this prediction have the cue."""
-
-
-class StoredFindings(NamedTuple):
-    """The results that `pixel-quorum findings` has left in a run directory.
-
-    Attributes:
-        verdict: A summary for the user, or the reason why nothing could be tested.
-        findings: The findings with their images, the most severe first.
-        evidence: The rows of the evidence step, with the regions that suffice for each prediction.
-        outside_fractions: The result of `summarise_evidence_outside_boxes`.
-        image_reader: The reader of the run's images and class names. It is None if there are
-            neither findings nor outside fractions.
-    """
-
-    verdict: str
-    findings: list[Finding]
-    evidence: pa.Table
-    outside_fractions: list[dict[str, Any]]
-    image_reader: RunImageReader | None
-
-
-def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
-    """Read the rows of all steps, and decide which trials are findings.
-
-    Args:
-        run: The run directory, opened for rows of the kind `EVIDENCE`.
-        options: The options of the aggregation. Only `confidence` and `plugins` are used.
-
-    Returns:
-        The findings, and the data that is needed to show or export them. If the trials are missing
-        or outdated, there are no findings, and `verdict` gives the reason.
-    """
-    manifest = run.read_optional_json(MANIFEST_PATH, dict)
-    verdict, findings = _decide_findings(run, manifest, options.confidence)
-    evidence = read_step_rows(run, manifest, "evidence")
-    outside_fractions = verdicts.summarise_evidence_outside_boxes(evidence, options.confidence)
-    image_reader = None
-    if findings or outside_fractions:
-        metadata_by_fingerprint = {
-            fingerprint: metadata
-            for metadata in run.read_all_metadata()
-            for fingerprint in metadata["fingerprints"].values()
-        }
-        image_reader = RunImageReader(
-            manifest["evidence"], metadata_by_fingerprint, options.plugins
-        )
-    return StoredFindings(verdict, findings, evidence, outside_fractions, image_reader)
 
 
 def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary:
@@ -96,32 +33,30 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
         options: The options of the aggregation. Only `confidence` and `plugins` are used.
 
     Returns:
-        The summary, whose rows become findings.parquet.
+        The summary, whose rows become findings.parquet. All contexts and concepts, whether they are
+        findings or not, become concepts.parquet.
     """
-    verdict, findings, _, outside_fractions, image_reader = load_findings(run, options)
-    format_class = image_reader.format_class if image_reader else str
-    records = [
-        {"class": format_class(finding.group["predicted"])} | finding.summary
-        for finding in findings
-    ]
-    cells = [_format_finding(record) for record in records]
-    tables = {"findings": Table(FINDINGS_HEADINGS, cells, verdict, records)}
-    paragraphs = [tables["findings"].to_text(), FINDINGS_LEGEND] if findings else [verdict]
-    if outside_fractions:
-        tables["outside"] = _build_outside_table(outside_fractions, format_class)
-        paragraphs.append(tables["outside"].to_text())
-    reported = findings[:MAX_REPORTED_FINDINGS]
+    stored = load_findings(run, options)
+    concepts = [concept for concept in stored.concepts if concept.kind == "concept"]
+    all_tables = {
+        "findings": tables.build_cue_table(stored),
+        "context": tables.build_context_table(stored),
+        "concepts": tables.build_concept_table(stored, concepts, "The concepts of each class"),
+        "outside": tables.build_outside_table(stored, options.confidence),
+    }
+    concept_records = [*all_tables["context"].records, *all_tables["concepts"].records]
     return StudySummary(
         run=run,
         name="findings",
-        rows=records,
-        terminal_text="\n\n".join(paragraphs),
-        tables=tables,
-        build_section=partial(
-            build_section, run, verdict, reported, tables.get("outside"), image_reader
-        ),
-        build_samples=partial(build_tracker_samples, findings, image_reader),
-        linked_images=[image for finding in reported for image in list_linked_images(finding)],
+        rows=[tables.build_record(stored, finding) for finding in stored.findings],
+        terminal_text=_format_terminal_text(stored, all_tables),
+        tables=all_tables,
+        extra_files={"concepts": build_typed_table(concept_records) if concept_records else None},
+        numbers={"findings/count": len(stored.findings)} if stored.coverage else {},
+        texts={"findings/verdict": str(stored)},
+        build_section=partial(build_section, run, stored, options.confidence),
+        build_samples=partial(build_tracker_samples, stored),
+        linked_images=list_linked_images(stored),
     )
 
 
@@ -138,80 +73,28 @@ def is_larger_better(
     """
 
 
-def _decide_findings(
-    run: RunDir, manifest: Mapping[str, Any], confidence: float
-) -> tuple[str, list[Finding]]:
-    """Return a summary for the user, and the findings (possibly none) with their images.
-
-    If the trials are missing or outdated, or if no group was tested, the summary reports that and
-    there are no findings.
-    """
-    # An interrupted command leaves no manifest, and therefore no version.
-    if manifest.get("version", 0) < MIN_TRUSTED_VERSION:
-        return f"The trials are missing or outdated. Run {EVIDENCE.job} again.", []
-    groups = manifest["groups"]
-    if not groups:
-        verdict = (
-            f"Nothing was tested. A test needs at least {MIN_GROUP_SIZE} images with the same "
-            f"prediction and {MIN_GROUP_SIZE} with other predictions, so evaluate more images."
-        )
-        return verdict, []
-    trials = read_step_rows(run, manifest, "trials")
-    significant = verdicts.select_significant_cues(groups, trials, manifest["classes"], confidence)
-    findings = verdicts.attach_images(
-        significant, read_step_rows(run, manifest, "census"), read_step_rows(run, manifest, "cures")
-    )
-    if not verdicts.has_enough_test_images(trials):
-        verdict = (
-            "There are too few images to distinguish a finding from chance. Evaluate at least "
-            "about 20 images per class."
-        )
-        return verdict, findings
-    verdict = (
-        "Cues (marks, colours, positions or patterns) that cause a prediction: "
-        f"{len(findings) or 'none'} found in {len(groups)} groups of similar images."
-    )
-    if len(significant) == verdicts.MAX_FINDINGS:
-        verdict += f" Only the {verdicts.MAX_FINDINGS} strongest cues were examined further."
-    if manifest["untried"]:
-        verdict += (
-            f" {manifest['untried']} smaller groups were not tested. Raise the setting `groups` to "
-            "include them."
-        )
-    return verdict, findings
-
-
-def _format_finding(record: Mapping[str, Any]) -> list[str]:
-    """Return the texts of one finding's table row, in the order of `FINDINGS_HEADINGS`."""
-    rates = [
-        "-" if record[column] is None else f"{record[column]:.2f}"
-        for column in ("put_control", "moved", "covered")
+def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table]) -> str:
+    """Return the verdict, the tables that have rows, and what the search could have missed."""
+    wrap = partial(textwrap.fill, width=TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)
+    paragraphs = [stored.verdict]
+    if all_tables["findings"].rows:
+        paragraphs += [all_tables["findings"].to_text(), tables.CUE_LEGEND]
+    paragraphs += [
+        wrap(f"{finding.id}: {stored.describe(finding)}")
+        for finding in stored.findings
+        if not isinstance(finding, Finding) and finding.kind == "concept"
     ]
-    return [
-        record["class"],
-        record["what"],
-        f"{record['images']} of {record['of_images']}",
-        format_interval(record, "put", ".2f"),
-        *rates,
-        f"{record['mistakes']} of {record['of_mistakes']}" if record["of_mistakes"] else "-",
-    ]
-
-
-def _build_outside_table(
-    outside_fractions: Sequence[dict[str, Any]], format_class: Callable[[int], str]
-) -> Table:
-    """Tabulate the fraction of the decisive pixels that lies outside the objects' labelled boxes.
-
-    The decisive pixels (the evidence) of an image are those that are enough for the model's
-    prediction. The table has one row for each predicted class, with the mean and its interval.
-    """
-    records = [{"class": format_class(row["predicted"])} | row for row in outside_fractions]
-    cells = [
-        [record["class"], str(record["images"]), format_interval(record, "outside", ".2f")]
-        for record in records
-    ]
-    title = "Fraction of the pixels behind each prediction that lie outside the object's boxes"
-    return Table(["prediction", "images", "outside"], cells, title, records)
+    if context_rows := all_tables["context"].rows:
+        text = replace(all_tables["context"], rows=context_rows[:MAX_PRINTED_CLASSES]).to_text()
+        if n_more := len(context_rows[MAX_PRINTED_CLASSES:]):
+            text += f"\n... and {n_more} more classes"
+        paragraphs.append(f"{text}\n{wrap(CONTEXT_EXPLANATION)}")
+    if stored.suspects:
+        table = tables.build_concept_table(stored, stored.suspects, wrap(SUSPECTS_TITLE))
+        legend = [f"{test}: {explanation}" for test, explanation in TEST_EXPLANATIONS.items()]
+        legend.append("Each number is the rate of the class minus the rate for the control.")
+        paragraphs += [table.to_text(), "\n".join(map(wrap, legend))]
+    return "\n\n".join([*paragraphs, *map(wrap, stored.coverage)])
 
 
 STUDY = Study(kind=EVIDENCE, aggregate=summarise_findings, is_more_better=is_larger_better)

@@ -1,7 +1,7 @@
 """Load the images that a group's trials need, and fit cues and cue detectors to them."""
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -9,13 +9,15 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from ..data import SampleRef
-from ..studies.work import Work
 from .cues import CUE_TYPES, Cue, ImageBatch
 from .rows import Group, ImageRecord, decode_cells
+from .sampling import select_others
+from .work import StepWork
 
 logger = logging.getLogger(__name__)
 
+MAX_IMAGES_OF_OTHER_CLASSES = 120
+"""The size of the random sample from which a group takes its test images and unrelated images."""
 MIN_IMAGES_OF_OTHER_CLASSES = 4
 MIN_UNRELATED_IMAGES = 2
 MAD_TO_STD = 1.4826
@@ -36,6 +38,29 @@ class CueDetector(NamedTuple):
     threshold: float
     distinctness: float
 
+    def detect(self, images: ImageBatch) -> Tensor:
+        """Decide which images have the cue.
+
+        Args:
+            images: The images to check.
+
+        Returns:
+            One boolean for each image.
+        """
+        return self.cue.measure_presence(images) >= self.threshold
+
+
+class FittedCue(NamedTuple):
+    """The cue of a finding, ready to be found in images, added to them and removed from them.
+
+    Attributes:
+        detector: The cue and its threshold.
+        control: The cue's control.
+    """
+
+    detector: CueDetector
+    control: Cue
+
 
 class TrialImages(NamedTuple):
     """The three sets of images that the trials of one group use.
@@ -43,13 +68,13 @@ class TrialImages(NamedTuple):
     Attributes:
         group: The images of the group, to which cues are fitted.
         test_images: Images with other predictions, to which the cues are added.
-        test_predictions_O: The model's prediction for each unchanged test image.
+        test_records: The name and the prediction of each unchanged test image.
         unrelated: Further images with other predictions, to which the controls are fitted.
     """
 
     group: ImageBatch
     test_images: ImageBatch
-    test_predictions_O: Tensor
+    test_records: Sequence[ImageRecord]
     unrelated: ImageBatch
 
     def fit_cue(self, kind: str) -> Cue | None:
@@ -65,6 +90,21 @@ class TrialImages(NamedTuple):
         if len(self.group) < cue_type.min_images:
             return None
         return cue_type.fit(self.group, self.test_images)
+
+    def fit_cue_with_control(self, kind: str) -> FittedCue | None:
+        """Fit one kind of cue to the group, together with its detector and its control.
+
+        Args:
+            kind: A key of `CUE_TYPES`.
+
+        Returns:
+            The cue, or None if `fit_cue` finds none.
+        """
+        cue = self.fit_cue(kind)
+        if cue is None:
+            return None
+        control = cue.build_control(self.group, self.unrelated, self.test_images)
+        return FittedCue(self.fit_detector(cue), control)
 
     def fit_detector(self, cue: Cue) -> CueDetector:
         """Choose the threshold that separates images with a cue from images without it.
@@ -92,13 +132,11 @@ class TrialImageLoader:
     """A reader of trial images. The pool of test images is read once and shared by all groups.
 
     Attributes:
-        work: The work whose dataset and preprocessing are used to read an image.
-        refs: The location of each image, by shard and key.
+        work: The work that locates and reads the images.
         test_pool: Images of all predictions. Each group uses those with other predictions.
     """
 
-    work: Work
-    refs: Mapping[tuple[str, str], SampleRef]
+    work: StepWork
     test_pool: Sequence[ImageRecord]
 
     def load(self, group: Group) -> TrialImages:
@@ -113,8 +151,8 @@ class TrialImageLoader:
         Raises:
             ValueError: If too few images can be read.
         """
-        pool, predictions_B = self._pool_with_predictions
-        other_indices = (predictions_B != group["predicted"]).nonzero()[:, 0]
+        pool, records = self._readable_pool
+        other_indices = select_others(records, group["predicted"], MAX_IMAGES_OF_OTHER_CLASSES)
         if len(other_indices) < MIN_IMAGES_OF_OTHER_CLASSES:
             raise ValueError(
                 f"A trial needs {MIN_IMAGES_OF_OTHER_CLASSES} images with other predictions, but "
@@ -126,40 +164,40 @@ class TrialImageLoader:
         return TrialImages(
             group=group_images,
             test_images=pool[test_indices],
-            test_predictions_O=predictions_B[test_indices],
+            test_records=[records[index] for index in test_indices],
             unrelated=pool[other_indices[:n_unrelated]],
         )
 
     @cached_property
-    def _pool_with_predictions(self) -> tuple[ImageBatch, Tensor]:
-        """The readable images of the test pool, and the prediction for each."""
+    def _readable_pool(self) -> tuple[ImageBatch, list[ImageRecord]]:
+        """The readable images of the test pool, and their records."""
         return self._read_images(self.test_pool)
 
-    def _read_images(self, records: Iterable[ImageRecord]) -> tuple[ImageBatch, Tensor]:
-        """Return the images and their predictions, and skip unreadable images with a warning.
+    def _read_images(self, records: Iterable[Sequence]) -> tuple[ImageBatch, list[ImageRecord]]:
+        """Return the images and their records, and skip unreadable images with a warning.
 
         Raises ValueError if no image can be read.
         """
         images: list[Tensor] = []
         evidence: list[Tensor] = []
-        predictions: list[int] = []
-        for shard, key, _, prediction, cells in records:
+        readable: list[ImageRecord] = []
+        for record in (ImageRecord(*values) for values in records):
             try:
-                _, image_CHW = self.work.load_image(self.refs[shard, key])
+                _, image_CHW = self.work.load_image(self.work.refs[record.shard, record.key])
             except (KeyError, ValueError) as error:
                 logger.warning(
                     "%s/%s can no longer be read, so the trials skip it. The cause is %r.",
-                    shard,
-                    key,
+                    record.shard,
+                    record.key,
                     error,
                 )
                 continue
             images.append(image_CHW)
-            evidence.append(torch.tensor(decode_cells(cells)))
-            predictions.append(prediction)
+            evidence.append(torch.tensor(decode_cells(record.cells)))
+            readable.append(record)
         if not images:
             raise ValueError(
                 "None of the images for this trial can be read. Check that the dataset's files "
                 "still exist."
             )
-        return ImageBatch(torch.stack(images), torch.stack(evidence)), torch.tensor(predictions)
+        return ImageBatch(torch.stack(images), torch.stack(evidence)), readable

@@ -1,29 +1,29 @@
 """The trial step: add each cue of a group to the test images, and measure what the model does."""
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, ClassVar, NamedTuple
+from typing import ClassVar, NamedTuple
 
 import numpy as np
+import torch
 from torch import Tensor
 
 from ..data import Sample, SampleRef
-from ..engine import Task
 from ..game.session import EngineCoroutine
-from ..masking import count_image_tokens
-from ..storage import RowKind
-from ..studies.work import KnownRows, RequestedRows, Row, Work
+from ..studies.work import KnownRows, RequestedRows, Row
 from .cells import pool_to_cells
 from .class_probe import ClassProbe
 from .cues import CUE_TYPES, Cue, ImageBatch
-from .rows import EVIDENCE, Group
+from .rows import METHOD
 from .trial_images import TrialImageLoader, TrialImages
+from .work import GroupWork
 
-N_SCREENING_IMAGES = 16
-"""Every cue is first added to only this many test images."""
-MIN_SCREENING_EFFECT = 0.25
-"""A trial continues only if the cue has this normalised effect on the screening images."""
+SCREENINGS = ((4, 0.1), (16, 0.25))
+"""A cue is first added to only a few test images. Each entry is their number, and the normalised
+effect that the cue must have on them for its trial to continue."""
+N_CONTENT_IMAGES = 16
+"""The number of test images that show how much the model usually sees in an image."""
 MIN_LOG_ODDS_GAIN = 1e-4
 """The cue beats its control on an image if its log-odds are higher by more than this."""
 MAX_EXAMPLE_IMAGES = 4
@@ -45,58 +45,20 @@ class PreparedGroup(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrialWork(Work):
+class TrialWork(GroupWork):
     """The work that computes one row for each group and kind of cue.
 
-    Workers are given images, not groups, so each group is represented by its first image.
-
     Attributes:
-        groups: The groups, by the shard and key of their first image.
         image_loader: The reader of the groups' images and of the test images.
-        constant_columns: The columns that have the same value in all rows.
     """
 
-    kind: ClassVar[RowKind] = EVIDENCE
-    groups: Mapping[tuple[str, str], Group]
+    forwards_per_row: ClassVar[int] = SCREENINGS[0][0]
     image_loader: TrialImageLoader
-    constant_columns: Mapping[str, Any]
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each method and kind of cue."""
-        return [(name, cue_kind) for name in self.fingerprints for cue_kind in CUE_TYPES]
-
-    def check_settings(self) -> None:
-        """Do nothing, because the evidence step has already run the model on these images."""
-
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
-        """Return the number of forward passes that screen the cues on a few test images.
-
-        Later passes are not counted, because the screening decides whether a trial continues.
-        """
-        return N_SCREENING_IMAGES * (2 + len(requested))
-
-    def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the number of test images and the tokens per image.
-
-        The whole test pool counts as one request, because each active group holds it in memory.
-        """
-        return len(self.image_loader.test_pool), count_image_tokens(self.model)
-
-    def build_row(self, shard: str, key: str, method_name: str, facet: str) -> Row:
-        """Return a new row with the columns that identify a group and a kind of cue (`facet`)."""
-        group = self.groups[shard, key]
-        return {
-            "dataset": self.data.name,
-            "shard": shard,
-            "key": key,
-            "objective": facet,
-            "prediction": group["predicted"],
-            "finding": group["name"],
-            "method": method_name,
-            **self.constant_columns,
-            "fingerprint": self.fingerprints[method_name],
-        }
+        """One row for each kind of cue."""
+        return [(METHOD, cue_kind) for cue_kind in CUE_TYPES]
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -107,86 +69,100 @@ class TrialWork(Work):
         cues = {cue_kind: images.fit_cue(cue_kind) for _, cue_kind in requested}
         return PreparedGroup(sample, images, cues)
 
-    def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
-        """Read a sample exactly as the evidence step does, so that its `content` is the same."""
-        return self.image_loader.work.read_sample(ref)
-
-    def compute_rows(
-        self, image: PreparedGroup, requested: RequestedRows, known: KnownRows
-    ) -> Task:
-        """Run the trial of each requested cue. An error fails all rows of the group."""
+    def compute_columns(
+        self, image: PreparedGroup, facets: Sequence[str]
+    ) -> EngineCoroutine[list[Row]]:
+        """Run the trial of each requested kind of cue."""
         sample, images, cues = image
-        target = self.groups[sample.shard, sample.key]["predicted"]
-        probe = ClassProbe(self.model, target)
+        group = self.groups[sample.shard, sample.key]
+        scale = EffectScale(images.test_images, group["log_odds"])
         rows: list[Row] = []
-        try:
-            group_log_odds = yield from probe.measure_mean_log_odds(images.group.pixels_BCHW)
-            screening_log_odds = yield from probe.measure_mean_log_odds(
-                images.test_images.pixels_BCHW[:N_SCREENING_IMAGES]
-            )
-            for method_name, cue_kind in requested:
-                row = self.build_row(sample.shard, sample.key, method_name, cue_kind)
-                row |= {"content": sample.content, "way": 0.0}
-                cue = cues[cue_kind]
-                if cue is not None:
-                    row |= yield from run_trial(
-                        probe, images, cue, group_log_odds, screening_log_odds
-                    )
-                rows.append(row | probe.cost | {"status": "ok"})
-                probe = ClassProbe(self.model, target)  # Each row counts its own cost.
-        except Exception as error:
-            return self.build_failed_rows(
-                sample.shard, sample.key, requested, error, content=sample.content
-            )
+        for cue in map(cues.get, facets):
+            probe = ClassProbe(self.model, group["predicted"])  # Each row counts its own cost.
+            row = {"way": 0.0} if cue is None else (yield from run_trial(probe, images, cue, scale))
+            rows.append(row | probe.cost)
         return rows
 
 
+class EffectScale:
+    """The scale of the normalised effect, from the unchanged test images (0) to the group (1).
+
+    Args:
+        test_images: The test images, of which only as many are classified as the trials need.
+        group_log_odds: The mean log-odds of the class in the group's images.
+    """
+
+    def __init__(self, test_images: ImageBatch, group_log_odds: float):
+        self.test_images = test_images
+        self.group_log_odds = group_log_odds
+        self._log_odds_O = torch.zeros(0, dtype=torch.float64)
+
+    def normalise(
+        self, probe: ClassProbe, log_odds_B: Tensor, indices_B: Tensor
+    ) -> EngineCoroutine[float]:
+        """Place the mean log-odds of changed test images on the scale.
+
+        Args:
+            probe: The probe of the group's class.
+            log_odds_B: The log-odds of the changed images.
+            indices_B: Their indices among the test images.
+
+        Returns:
+            A coroutine for the engine, which returns the normalised effect.
+        """
+        missing = slice(len(self._log_odds_O), int(indices_B.max()) + 1)
+        if missing.start < missing.stop:
+            _, new_B = yield from probe.classify(self.test_images.pixels_BCHW[missing])
+            self._log_odds_O = torch.cat([self._log_odds_O, new_B])
+        before = float(self._log_odds_O[indices_B].mean())
+        return (float(log_odds_B.mean()) - before) / max(self.group_log_odds - before, 1e-3)
+
+
 def run_trial(
-    probe: ClassProbe,
-    images: TrialImages,
-    cue: Cue,
-    group_log_odds: float,
-    screening_log_odds: float,
+    probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
 ) -> EngineCoroutine[Row]:
     """Measure whether adding a cue to the test images makes the model predict the group's class.
 
-    The trial ends early if the cue has little effect on the screening images, if all test images
-    have the cue already, or if it changes no prediction.
+    The trial ends early if the cue has little effect on the first test images, if the test images
+    have about as much of the cue as the group, or if it changes no prediction.
 
     Args:
         probe: The probe of the group's class.
         images: The images of the group's trials.
         cue: The cue to try.
-        group_log_odds: The mean log-odds of the class in the group's images.
-        screening_log_odds: The mean log-odds of the class in the unchanged screening images.
+        scale: The scale of the group's effects.
 
     Returns:
         The trial's columns, which `rows.SCHEMA` describes. A trial that ends early has only `way`
         and possibly `put`.
     """
-    _, screened_B = yield from probe.classify(cue.add_to(images.test_images[:N_SCREENING_IMAGES]))
-    row: Row = {"way": _normalise_effect(screened_B, screening_log_odds, group_log_odds)}
-    if row["way"] < MIN_SCREENING_EFFECT:
-        return row
+    row: Row = {}
+    for n_images, min_effect in SCREENINGS:
+        _, screened_B = yield from probe.classify(cue.add_to(images.test_images[:n_images]))
+        row["way"] = yield from scale.normalise(probe, screened_B, torch.arange(len(screened_B)))
+        if row["way"] < min_effect:
+            return row
 
     detector = images.fit_detector(cue)
-    lacks_cue_O = cue.measure_presence(images.test_images) < detector.threshold
+    if detector.distinctness < cue.min_distinctness:
+        return row
+    lacks_cue_O = ~detector.detect(images.test_images)
     if not lacks_cue_O.any():
         return row
     test_images = images.test_images[lacks_cue_O]
+    indices_B = lacks_cue_O.nonzero()[:, 0]
     with_cue_BCHW = cue.add_to(test_images)
-    test_log_odds = yield from probe.measure_mean_log_odds(test_images.pixels_BCHW)
     row["put"], with_cue_B = yield from probe.classify(with_cue_BCHW)
-    row["way"] = _normalise_effect(with_cue_B, test_log_odds, group_log_odds)
+    row["way"] = yield from scale.normalise(probe, with_cue_B, indices_B)
     if not any(row["put"]):
         return row
 
     control = cue.build_control(images.group, images.unrelated, images.test_images)
     row["put_control"], with_control_B = yield from probe.classify(control.add_to(test_images))
-    row["way_control"] = _normalise_effect(with_control_B, test_log_odds, group_log_odds)
+    row["way_control"] = yield from scale.normalise(probe, with_control_B, indices_B)
     row["raised"] = int((with_cue_B > with_control_B + MIN_LOG_ODDS_GAIN).sum())
     row["distinct"] = detector.distinctness
-    row |= yield from _run_follow_up_tests(probe, cue, control, images.group, test_images)
+    row |= yield from _run_follow_up_tests(probe, cue, images.group, test_images)
 
     examples = np.flatnonzero(row["put"])[:MAX_EXAMPLE_IMAGES]
     region_HW = cue.locate(images.group[:1])[0]
@@ -194,36 +170,26 @@ def run_trial(
         "alone": probe.encode_for_report(cue.render_alone(images.group))[0],
         "shown": probe.encode_for_report(with_cue_BCHW[examples]),
         "shown_before": probe.encode_for_report(test_images.pixels_BCHW[examples]),
-        "said_before": images.test_predictions_O[lacks_cue_O][examples].tolist(),
+        "said_before": [images.test_records[index].prediction for index in indices_B[examples]],
         "cells": pool_to_cells(region_HW),
         "share": float(region_HW.float().mean()),
     }
 
 
 def _run_follow_up_tests(
-    probe: ClassProbe, cue: Cue, control: Cue, group: ImageBatch, test_images: ImageBatch
+    probe: ClassProbe, cue: Cue, group: ImageBatch, test_images: ImageBatch
 ) -> EngineCoroutine[Row]:
-    """Test removing the cue, moving it, and whether the model sees anything else in the group.
+    """Test moving the cue, and whether the model sees anything else in the group.
 
-    The columns `covered` and `covered_control` are always returned. `moved` is missing if the cue
-    cannot be moved, and `beside` is missing if it cannot be erased.
+    The column `moved` is missing if the cue cannot be moved, and `beside` if it cannot be erased.
     """
     columns: Row = {}
-    columns["covered"], _ = yield from probe.classify(cue.remove_from(group))
-    control_removed_ICHW = cue.remove_control_from(group, control)
-    columns["covered_control"], _ = yield from probe.classify(control_removed_ICHW)
     displaced_cue = cue.build_displaced_cue()
     if displaced_cue is not None:
         columns["moved"], _ = yield from probe.classify(displaced_cue.add_to(test_images))
     erased_ICHW = cue.erase_with_margin(group)
     if erased_ICHW is not None:
-        screening_BCHW = test_images.pixels_BCHW[:N_SCREENING_IMAGES]
-        usual_content = yield from probe.measure_content(screening_BCHW)
+        usual_content = yield from probe.measure_content(test_images.pixels_BCHW[:N_CONTENT_IMAGES])
         remaining_content = yield from probe.measure_content(erased_ICHW)
         columns["beside"] = (remaining_content + 1e-9) / (usual_content + 1e-9)
     return columns
-
-
-def _normalise_effect(log_odds_B: Tensor, test_log_odds: float, group_log_odds: float) -> float:
-    """Place the mean log-odds on a scale from the unchanged test images (0) to the group (1)."""
-    return (float(log_odds_B.mean()) - test_log_odds) / max(group_log_odds - test_log_odds, 1e-3)

@@ -11,17 +11,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from scipy.stats import binom
 
+from ..components import compute_fingerprint
 from ..statistics.bootstrap import hash_unit
 from ..statistics.certainty import estimate_mean, estimate_proportion
 from ..statistics.paired import apply_holm_correction
 from .cues import CUE_TYPES
 from .groups import MIN_GROUP_SIZE
-from .rows import CELLS_PER_SIDE, OUTCOME_COLUMNS, Group
+from .rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA, ID_DIGITS, OUTCOME_COLUMNS, Group
 
 Row = Mapping[str, Any]
 
-FAMILYWISE_ALPHA = 0.05
-"""The probability that any trial becomes a finding although its control has the same effect."""
 MIN_EFFECT_OVER_CONTROL = 0.5
 """The normalised effect of a finding must exceed that of its control by this much."""
 MIN_EFFECT_WITH_MANY_FLIPS = 0.3
@@ -68,9 +67,20 @@ class Finding:
     cures: Sequence[Row] = ()
 
     @property
-    def cue_kind(self) -> str:
+    def kind(self) -> str:
         """The kind of the cue, which is a key of `CUE_TYPES`."""
         return self.row["objective"]
+
+    @property
+    def target(self) -> int:
+        """The class that the cue leads to."""
+        return self.group["predicted"]
+
+    @property
+    def id(self) -> str:
+        """A name such as `mark-1-3fa2`, from the kind, the class and the group."""
+        digest = compute_fingerprint(self.group["name"])[:ID_DIGITS]
+        return f"{self.kind.replace(' ', '-')}-{self.target}-{digest}"
 
     @property
     def severity(self) -> float:
@@ -79,7 +89,7 @@ class Finding:
         It is lower for a small group, whose cue contains traces of the individual images.
         """
         group_size_factor = 1 - 1 / len(self.group["tried"])
-        kind_weight = CUE_TYPES[self.cue_kind].ranking_weight
+        kind_weight = CUE_TYPES[self.kind].ranking_weight
         return self.effect_over_control * kind_weight * group_size_factor
 
     @property
@@ -91,7 +101,7 @@ class Finding:
     def description(self) -> str:
         """The cue in a few words, such as "a mark in the upper left"."""
         cells_cc = np.reshape(self.row["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)).astype(float)
-        return CUE_TYPES[self.cue_kind].description.format(where=_describe_location(cells_cc))
+        return CUE_TYPES[self.kind].description.format(where=_describe_location(cells_cc))
 
     @cached_property
     def summary(self) -> dict[str, Any]:
@@ -99,9 +109,10 @@ class Finding:
         mistakes = self.misclassified_images
         outside_fractions = [row["outside"] for row in self.images if row["outside"] is not None]
         return {
+            "id": self.id,
             "name": self.group["name"],
             "predicted": self.group["predicted"],
-            "cue": self.cue_kind,
+            "cue": self.kind,
             "what": self.description,
             "share": self.row["share"],
             # The images with the cue, and all images with this prediction.
@@ -123,12 +134,18 @@ class Finding:
         }
 
     def _summarise_outcomes(self) -> dict[str, float | None]:
-        """Return the rate and interval of each outcome column, or None if its test did not run."""
+        """Return the rate and interval of each test, or None if the test did not run.
+
+        The cue is removed (`covered`) from all images that have it. Rows of version 5 and earlier
+        have no control for that test.
+        """
+        outcomes = {name: self.row[name] for name in OUTCOME_COLUMNS}
+        for name, column in (("covered", "without"), ("covered_control", "without_control")):
+            predictions = [row[column] for row in self.images if row[column] is not None]
+            outcomes[name] = [prediction == self.target for prediction in predictions]
         columns: dict[str, float | None] = {}
-        for name in OUTCOME_COLUMNS:
-            rate = low = high = None
-            if self.row[name]:
-                rate, low, high = _estimate_rate(self.row[name], self.confidence)
+        for name, values in outcomes.items():
+            rate, low, high = _estimate_rate(values, self.confidence) if values else (None,) * 3
             columns |= {name: rate, f"{name}_low": low, f"{name}_high": high}
         return columns
 
@@ -171,7 +188,7 @@ def select_significant_cues(
                 confidence=confidence,
             )
             findings.append(finding)
-    findings.sort(key=lambda finding: (-finding.severity, finding.group["name"], finding.cue_kind))
+    findings.sort(key=lambda finding: (-finding.severity, finding.group["name"], finding.kind))
     return _drop_overlapping_findings(findings)[:MAX_FINDINGS]
 
 
@@ -222,7 +239,7 @@ def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table
 def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[dict[str, Any]]:
     """Average, by predicted class, the fraction of the decisive pixels outside the object's boxes.
 
-    The decisive pixels (the evidence) of an image are those that are enough for its prediction.
+    The decisive pixels (the evidence) of an image are those that contribute most to its prediction.
 
     Args:
         rows: The rows of the evidence step.
@@ -325,7 +342,8 @@ def _drop_overlapping_findings(findings: Sequence[Finding]) -> list[Finding]:
 def _index_census(census: pa.Table) -> defaultdict[str, dict[tuple[str, str], Row]]:
     """Return the rows of the images that have a cue, by finding and then by shard and key."""
     census = census.filter(pc.is_valid(census["finding"]))
-    columns = ["dataset", "shard", "key", "label", "prediction", "finding", "without", "outside"]
+    columns = ["dataset", "shard", "key", "label", "prediction", "finding", "outside"]
+    columns += ["without", "without_control"]
     cells_nP = np.asarray(pc.list_flatten(census["cells"])).reshape(-1, CELLS_PER_SIDE**2)
     images = defaultdict[str, dict[tuple[str, str], Row]](dict)
     for row, cells_P in zip(census.select(columns).to_pylist(), cells_nP, strict=True):

@@ -120,6 +120,23 @@ class LabelMaps:
             files = fs.find(root, detail=True)
         return hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()[:16]
 
+    def read_labels(self, view: View) -> Tensor:
+        """Read the values of an image's map without numbering them anew.
+
+        Args:
+            view: The image. It must be a sample of a dataset.
+
+        Returns:
+            The value of each pixel of the model's input, (H, W). Padding has the value -1.
+
+        Raises:
+            ValueError: If the map is missing, damaged or of the wrong size.
+        """
+        assert view.sample is not None
+        name, content = self._read_map_file(view.sample)
+        labels_HW = _parse_label_map(name, content)
+        return _align_with_input(name, labels_HW, view, lambda labels: labels, _transform_classes)
+
     def _check_folder(self) -> None:
         """Raise UsageError if `folder` is an invalid URL or a local path that is no directory."""
         if self.folder is None:

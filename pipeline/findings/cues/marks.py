@@ -3,8 +3,9 @@
 from dataclasses import dataclass, replace
 from typing import Self
 
+import numpy as np
 import torch
-from skimage.measure import label
+from scipy import ndimage
 from torch import Tensor
 from torch.nn.functional import avg_pool2d, max_pool2d, normalize
 
@@ -195,7 +196,8 @@ def _keep_outlined_components(mask_HW: Tensor, shared_HW: Tensor, pixels_CHW: Te
         shared_HW: The foreground pixels that the group shares with the other images.
         pixels_CHW: The median image of the group.
     """
-    component_HW = torch.as_tensor(label(mask_HW.numpy(), connectivity=2))
+    component_HW = torch.zeros(mask_HW.shape, dtype=torch.long)
+    ndimage.label(mask_HW.numpy(), structure=np.ones((3, 3)), output=component_HW.numpy())
     adjacent_component_HW = max_pool2d(component_HW[None].float(), 3, 1, 1)[0].long() * ~mask_HW
     density_1HW = _average_3x3(mask_HW[None].float()).clamp(min=1e-9)
     adjacent_colour_CHW = _average_3x3(pixels_CHW * mask_HW) / density_1HW

@@ -1,0 +1,102 @@
+"""Build the images of a concept's tests. The blank image is the mean colour, 0 once normalised."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import torch
+from torch import Tensor
+
+from ..cells import upsample_grid
+from ..objects import fill_from_surroundings
+
+
+class AnnotatedImage(NamedTuple):
+    """An image with the location of its object.
+
+    Attributes:
+        pixels_CHW: The normalised image.
+        object_HW: True inside the object's rectangles, or None if the image has no annotations.
+    """
+
+    pixels_CHW: Tensor
+    object_HW: Tensor | None
+
+    def build_region(
+        self, cells: Sequence[int], grid: Sequence[int], *, cut_object: bool
+    ) -> Tensor:
+        """Mark the pixels of some cells of this image.
+
+        Args:
+            cells: The indices of the cells, in row-major order.
+            grid: The number of rows and columns of cells.
+            cut_object: Whether to leave out the object. The region of an image without annotations
+                is then empty.
+
+        Returns:
+            A boolean mask (H, W).
+        """
+        selected_hw = torch.zeros(tuple(grid), dtype=torch.bool)
+        selected_hw.view(-1)[list(cells)] = True
+        region_HW = upsample_grid(selected_hw, self.pixels_CHW.shape[1:])
+        if not cut_object:
+            return region_HW
+        return region_HW & (False if self.object_HW is None else ~self.object_HW)
+
+    def remove_object(self) -> Tensor:
+        """Return the pixels with the annotated object painted over by its surroundings."""
+        assert self.object_HW is not None
+        return fill_from_surroundings(self.pixels_CHW, self.object_HW)
+
+
+class ImagePair(NamedTuple):
+    """Two normalised images (C, H, W) that differ only in what is tested.
+
+    Attributes:
+        edited_CHW: The image after the tested edit.
+        control_CHW: The image after the control edit.
+    """
+
+    edited_CHW: Tensor
+    control_CHW: Tensor
+
+
+def paste_region(
+    image_CHW: Tensor, region_HW: Tensor, donor_CHW: Tensor, host_CHW: Tensor | None = None
+) -> ImagePair:
+    """Build the pair of the tests `alone` and `added`.
+
+    Args:
+        image_CHW: The image that has the concept.
+        region_HW: The region of the concept.
+        donor_CHW: The image from which the control takes the same region.
+        host_CHW: The image onto which the region is pasted, or None for a blank image.
+
+    Returns:
+        The host with the region of the image, and the host with the region of the donor.
+    """
+    host_CHW = torch.zeros_like(image_CHW) if host_CHW is None else host_CHW
+    return ImagePair(
+        torch.where(region_HW, image_CHW, host_CHW), torch.where(region_HW, donor_CHW, host_CHW)
+    )
+
+
+def hide_region(image_CHW: Tensor, region_HW: Tensor) -> ImagePair:
+    """Build the pair of the test `removed`.
+
+    Args:
+        image_CHW: The image that has the concept.
+        region_HW: The region of the concept.
+
+    Returns:
+        The image without the region, and the image without a mirrored or shifted copy of the
+        region. Of all such copies, the control uses the copy that overlaps the region least.
+    """
+    height, width = region_HW.shape
+    mirrored = [region_HW.flip(axes) for axes in ((0,), (1,), (0, 1))]
+    shifted = [
+        region_HW.roll((rows * height // 4, columns * width // 4), (0, 1))
+        for rows in range(4)
+        for columns in range(4)
+    ]
+    elsewhere_HW = min([*mirrored, *shifted], key=lambda copy_HW: int((copy_HW & region_HW).sum()))
+    return ImagePair(image_CHW * ~region_HW, image_CHW * ~elsewhere_HW)

@@ -1,0 +1,282 @@
+"""Decide which concepts and contexts the model relies on, and which concepts are the object."""
+
+import base64
+import io
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import torch
+from PIL import Image
+
+from ...components import compute_fingerprint
+from ...statistics.certainty import estimate_proportion
+from ...statistics.paired import apply_holm_correction
+from ..cells import pool_to_cells, upsample_grid
+from ..effects import TESTS, Effect, Interval, estimate_effect
+from ..rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA, ID_DIGITS, Group, ImageRecord
+
+Row = Mapping[str, Any]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Concept:
+    """A concept of a class, or the class's whole context, with the results of its tests.
+
+    Attributes:
+        group: The class and its images.
+        row: The stored row.
+        effects: The result of each test that had enough images, by its name in `TESTS`.
+        confidence: The confidence level of the intervals.
+        p_values: The p-value of each test, corrected for the tests of all classes.
+        mark: `object` or `context` if the user has marked the concept, or else None.
+        suspicion: A guess from 0 to 1 that a concept of unknown role is context which the model
+            relies on. It is None if the role is known.
+    """
+
+    group: Group = field(repr=False)
+    row: Row = field(repr=False)
+    effects: Mapping[str, Effect]
+    confidence: float
+    p_values: Mapping[str, float] = field(default_factory=dict)
+    mark: str | None = None
+    suspicion: float | None = None
+
+    @property
+    def kind(self) -> str:
+        """`context` for everything outside the object, or `concept`."""
+        return "context" if self.row["objective"] == "context" else "concept"
+
+    @property
+    def target(self) -> int:
+        """The class."""
+        return self.group["predicted"]
+
+    @cached_property
+    def id(self) -> str:
+        """A name such as `context-701` or `concept-701-3fa2`.
+
+        The last part changes with the concept's regions, so an ID never means two concepts.
+        """
+        if self.kind == "context":
+            return f"context-{self.target}"
+        first_image = self.group["tried"][0][:2]
+        digest = compute_fingerprint([first_image, self.row["objective"], self.row["regions"]])
+        return f"concept-{self.target}-{digest[:ID_DIGITS]}"
+
+    @property
+    def role(self) -> str:
+        """`object` or `context` by the user's mark or by the annotations, or else `unknown`."""
+        if self.mark:
+            return self.mark
+        if self.row["cut_object"]:
+            return "context"
+        return "unknown" if self.row["outside"] is None else "object"
+
+    @property
+    def description(self) -> str:
+        """The concept in a few words."""
+        if self.kind == "context":
+            return "the context around the object"
+        return "a concept that is not the object" if self.role == "context" else "a concept"
+
+    @property
+    def decisive_effects(self) -> list[Effect]:
+        """The tests whose log-odds differ significantly and whose predictions change too."""
+        return [
+            effect
+            for test, effect in self.effects.items()
+            if self.p_values[test] <= FAMILYWISE_ALPHA and effect.changes_predictions
+        ]
+
+    @property
+    def is_relied_on(self) -> bool:
+        """Whether any test shows that the model's prediction depends on the concept."""
+        return bool(self.decisive_effects)
+
+    @property
+    def severity(self) -> float:
+        """The largest change of the rate of the class among the decisive tests, or 0."""
+        return max((abs(effect.change.value) for effect in self.decisive_effects), default=0.0)
+
+    @property
+    def is_class_of_blank(self) -> bool:
+        """Whether the model gives the class to a blank image, too."""
+        return self.row["without"] == self.target
+
+    @property
+    def counts(self) -> tuple[int, int]:
+        """The images that have the concept, and all images among which they were counted.
+
+        These are the held-out images for a concept. For a context, they are the tested images, and
+        those count that keep their class without the object.
+        """
+        if self.kind == "context":
+            return sum(pair["hit"] for pair in self.row["pairs"]), len(self.row["pairs"])
+        regions = self.row["regions"]
+        return sum(map(bool, regions[len(regions) // 2 :])), self.row["held_out"]
+
+    @property
+    def sheet(self) -> Image.Image | None:
+        """The most typical cut-outs side by side, or None if there are none."""
+        tiles = [
+            np.asarray(Image.open(io.BytesIO(base64.b64decode(uri.partition(",")[2]))))
+            for uri in self.row["shown"]
+        ]
+        return Image.fromarray(np.hstack(tiles)) if tiles else None
+
+    @cached_property
+    def images(self) -> list[Row]:
+        """The examined images that have the concept, or that keep the class without the object.
+
+        They have the keys of the census rows of a cue.
+        """
+        hits = {pair["image"] for pair in self.row["pairs"] if pair["hit"]}
+        images: list[Row] = []
+        for member, cells in enumerate(self.row["regions"]):
+            if not cells or (self.kind == "context" and member not in hits):
+                continue
+            region_hw = torch.zeros(self.row["grid"])
+            region_hw.view(-1)[cells] = 1
+            size = [CELLS_PER_SIDE * side for side in region_hw.shape]
+            record = ImageRecord(*self.group["tried"][member])._asdict()
+            images.append(
+                {name: record[name] for name in ("shard", "key", "label", "prediction")}
+                | {"dataset": self.row["dataset"], "without": None}
+                | {"cells": pool_to_cells(upsample_grid(region_hw, size))}
+            )
+        return images
+
+    @cached_property
+    def summary(self) -> dict[str, Any]:
+        """The row in concepts.parquet, and in findings.parquet if this is a finding."""
+        n_present, n_images = self.counts
+        columns: dict[str, Any] = {
+            "id": self.id,
+            "name": self.id,
+            "predicted": self.target,
+            "cue": self.kind,
+            "what": self.description,
+            "role": self.role,
+            "marked": self.mark is not None,
+            "relied_on": self.is_relied_on,
+            "suspicion": self.suspicion,
+            "share": self.row["share"],
+            "outside": self.row["outside"],
+            "images": n_present,
+            "of_images": n_images,
+            "p": min(self.p_values.values(), default=None),
+        }
+        if n_images and self.kind == "concept":
+            presence = Interval(*estimate_proportion(n_present, n_images, self.confidence))
+            columns |= presence.to_columns("present")
+        for test, effect in self.effects.items():
+            columns |= effect.to_columns() | {f"{test}_p": self.p_values[test]}
+        return columns
+
+
+def judge_concepts(
+    steps: Sequence[tuple[Sequence[Group], pa.Table]], marks: Mapping[str, str], confidence: float
+) -> list[Concept]:
+    """Estimate the effects of all contexts and concepts, and correct for the number of tests.
+
+    Holm's correction covers every test of every class, whatever the role of its concept. The user
+    may therefore mark concepts after seeing their results.
+
+    Args:
+        steps: The classes and the rows of the context step and of the concept step.
+        marks: The role that the user has given to concepts, by their ID.
+        confidence: The confidence level of the intervals.
+
+    Returns:
+        The contexts, and the concepts that some image has, by class.
+    """
+    concepts: list[Concept] = []
+    for groups, rows in steps:
+        groups_by_name = {group["name"]: group for group in groups}
+        for row in rows.to_pylist():
+            if any(row["regions"]):
+                effects = _estimate_effects(row["pairs"], confidence)
+                group = groups_by_name[row["finding"]]
+                concepts.append(
+                    Concept(group=group, row=row, effects=effects, confidence=confidence)
+                )
+    concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
+    p_values = [effect.p_value for concept in concepts for effect in concept.effects.values()]
+    corrected = iter(apply_holm_correction(p_values).tolist() if p_values else ())
+    concepts = [
+        replace(
+            concept,
+            p_values={test: next(corrected) for test in concept.effects},
+            mark=marks.get(concept.id),
+        )
+        for concept in concepts
+    ]
+    return _add_suspicion(concepts)
+
+
+def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
+    """Select the contexts and concepts that are not the object, but that the model relies on.
+
+    Args:
+        concepts: The result of `judge_concepts`.
+
+    Returns:
+        The findings, the most severe first. If the whole context of a class is a finding, its
+        parts are not listed again unless the user has marked them.
+    """
+    relied_on = [
+        concept for concept in concepts if concept.role == "context" and concept.is_relied_on
+    ]
+    classes = {concept.target for concept in relied_on if concept.kind == "context"}
+    findings = [
+        concept
+        for concept in relied_on
+        if concept.kind == "context" or concept.mark or concept.target not in classes
+    ]
+    return sorted(findings, key=lambda concept: (-concept.severity, concept.id))
+
+
+def _estimate_effects(pairs: Sequence[Row], confidence: float) -> dict[str, Effect]:
+    """Return the effect of each test that has pairs."""
+    pairs_by_test = {test: [pair for pair in pairs if pair["test"] == test] for test in TESTS}
+    return {
+        test: estimate_effect(test, test_pairs, confidence)
+        for test, test_pairs in pairs_by_test.items()
+        if test_pairs
+    }
+
+
+def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
+    """Guess which concepts of unknown role are context that the model relies on.
+
+    Such a concept gives the class alone, but unlike the object it hardly counts beside another
+    object. The guess is therefore the change of prediction in the test `alone`, times how much less
+    the concept does in the test `added` than the strongest concept of its class.
+    """
+
+    def measure_added(concept: Concept) -> float:
+        """Return the concept's gain of log-odds on other images, for a region of the same area."""
+        effect = concept.effects.get("added")
+        return max(0.0, effect.log_odds_change.value) / concept.row["share"] if effect else 0.0
+
+    strongest = defaultdict[int, float](lambda: 1e-9)
+    for concept in concepts:
+        strongest[concept.target] = max(strongest[concept.target], measure_added(concept))
+
+    def guess(concept: Concept) -> float:
+        """Return the suspicion. A region that does no more than a blank image has none."""
+        alone = [pair["log_odds"] for pair in concept.row["pairs"] if pair["test"] == "alone"]
+        if not alone or np.mean(alone) <= concept.row["log_odds"]:
+            return 0.0
+        weakness = 1 - measure_added(concept) / strongest[concept.target]
+        return max(0.0, concept.effects["alone"].change.value) * weakness
+
+    return [
+        replace(concept, suspicion=guess(concept)) if concept.role == "unknown" else concept
+        for concept in concepts
+    ]

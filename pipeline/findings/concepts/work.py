@@ -1,0 +1,345 @@
+"""The context step and the concept step, which each test one class at a time."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, ClassVar
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from ...data import Sample, SampleRef
+from ...engine import ObjectRows, Request
+from ...game.session import EngineCoroutine
+from ...players import View
+from ...report import encoding, figures
+from ...studies.work import KnownRows, RequestedRows, Row
+from ..class_probe import ClassProbe, compute_log_odds
+from ..effects import MIN_PAIRS
+from ..features import FeatureMapProgram, load_encoder
+from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord
+from ..sampling import select_others
+from ..work import GroupWork
+from .edits import AnnotatedImage, ImagePair, hide_region, paste_region
+from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
+from .plan import MAX_CLASS_IMAGES
+
+MAX_PAIRS = {"alone": 20, "removed": 8, "added": 8}
+"""The largest number of pairs in each test of a concept. `alone` gets most, because context shows
+there: it rarely overturns an object."""
+SHEET_TILES = 8
+TILE_SIDE_PIXELS = 112
+
+
+class ClassImages:
+    """The images of one class, and the donors and hosts of its tests, which are read on demand.
+
+    Args:
+        work: The work that reads the images.
+        group: The class.
+
+    Attributes:
+        sample: The class's first image, under whose shard and key the rows are stored.
+        members: The images of `group["tried"]`.
+
+    Raises:
+        ValueError: If an image of the class cannot be read.
+    """
+
+    def __init__(self, work: "ClassWork", group: Group):
+        self.work = work
+        self.group = group
+        records = [ImageRecord(*values) for values in group["tried"]]
+        self.sample: Sample = work.read_sample(work.find_ref(records[0]))
+        self.members = [work.read_annotated(record) for record in records]
+        self._others: dict[tuple[int, bool], Tensor] = {}
+
+    def plan_pairs(
+        self, members: Sequence[int], limits: Mapping[str, int], *, cut_object: bool
+    ) -> list[Row]:
+        """Give each tested image its own donor and host, so that the pairs are independent.
+
+        Args:
+            members: The indices of the images to test, in random order.
+            limits: The largest number of pairs of each test.
+            cut_object: Whether the donors need an annotated object, which is painted over.
+
+        Returns:
+            The `test`, `image`, `donor` and `host` of each pair. The last two are indices into the
+            pool, or None. A test with fewer than `MIN_PAIRS` pairs is left out.
+        """
+        pool, target = self.work.pool, self.group["predicted"]
+        donors = select_others(pool, target, MAX_CLASS_IMAGES, with_context=cut_object)
+        added_donors = donors[: min(limits.get("added", 0), len(members))]
+        others = select_others(pool, target, MAX_CLASS_IMAGES)
+        hosts = [index for index in others if index not in added_donors]
+        partners = {
+            "alone": [(donor, None) for donor in donors],
+            "removed": [(None, None)] * len(members),
+            "added": list(zip(added_donors, hosts, strict=False)),
+        }
+        pairs: list[Row] = []
+        for test, limit in limits.items():
+            matched = list(zip(members[:limit], partners[test], strict=False))
+            if len(matched) >= MIN_PAIRS:
+                pairs += [
+                    {"test": test, "image": image, "donor": donor, "host": host}
+                    for image, (donor, host) in matched
+                ]
+        return pairs
+
+    def build_region(self, row: Mapping[str, Any], member: int) -> Tensor:
+        """Mark the pixels of a concept in one image.
+
+        Args:
+            row: The concept's columns `regions`, `grid` and `cut_object`.
+            member: The index of the image.
+
+        Returns:
+            A boolean mask (H, W).
+        """
+        cells = row["regions"][member]
+        return self.members[member].build_region(cells, row["grid"], cut_object=row["cut_object"])
+
+    def iter_pairs(self, row: Mapping[str, Any]) -> Iterator[ImagePair]:
+        """Build the images of a concept's tests.
+
+        Args:
+            row: The concept's columns `pairs`, `regions`, `grid` and `cut_object`.
+
+        Yields:
+            The images of each entry of `pairs`.
+        """
+        for pair in row["pairs"]:
+            image_CHW = self.members[pair["image"]].pixels_CHW
+            region_HW = self.build_region(row, pair["image"])
+            if pair["test"] == "removed":
+                yield hide_region(image_CHW, region_HW)
+                continue
+            donor_CHW = self._read_other(pair["donor"], without_object=row["cut_object"])
+            host_CHW = None if pair["host"] is None else self._read_other(pair["host"])
+            yield paste_region(image_CHW, region_HW, donor_CHW, host_CHW)
+
+    def _read_other(self, index: int, *, without_object: bool = False) -> Tensor:
+        """Return the pixels of an image of the pool, optionally with its object painted over."""
+        if (index, without_object) not in self._others:
+            image = self.work.read_annotated(self.work.pool[index])
+            pixels_CHW = image.remove_object() if without_object else image.pixels_CHW
+            self._others[index, without_object] = pixels_CHW
+        return self._others[index, without_object]
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClassWork(GroupWork):
+    """The base class of the work that tests regions of a class's images against controls."""
+
+    def prepare_image(
+        self, ref: SampleRef, requested: RequestedRows, known: KnownRows
+    ) -> ClassImages:
+        """Read the images of the class that `ref` represents."""
+        return ClassImages(self, self.groups[ref.shard, ref.key])
+
+    def find_ref(self, record: ImageRecord) -> SampleRef:
+        """Look up where an image of this step is stored.
+
+        Args:
+            record: The image.
+
+        Returns:
+            Its location.
+
+        Raises:
+            ValueError: If the dataset no longer has the image.
+        """
+        if (record.shard, record.key) not in self.refs:
+            raise ValueError(
+                f"{record.shard} no longer has the image {record.key}. Restore the image, or run "
+                f"{self.kind.job} again."
+            )
+        return self.refs[record.shard, record.key]
+
+    def read_annotated(self, record: ImageRecord) -> AnnotatedImage:
+        """Read an image of this step, and its object if the evidence step has found one.
+
+        Args:
+            record: The image.
+
+        Returns:
+            The pixels and the object.
+
+        Raises:
+            ValueError: If the image or its annotations can no longer be read.
+        """
+        view = self.read_view(self.find_ref(record))
+        has_object = record.object_share is not None
+        object_HW = self.objects.locate(view, record.prediction) if has_object else None
+        return AnnotatedImage(view.image_CHW, object_HW)
+
+    def _run_tests(self, images: ClassImages, row: Row) -> EngineCoroutine[Row]:
+        """Return a row with the outcomes of its `pairs`, the blank image's result and the cost."""
+        probe = ClassProbe(self.model, images.group["predicted"])
+        blank_1K = yield from probe.run_model(torch.zeros_like(images.members[0].pixels_CHW)[None])
+        outcomes = yield from probe.compare_pairs(images.iter_pairs(row))
+        return row | {
+            "pairs": [pair | outcome for pair, outcome in zip(row["pairs"], outcomes, strict=True)],
+            "without": int(blank_1K.argmax()),
+            "log_odds": float(compute_log_odds(self.model, blank_1K, probe.target)),
+            **probe.cost,
+        }
+
+    def _encode_tile(self, pixels_CHW: Tensor, region_HW: Tensor | None = None) -> str:
+        """Return a small copy of an image as a data URI, dimmed outside an optional region."""
+        pixels_HWC = View(pixels_CHW, self.model.preprocessing).pixels_HWC / 255
+        if region_HW is not None:
+            pixels_HWC = figures.highlight_image(pixels_HWC, region_HW.numpy())
+        pixels_1CHW = torch.from_numpy(pixels_HWC).permute(2, 0, 1)[None]
+        size = (TILE_SIDE_PIXELS, TILE_SIDE_PIXELS)
+        tile_CHW = torch.nn.functional.interpolate(pixels_1CHW, size, mode="area")[0]
+        return encoding.encode_rgb_image(tile_CHW.permute(1, 2, 0).numpy())
+
+
+@dataclass(frozen=True, kw_only=True)
+class ContextWork(ClassWork):
+    """The work that measures how often a class is predicted with its object hidden."""
+
+    forwards_per_row: ClassVar[int] = 2 * MAX_CLASS_IMAGES
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row for each class."""
+        return [(METHOD, "context")]
+
+    def compute_columns(
+        self, image: ClassImages, facets: Sequence[str]
+    ) -> EngineCoroutine[list[Row]]:
+        """Test everything outside the object alone, and show the images where it does most."""
+        members = range(len(image.members))
+        row: Row = {
+            "grid": [1, 1],
+            "regions": [[0] for _ in members],
+            "cut_object": True,
+            "pairs": image.plan_pairs(members, {"alone": len(members)}, cut_object=True),
+        }
+        row = yield from self._run_tests(image, row)
+        strongest = sorted(row["pairs"], key=lambda pair: (not pair["hit"], -pair["log_odds"]))
+        shown = [pair["image"] for pair in strongest[:SHEET_TILES] if pair["hit"]]
+        row["shown"] = [
+            self._encode_tile(image.members[member].pixels_CHW * image.build_region(row, member))
+            for member in shown
+        ]
+        return [row]
+
+
+@dataclass(frozen=True, kw_only=True)
+class ConceptWork(ClassWork):
+    """The work that chooses a class's concepts on half of its images, and tests them on the rest.
+
+    Attributes:
+        n_concepts: The number of concepts for each class.
+        encoder: The timm model that describes the images, or None for the model's own features.
+    """
+
+    forwards_per_row: ClassVar[int] = 2 * sum(MAX_PAIRS.values())
+    n_concepts: int
+    encoder: str | None = None
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row for each concept of a class."""
+        return [(METHOD, f"concept {number}") for number in range(self.n_concepts)]
+
+    def compute_columns(
+        self, image: ClassImages, facets: Sequence[str]
+    ) -> EngineCoroutine[list[Row]]:
+        """Find all concepts of the class, and test those that are requested."""
+        maps, seconds = yield from self.compute_maps(
+            [member.pixels_CHW for member in image.members]
+        )
+        components_QD = fit_components(torch.stack(maps[: len(maps) // 2]), self.n_concepts)
+        strength_IQhw = torch.stack([measure_strengths(map_Dhw, components_QD) for map_Dhw in maps])
+        del maps
+        rows: list[Row] = []
+        for facet in facets:
+            number = self.expected_rows.index((METHOD, facet))
+            row = self._describe_concept(image, strength_IQhw[:, number])
+            row = yield from self._run_tests(image, row)
+            rows.append(row | {"component": components_QD[number]})
+        rows[0]["evaluations"] += len(image.members)
+        rows[0]["seconds"] += seconds
+        return rows
+
+    def compute_maps(self, images: Sequence[Tensor]) -> EngineCoroutine[tuple[list[Tensor], float]]:
+        """Compute the feature maps in which concepts are located.
+
+        Args:
+            images: Normalised images (C, H, W).
+
+        Returns:
+            A coroutine for the engine, which returns a map (D, h, w) for each image and the time.
+        """
+        maps, seconds, *_ = yield Request(self._feature_program, ObjectRows(images))
+        return list(maps), seconds
+
+    @cached_property
+    def _feature_program(self) -> FeatureMapProgram:
+        """The program that computes feature maps. The encoder is loaded on first use."""
+        encoder = load_encoder(self.encoder, self.model.device) if self.encoder else None
+        return FeatureMapProgram(encoder)
+
+    def _describe_concept(self, images: ClassImages, strength_Ihw: Tensor) -> Row:
+        """Return the regions, the sheet and the planned pairs of a concept.
+
+        A concept that lies mostly outside the objects is tested with the objects cut out, because
+        the cells next to an object still overlap it.
+        """
+        n_images = len(strength_Ihw)
+        row: dict[str, Any] = {
+            "grid": list(strength_Ihw.shape[1:]),
+            "regions": [
+                np.flatnonzero(strength_hw).tolist() for strength_hw in strength_Ihw.numpy()
+            ],
+            "cut_object": False,
+        }
+        row["outside"] = self._measure_outside(images, row, n_images // 2)
+        row["cut_object"] = row["outside"] is not None and row["outside"] > MAX_OBJECT_OUTSIDE
+        regions = [images.build_region(row, member) for member in range(n_images)]
+        area_I = np.array([float(region_HW.float().mean()) for region_HW in regions])
+        has_concept_I = area_I >= MIN_CELL_FRACTION / 2  # Cutting may leave a mere sliver.
+        row["regions"] = [
+            cells if has else [] for cells, has in zip(row["regions"], has_concept_I, strict=True)
+        ]
+        held_out = [
+            member
+            for member in range(n_images // 2, n_images)
+            if not row["cut_object"] or images.members[member].object_HW is not None
+        ]
+        tested = [member for member in held_out if has_concept_I[member]]
+        typicality_I = strength_Ihw.flatten(1).topk(3).values.sum(1).numpy()
+        shown = sorted(np.flatnonzero(has_concept_I), key=lambda member: -typicality_I[member])
+        return row | {
+            "held_out": len(held_out),
+            "share": float(area_I[has_concept_I].mean()) if shown else 0.0,
+            "pairs": images.plan_pairs(tested, MAX_PAIRS, cut_object=row["cut_object"]),
+            "shown": [
+                self._encode_tile(images.members[member].pixels_CHW, regions[member])
+                for member in shown[:SHEET_TILES]
+            ],
+        }
+
+    def _measure_outside(self, images: ClassImages, row: Row, n_chosen: int) -> float | None:
+        """Return the fraction of a concept that lies outside the objects of the first images.
+
+        The result is None if fewer than `MIN_PAIRS` of them, or of the donors, have annotations.
+        """
+        objects = {
+            member: image.object_HW
+            for member, image in enumerate(images.members[:n_chosen])
+            if image.object_HW is not None
+        }
+        donors = select_others(self.pool, images.group["predicted"], MIN_PAIRS, with_context=True)
+        if min(len(objects), len(donors)) < MIN_PAIRS:
+            return None
+        region_IHW = torch.stack([images.build_region(row, member) for member in objects])
+        outside_IHW = region_IHW & ~torch.stack(list(objects.values()))
+        return float(outside_IHW.sum() / region_IHW.sum()) if region_IHW.any() else None

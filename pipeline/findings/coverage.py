@@ -1,0 +1,118 @@
+"""Say what a search for shortcuts has looked for, and what it could have missed."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import pyarrow as pa
+
+from . import verdicts
+from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
+from .concepts.verdicts import Concept
+from .effects import MIN_PAIRS
+from .groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
+from .rows import EVIDENCE
+from .sampling import MAX_OBJECT_SHARE
+
+
+def describe_coverage(
+    manifest: Mapping[str, Any],
+    evidence: pa.Table,
+    trials: pa.Table,
+    n_significant_cues: int,
+    concepts: Sequence[Concept],
+) -> list[str]:
+    """Describe the reach of each part of a search.
+
+    Args:
+        manifest: The content of the file `MANIFEST_PATH`.
+        evidence: The rows of the evidence step.
+        trials: The rows of the trial step.
+        n_significant_cues: The length of the result of `select_significant_cues`.
+        concepts: The contexts and concepts of the run.
+
+    Returns:
+        A paragraph each on the cues, the context and the concepts.
+    """
+    cues = _describe_cues(manifest, trials, n_significant_cues)
+    if "concept_groups" not in manifest:
+        return [cues, f"Context and concepts were not looked for. Run {EVIDENCE.job} to add them."]
+    contexts = [concept for concept in concepts if concept.kind == "context"]
+    parts = [concept for concept in concepts if concept.kind == "concept"]
+    return [cues, _describe_context(evidence, contexts), _describe_concepts(manifest, parts)]
+
+
+def _describe_cues(manifest: Mapping[str, Any], trials: pa.Table, n_significant: int) -> str:
+    """Return the paragraph on marks, colours, positions and patterns."""
+    subject = "Marks, colours, positions and overlaid patterns"
+    if not manifest["groups"]:
+        return (
+            f"{subject} were not looked for. That needs at least {MIN_GROUP_SIZE} images with the "
+            f"same prediction, and {MIN_GROUP_SIZE} images of other classes."
+        )
+    text = (
+        f"{subject} were looked for in {len(manifest['groups'])} groups of similar images. Such a "
+        f"cue is missed if fewer than {MIN_GROUP_SIZE} images share it, or less than "
+        f"{MIN_GROUP_FRACTION:.0%} of the images with its prediction."
+    )
+    if not verdicts.has_enough_test_images(trials):
+        text += (
+            " There are too few images to distinguish a cue from chance. Use at least about 20 "
+            "images per class."
+        )
+    if n_significant == verdicts.MAX_FINDINGS:
+        text += f" Only the {verdicts.MAX_FINDINGS} strongest cues were examined further."
+    if manifest["untried"]:
+        text += (
+            f" {manifest['untried']} smaller groups were not tested. Raise the setting `groups` to "
+            "include them."
+        )
+    return text
+
+
+def _describe_context(evidence: pa.Table, contexts: Sequence[Concept]) -> str:
+    """Return the paragraph on the tests with the object hidden."""
+    n_annotated = len(evidence["object_share"].drop_null())
+    errors = sorted(evidence["object_error"].drop_null().to_pylist())
+    requirement = (
+        f"A class needs {MIN_CONTEXT_IMAGES} images whose annotated object covers less than "
+        f"{MAX_OBJECT_SHARE:.0%}, and {MIN_PAIRS} such images of other classes."
+    )
+    if not n_annotated:
+        text = (
+            "Reliance on backgrounds and other context was not tested, because no image has usable "
+            "boxes or masks. Give them with dataset.boxes=<path> or masks.folder=<path>."
+        )
+    else:
+        text = (
+            f"The context was tested for {len(contexts)} classes; {n_annotated} of "
+            f"{len(evidence)} images have boxes or masks. {requirement} Context is missed if it "
+            f"gives the class in fewer than about {MIN_PAIRS} images, or only beside the object."
+        )
+    if errors:
+        text += f" The annotations of {len(errors)} images cannot be used. For example: {errors[0]}"
+    return text
+
+
+def _describe_concepts(manifest: Mapping[str, Any], concepts: Sequence[Concept]) -> str:
+    """Return the paragraph on concepts."""
+    requirement = (
+        f"A class needs {MIN_CONCEPT_IMAGES} images with its prediction, and {MIN_PAIRS} images of "
+        "other classes."
+    )
+    if not concepts:
+        return f"Concepts were not looked for. {manifest.get('no_concepts', requirement)}"
+    n_classes = len({concept.target for concept in concepts})
+    n_tested = sum(bool(concept.effects) for concept in concepts)
+    source = f"the encoder {manifest['encoder']}" if manifest["encoder"] else "the model"
+    text = (
+        f"The features of {source} gave {len(concepts)} concepts for {n_classes} of the "
+        f"{manifest['classes']} predicted classes, and {n_tested} of these concepts were frequent "
+        f"enough to test. {requirement} Small or rare things get no concept of their own."
+    )
+    if n_unknown := sum(concept.role == "unknown" for concept in concepts):
+        text += (
+            f" For {n_unknown} concepts nothing says whether they are the object, so they cannot "
+            "be findings. Look at their sheets in the report, and mark them with "
+            f"{EVIDENCE.job} 'context=[ID]' 'objects=[ID]'."
+        )
+    return text

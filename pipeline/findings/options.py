@@ -1,0 +1,60 @@
+"""The options of a search for findings. This module does not import PyTorch."""
+
+from dataclasses import dataclass, field
+
+from ..components.limits import at_least, inside, one_of, setting
+
+
+@dataclass
+class BoxOptions:
+    """Where to find the bounding boxes of a sample's object.
+
+    Attributes:
+        field: The field of the sample's JSON that holds the boxes, or None to ignore boxes.
+        form: `xyxy` for left, top, right, bottom, or `xywh` for left, top, width, height.
+    """
+
+    field: str | None = "boxes"
+    form: str = setting("xyxy", one_of("xyxy", "xywh"))
+
+
+@dataclass
+class MaskOptions:
+    """Where to find the mask of a sample's object, whose background has the value 0.
+
+    Attributes:
+        member: The extension of the mask in the sample, such as `seg.png`.
+        folder: A directory that holds `<key>.png` or `<key>.npz` for each image.
+    """
+
+    member: str | None = None
+    folder: str | None = None
+
+
+@dataclass
+class FindingsOptions:
+    """The options of `compute_findings`.
+
+    Attributes:
+        images: The largest number of a group's images from which its cues are estimated.
+        groups: The largest number of groups whose cues are tested. Large groups come first.
+        concepts: The number of concepts for each class. With 0, no concepts are looked for.
+        encoder: The timm model by whose features regions are grouped. None uses the features of
+            the examined model, or a general encoder if it exposes none.
+        confidence: The confidence level of the intervals.
+        boxes: The location of the objects' boxes.
+        masks: The location of the objects' masks, which take precedence over boxes.
+        objects: The IDs of the concepts that the user marks as the object. None keeps the marks of
+            the previous search.
+        context: The IDs of the concepts that the user marks as context, likewise.
+    """
+
+    images: int = setting(24, at_least(2))
+    groups: int = setting(10000, at_least(1))
+    concepts: int = setting(5, at_least(0))
+    encoder: str | None = None
+    confidence: float = setting(0.95, inside(0, 1))
+    boxes: BoxOptions = field(default_factory=BoxOptions)
+    masks: MaskOptions = field(default_factory=MaskOptions)
+    objects: list[str] | None = None
+    context: list[str] | None = None

@@ -1,0 +1,235 @@
+"""Apply a stored finding to other images, and repeat its tests on other models.
+
+The methods that run a model are coroutines for the engine. A `Work` calls them with `yield from`,
+and other code passes them to `run_now`.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import groupby
+from typing import Any, TypeVar
+
+import numpy as np
+import pyarrow.compute as pc
+import torch
+from torch import Tensor
+
+from ..data import SampleRef
+from ..engine import Engine
+from ..game.session import EngineCoroutine
+from ..models import Model
+from ..players import View
+from ..report.image_reader import index_by_fingerprint
+from ..storage import RunDir
+from .build import build
+from .class_probe import ClassProbe
+from .concepts.edits import AnnotatedImage, ImagePair
+from .concepts.factorisation import measure_strengths
+from .concepts.work import ClassImages, ClassWork, ConceptWork
+from .cues import ImageBatch
+from .effects import Effect, estimate_effect
+from .results import StoredFindings, read_step_rows
+from .rows import CELLS_PER_SIDE
+from .trial_images import FittedCue, TrialImages
+from .trials import TrialWork
+from .verdicts import Finding
+
+Result = TypeVar("Result")
+
+
+class FindingReplay:
+    """The edits and the tests of one stored finding or concept.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        stored: The result of `load_findings` for that directory.
+        finding_id: The ID of the finding or concept.
+        model: The model for which images are prepared and on which tests run. None loads the model
+            of the run.
+        plugins: Other packages whose classes the stored settings may name.
+
+    Attributes:
+        finding: The finding or concept.
+        work: The work of the step that has tested it. It has the `model`, and reads images.
+
+    Raises:
+        UsageError: If nothing has this ID, or if the run's dataset or model is not available.
+    """
+
+    def __init__(
+        self,
+        run: RunDir,
+        stored: StoredFindings,
+        finding_id: str,
+        model: Model | None = None,
+        plugins: Sequence[str] = (),
+    ):
+        self.finding = stored.find(finding_id)
+        self._run = run
+        self._stored = stored
+        provenance = index_by_fingerprint(run.read_all_metadata())
+        config = provenance[self.finding.row["fingerprint"]]["config"]
+        dataset = provenance[stored.manifest["evidence"]]["config"]["dataset"]
+        settings = config | {"out": run.out, "dataset": dataset, "plugins": list(plugins)}
+        if "trials" in config:  # Up to version 5, this setting named the step and its file.
+            settings |= {"step": "trials", "step_file": config["trials"]}
+        self.work = build(settings, model=model)
+
+    def list_images(self) -> list[SampleRef]:
+        """Return the location of every image of the run's dataset."""
+        return list(self.work.data.index())
+
+    def list_tested_images(self) -> set[tuple[str, str]]:
+        """Return the shard and key of every image that `repeat_tests` shows to the model."""
+        finding = self.finding
+        if isinstance(finding, Finding):
+            records = list(self._trial_images.test_records)
+        else:
+            assert isinstance(self.work, ClassWork)
+            pairs = finding.row["pairs"]
+            partners = {pair[role] for pair in pairs for role in ("donor", "host")} - {None}
+            records = [finding.group["tried"][pair["image"]] for pair in pairs]
+            records += [self.work.pool[index] for index in partners]
+        return {(shard, key) for shard, key, *_ in records}
+
+    def make_pair(self, view: View) -> EngineCoroutine[tuple[Tensor, Tensor] | None]:
+        """Show one image with the shortcut and without it.
+
+        A cue is removed from an image that has it, and added to any other image. A context or a
+        concept is hidden, so that the second image shows only the rest.
+
+        Args:
+            view: Any image, from `work.read_view`.
+
+        Returns:
+            A coroutine, which returns both normalised images (C, H, W). It returns None if
+            `locate_region` does.
+        """
+        image_CHW = view.image_CHW
+        if not isinstance(self.finding, Finding):
+            region_HW = yield from self.locate_region(view)
+            return None if region_HW is None else (image_CHW, image_CHW * ~region_HW)
+        batch = _build_batch(view)
+        detector = self._fitted_cue.detector
+        if detector.detect(batch):
+            return image_CHW, self._clip(detector.cue.remove_from(batch)[0])
+        return self._clip(detector.cue.add_to(batch)[0]), image_CHW
+
+    def locate_region(self, view: View) -> EngineCoroutine[Tensor | None]:
+        """Find the pixels of the cue, the context or the concept in one image.
+
+        A concept is found by its features, so the model must have the run's feature layers.
+
+        Args:
+            view: Any image, from `work.read_view`.
+
+        Returns:
+            A coroutine, which returns a boolean mask (H, W). It returns None if the image lacks the
+            cue or the concept, or the annotations that are needed to leave out its object.
+        """
+        finding = self.finding
+        if isinstance(finding, Finding):
+            batch = _build_batch(view)
+            detector = self._fitted_cue.detector
+            return detector.cue.locate(batch)[0] if detector.detect(batch) else None
+        cells = [0]
+        if isinstance(self.work, ConceptWork):
+            (map_Dhw,), _ = yield from self.work.compute_maps([view.image_CHW])
+            components_QD, number = self._components
+            cells = np.flatnonzero(measure_strengths(map_Dhw, components_QD)[number]).tolist()
+        try:
+            object_HW = self.work.objects.locate(view, finding.target)
+        except ValueError:
+            object_HW = None
+        region_HW = AnnotatedImage(view.image_CHW, object_HW).build_region(
+            cells, finding.row["grid"], cut_object=finding.row["cut_object"]
+        )
+        return region_HW if region_HW.any() else None
+
+    def iter_test_pairs(self) -> Iterator[tuple[str, ImagePair]]:
+        """Rebuild the images with which the finding was tested. This does not run the model.
+
+        Yields:
+            The name of the test, and an edited image with its control. A cue has the test `added`.
+        """
+        finding = self.finding
+        if isinstance(finding, Finding):
+            detector, control = self._fitted_cue
+            images = self._trial_images.test_images
+            images = images[~detector.detect(images)]
+            for pair in zip(detector.cue.add_to(images), control.add_to(images), strict=True):
+                yield "added", ImagePair(*map(self._clip, pair))
+            return
+        assert isinstance(self.work, ClassWork)
+        pairs = ClassImages(self.work, finding.group).iter_pairs(finding.row)
+        yield from zip((pair["test"] for pair in finding.row["pairs"]), pairs, strict=True)
+
+    def measure_pairs(self) -> EngineCoroutine[dict[str, list[dict[str, Any]]]]:
+        """Run the model on the images of `iter_test_pairs`.
+
+        Returns:
+            A coroutine, which returns the result of `ClassProbe.compare_pairs` for each test. The
+            pairs have the same order for every model, so two models can be compared pair by pair.
+        """
+        probe = ClassProbe(self.work.model, self.finding.target)
+        outcomes: dict[str, list[dict[str, Any]]] = {}
+        for test, pairs in groupby(self.iter_test_pairs(), key=lambda entry: entry[0]):
+            outcomes[test] = yield from probe.compare_pairs(pair for _, pair in pairs)
+        return outcomes
+
+    def repeat_tests(self) -> EngineCoroutine[Mapping[str, Effect]]:
+        """Repeat the finding's tests on the model, with the same images, regions and controls.
+
+        Returns:
+            A coroutine, which returns the effect of each test by its name.
+        """
+        outcomes = yield from self.measure_pairs()
+        confidence = self.finding.confidence
+        return {test: estimate_effect(test, pairs, confidence) for test, pairs in outcomes.items()}
+
+    def run_now(self, coroutine: EngineCoroutine[Result]) -> Result:
+        """Run one of this object's coroutines in the calling process.
+
+        Args:
+            coroutine: The result of a method such as `repeat_tests`.
+
+        Returns:
+            The coroutine's result.
+        """
+        (result,) = Engine(self.work.model).run([coroutine], in_flight=1)
+        return result
+
+    @cached_property
+    def _trial_images(self) -> TrialImages:
+        """The images of a cue's trial."""
+        assert isinstance(self.work, TrialWork)
+        return self.work.image_loader.load(self.finding.group)
+
+    @cached_property
+    def _fitted_cue(self) -> FittedCue:
+        """The cue, fitted to the same images as in its trial. Raises ValueError if it is gone."""
+        fitted = self._trial_images.fit_cue_with_control(self.finding.kind)
+        if fitted is None:
+            raise ValueError(
+                f"{self.finding.id}: The images of this finding no longer share its cue. Restore "
+                "the images, or look for findings again."
+            )
+        return fitted
+
+    @cached_property
+    def _components(self) -> tuple[np.ndarray, int]:
+        """The components of all concepts of the class, and the index of this concept's."""
+        step_rows = read_step_rows(self._run, self._stored.manifest, "concepts")
+        is_of_class = pc.equal(step_rows["finding"], self.finding.group["name"])
+        rows = step_rows.filter(is_of_class).sort_by("objective").to_pylist()
+        number = [row["objective"] for row in rows].index(self.finding.row["objective"])
+        return np.array([row["component"] for row in rows], np.float32), number
+
+    def _clip(self, image_CHW: Tensor) -> Tensor:
+        """Clip normalised pixels to the range between black and white."""
+        return image_CHW.clamp(self.work.model.normalise(0), self.work.model.normalise(1))
+
+
+def _build_batch(view: View) -> ImageBatch:
+    """Return a batch of one image, in which no region is preferred as the evidence."""
+    return ImageBatch(view.image_CHW[None], torch.zeros(1, CELLS_PER_SIDE, CELLS_PER_SIDE))

@@ -1,0 +1,202 @@
+"""Read the rows of all steps, and decide what the findings of a run are."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..errors import UsageError
+from ..report.image_reader import RunImageReader, index_by_fingerprint
+from ..storage import RunDir
+from ..studies import AggregationOptions
+from . import verdicts, wording
+from .concepts.verdicts import Concept, judge_concepts, select_concept_findings
+from .coverage import describe_coverage
+from .rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
+from .verdicts import Finding
+
+AnyFinding = Finding | Concept
+"""A cue, a concept or a context. All have `id`, `kind`, `target`, `images` and `summary`."""
+MAX_SUSPECTS = 5
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredFindings:
+    """The results of a search for shortcuts. `print` shows them as sentences.
+
+    Attributes:
+        verdict: A sentence with the number of findings, or the reason why there is no result.
+        findings: The shortcuts: first the cues, then the contexts and concepts, each the most
+            severe first.
+        concepts: The context and the concepts of each class, whether they are findings or not.
+        coverage: Sentences on what was looked for, and on what could have been missed.
+        manifest: The content of the file `MANIFEST_PATH`.
+        evidence: The rows of the evidence step.
+        image_reader: The reader of the run's images and class names, or None if nothing is shown.
+    """
+
+    verdict: str
+    findings: Sequence[AnyFinding] = ()
+    concepts: Sequence[Concept] = field(default=(), repr=False)
+    coverage: Sequence[str] = ()
+    manifest: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    evidence: pa.Table = field(default_factory=EVIDENCE.schema.empty_table, repr=False)
+    image_reader: RunImageReader | None = field(default=None, repr=False)
+
+    def __str__(self) -> str:
+        sentences = [f"{finding.id}: {self.describe(finding)}" for finding in self.findings]
+        return "\n".join([self.verdict, *sentences, *self.coverage])
+
+    @property
+    def suspects(self) -> list[Concept]:
+        """The concepts of unknown role that are most likely to be shortcuts. This is a guess."""
+        guessed = [concept for concept in self.concepts if concept.suspicion]
+        return sorted(guessed, key=lambda concept: -(concept.suspicion or 0))[:MAX_SUSPECTS]
+
+    def find(self, finding_id: str) -> AnyFinding:
+        """Look up a finding, or a concept that need not be a finding.
+
+        Args:
+            finding_id: Its ID, such as `context-701`.
+
+        Returns:
+            The cue, concept or context.
+
+        Raises:
+            UsageError: If nothing has this ID.
+        """
+        for candidate in (*self.findings, *self.concepts):
+            if candidate.id == finding_id:
+                return candidate
+        ids = ", ".join(finding.id for finding in self.findings) or "none"
+        raise UsageError(
+            f"{finding_id}: No finding or concept has this ID. Use the ID of a concept in the "
+            f"report, or that of a finding ({ids})."
+        )
+
+    def format_class(self, index: int) -> str:
+        """Return the display name of a class.
+
+        Args:
+            index: The index of the class.
+
+        Returns:
+            Text such as "goldfish (1)", or "class 1" if the name is unknown.
+        """
+        return self.image_reader.format_class(index) if self.image_reader else f"class {index}"
+
+    def describe(self, finding: AnyFinding) -> str:
+        """State the result of a cue, a concept or a context, together with its control.
+
+        Args:
+            finding: An entry of `findings` or `concepts`.
+
+        Returns:
+            A few complete sentences.
+        """
+        class_name = wording.quote_class_name(self.format_class(finding.target))
+        if isinstance(finding, Finding):
+            return wording.describe_cue(finding, class_name)
+        return wording.describe_concept(finding, class_name)
+
+
+def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
+    """Read the rows of all steps, and decide which of their tests are findings.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        options: The options of the aggregation. Only `confidence` and `plugins` are used.
+
+    Returns:
+        The findings, and the data that is needed to show or export them. If the search is
+        unfinished or outdated, there are no findings, and `verdict` gives the reason.
+    """
+    manifest = run.read_optional_json(MANIFEST_PATH, dict)
+    # An interrupted command leaves no manifest, and therefore no version.
+    if manifest.get("version", 0) < MIN_TRUSTED_VERSION:
+        return StoredFindings(
+            verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
+        )
+    evidence, trials, census, cures = (
+        read_step_rows(run, manifest, step) for step in ("evidence", "trials", "census", "cures")
+    )
+    significant = verdicts.select_significant_cues(
+        manifest["groups"], trials, manifest.get("classes", 0), options.confidence
+    )
+    concepts = load_concepts(run, manifest, options.confidence)
+    cues = verdicts.attach_images(significant, census, cures)
+    findings = [*cues, *select_concept_findings(concepts)]
+
+    if findings:
+        verdict = f"Shortcuts found: {len(findings)}."
+    elif len(trials) or any(concept.effects for concept in concepts):
+        verdict = "No shortcut was found. That does not prove that the model has none."
+    else:
+        verdict = "Nothing was tested, because there are too few images of each class."
+    provenance = index_by_fingerprint(run.read_all_metadata())
+    has_classes_to_name = findings or concepts or len(evidence["outside"].drop_null())
+    return StoredFindings(
+        verdict=verdict,
+        findings=findings,
+        concepts=concepts,
+        coverage=describe_coverage(manifest, evidence, trials, len(significant), concepts),
+        manifest=manifest,
+        evidence=evidence,
+        image_reader=(
+            RunImageReader(manifest["evidence"], provenance, options.plugins)
+            if has_classes_to_name
+            else None
+        ),
+    )
+
+
+def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -> list[Concept]:
+    """Read and judge the contexts and concepts of a run.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        manifest: The content of the file `MANIFEST_PATH`.
+        confidence: The confidence level of the intervals.
+
+    Returns:
+        The result of `judge_concepts`.
+    """
+    steps = [
+        (manifest.get(groups, ()), read_step_rows(run, manifest, step))
+        for step, groups in (("context", "context_groups"), ("concepts", "concept_groups"))
+    ]
+    return judge_concepts(steps, manifest.get("marks", {}), confidence)
+
+
+def read_step_rows(run: RunDir, manifest: Mapping[str, Any], step: str) -> pa.Table:
+    """Read the successful rows of one step, without the images that have left the dataset.
+
+    Args:
+        run: The run directory, opened for rows of the kind `EVIDENCE`.
+        manifest: The content of the file `MANIFEST_PATH`.
+        step: A key of `STEP_DESCRIPTIONS`.
+
+    Returns:
+        The rows. The table is empty if the step did not run.
+    """
+    if step not in manifest:
+        return run.kind.schema.empty_table()
+    rows = run.read(fingerprint=manifest[step], status="ok")
+    removed_images = manifest.get("gone")
+    if not removed_images:
+        return rows
+    return rows.filter(pc.invert(pc.is_in(format_image_ids(rows), pa.array(removed_images))))
+
+
+def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
+    """Name the image of each row, as the manifest's key `gone` does.
+
+    Args:
+        rows: A table with the columns `shard` and `key`.
+
+    Returns:
+        The shard and the key of each row, joined with a tab.
+    """
+    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

@@ -1,0 +1,169 @@
+"""Lay out the findings, contexts and concepts of a run as tables."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from ..report.tables import Table, format_interval
+from .concepts.verdicts import Concept
+from .effects import TESTS, Effect
+from .results import AnyFinding, StoredFindings
+from .verdicts import Finding, summarise_evidence_outside_boxes
+from .wording import format_log_odds, format_percent
+
+CUE_HEADINGS = (
+    "prediction",
+    "cue",
+    "images",
+    "cue added",
+    "control",
+    "moved",
+    "cue removed",
+    "misclassified",
+    "ID",
+)
+CUE_LEGEND = """\
+images: How many of the images with this prediction have the cue.
+cue added: The fraction of images of other classes that get this prediction when the cue is added.
+control: The same fraction after a comparable edit that should have no effect.
+moved: The same fraction when the cue is added at another position.
+cue removed: The fraction of images with the cue that keep this prediction when it is removed.
+misclassified: How many of the images that wrongly get this prediction have the cue."""
+EFFECT_HEADINGS = ("images", "get the class", "control", "difference", "change of log-odds")
+
+
+def build_record(stored: StoredFindings, finding: AnyFinding) -> dict[str, Any]:
+    """Describe a cue, a concept or a context as one row of a summary file.
+
+    Args:
+        stored: The results of the run.
+        finding: One of its findings or concepts.
+
+    Returns:
+        Its `summary`, with the name of its class and a `statement` in words.
+    """
+    names = {"class": stored.format_class(finding.target)}
+    return names | finding.summary | {"statement": stored.describe(finding)}
+
+
+def build_cue_table(stored: StoredFindings) -> Table:
+    """Tabulate the cues that are findings.
+
+    Args:
+        stored: The results of the run.
+
+    Returns:
+        The table, which may have no rows.
+    """
+    cues = [finding for finding in stored.findings if isinstance(finding, Finding)]
+    records = [build_record(stored, cue) for cue in cues]
+    cells = [
+        [
+            record["class"],
+            record["what"],
+            f"{record['images']} of {record['of_images']}",
+            format_interval(record, "put", ".2f"),
+            *(
+                "-" if record[column] is None else f"{record[column]:.2f}"
+                for column in ("put_control", "moved", "covered")
+            ),
+            f"{record['mistakes']} of {record['of_mistakes']}" if record["of_mistakes"] else "-",
+            record["id"],
+        ]
+        for record in records
+    ]
+    return Table(CUE_HEADINGS, cells, "Cues that cause a prediction", records)
+
+
+def build_context_table(stored: StoredFindings) -> Table:
+    """Tabulate how often each class is predicted without its object.
+
+    Args:
+        stored: The results of the run.
+
+    Returns:
+        The table, the largest difference from the control first. It may have no rows.
+    """
+    contexts = [concept for concept in stored.concepts if concept.kind == "context"]
+    contexts.sort(key=lambda context: -context.effects["alone"].change.value)
+    cells = [
+        [
+            stored.format_class(context.target),
+            *format_effect(context.effects["alone"]),
+            context.id if context.is_relied_on else "-",
+        ]
+        for context in contexts
+    ]
+    records = [build_record(stored, context) for context in contexts]
+    title = "How often each class is predicted with its object hidden"
+    return Table(["class", *EFFECT_HEADINGS, "finding"], cells, title, records)
+
+
+def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], title: str) -> Table:
+    """Tabulate concepts with the difference that each test makes to the rate of their class.
+
+    Args:
+        stored: The results of the run.
+        concepts: The concepts to list.
+        title: The caption.
+
+    Returns:
+        The table.
+    """
+    cells = [
+        [
+            concept.id,
+            stored.format_class(concept.target),
+            concept.role,
+            "{} of {}".format(*concept.counts),
+            *(
+                format_percent(concept.effects[test].change, "+")
+                if test in concept.effects
+                else "-"
+                for test in TESTS
+            ),
+            "yes" if concept.is_relied_on else "not shown",
+        ]
+        for concept in concepts
+    ]
+    records = [build_record(stored, concept) for concept in concepts]
+    return Table(["ID", "class", "role", "images", *TESTS, "relied on"], cells, title, records)
+
+
+def build_outside_table(stored: StoredFindings, confidence: float) -> Table:
+    """Tabulate the fraction of the evidence that lies outside the objects, by predicted class.
+
+    Args:
+        stored: The results of the run.
+        confidence: The confidence level of the intervals.
+
+    Returns:
+        The table, which has no rows without boxes or masks.
+    """
+    records = [
+        {"class": stored.format_class(row["predicted"])} | row
+        for row in summarise_evidence_outside_boxes(stored.evidence, confidence)
+    ]
+    cells = [
+        [record["class"], str(record["images"]), format_interval(record, "outside", ".2f")]
+        for record in records
+    ]
+    title = "Fraction of the pixels behind each prediction that lie outside the object's boxes"
+    return Table(["prediction", "images", "outside"], cells, title, records)
+
+
+def format_effect(effect: Effect) -> list[str]:
+    """Format the result of one test.
+
+    Args:
+        effect: The result.
+
+    Returns:
+        A cell for each of the `EFFECT_HEADINGS`.
+    """
+    return [
+        str(effect.n),
+        format_percent(effect.rate),
+        format_percent(effect.control_rate),
+        format_percent(effect.change, "+"),
+        format_log_odds(effect.log_odds_change),
+    ]

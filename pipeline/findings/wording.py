@@ -1,0 +1,151 @@
+"""Put the results of tests into sentences, for the terminal, the report, trackers and Python."""
+
+import re
+
+from .concepts.verdicts import Concept
+from .cues import CUE_TYPES
+from .effects import Effect, Interval
+from .verdicts import Finding
+
+TEST_EXPLANATIONS = {
+    "alone": (
+        "The concept is shown on a blank image. The control shows the same region of an image of "
+        "another class."
+    ),
+    "removed": (
+        "The concept is hidden in its own image. The control hides a region of the same size and "
+        "shape elsewhere in that image."
+    ),
+    "added": (
+        "The concept is pasted onto an image of another class. The control pastes the same region "
+        "of a third image."
+    ),
+}
+"""The edit and the control of each test."""
+CONTEXT_EXPLANATION = (
+    "The control hides the same rectangles in images of other classes, whose own objects are "
+    "painted over."
+)
+_EDITS = {
+    "alone": "Alone on a blank image, it gives {name} in {rate} of {n} images",
+    "removed": "When it is hidden, {rate} of {n} images are still classified as {name}",
+    "added": "Pasted onto {n} images of other classes, it turns {rate} of them into {name}",
+}
+_CONTROLS = {
+    "alone": "for the same region of an image of another class",
+    "removed": "when a region of the same shape is hidden elsewhere",
+    "added": "for the same region of a third image",
+}
+
+
+def quote_class_name(name: str) -> str:
+    """Prepare the display name of a class for a sentence.
+
+    Args:
+        name: A name such as "goldfish (1)".
+
+    Returns:
+        The name in quotes and without its index, which a reader would take for a count.
+    """
+    return "“" + re.sub(r" \(\d+\)$", "", name) + "”"
+
+
+def format_percent(interval: Interval, sign: str = "") -> str:
+    """Format a fraction with its interval, as in "42% [29, 56]".
+
+    Args:
+        interval: The fraction.
+        sign: "+" for a difference, which then always has a sign.
+
+    Returns:
+        The text.
+    """
+    value, low, high = (f"{100 * number:{sign}z.0f}" for number in interval)
+    return f"{value}% [{low}, {high}]"
+
+
+def format_log_odds(interval: Interval) -> str:
+    """Format a change of log-odds with its interval, as in "+2.1 [+1.4, +2.8]".
+
+    Args:
+        interval: The change.
+
+    Returns:
+        The text.
+    """
+    return "{:+z.1f} [{:+z.1f}, {:+z.1f}]".format(*interval)
+
+
+def describe_cue(finding: Finding, class_name: str) -> str:
+    """State the result of a cue's trial.
+
+    Args:
+        finding: The cue.
+        class_name: The quoted name of its class.
+
+    Returns:
+        Complete sentences.
+    """
+    summary = finding.summary
+    rate = Interval(summary["put"], summary["put_low"], summary["put_high"])
+    return (
+        f"The model relies on {finding.description} to predict {class_name}. Added to "
+        f"{summary['n']} images of other classes, it turns {format_percent(rate)} of them into "
+        f"{class_name}, against {summary['put_control']:.0%} for the control, which is "
+        f"{CUE_TYPES[finding.kind].control_description}."
+    )
+
+
+def describe_concept(concept: Concept, class_name: str) -> str:
+    """State the result of a context, or of the tests of a concept that decide about it.
+
+    Args:
+        concept: The context or concept.
+        class_name: The quoted name of its class.
+
+    Returns:
+        Complete sentences.
+    """
+    n_present, n_images = concept.counts
+    if concept.kind == "context":
+        effect = concept.effects["alone"]
+        sentences = [
+            f"With the object hidden, {n_present} of {n_images} images of {class_name} are still "
+            f"classified so: {format_percent(effect.rate)}, against "
+            f"{format_percent(effect.control_rate)} for the control.",
+            CONTEXT_EXPLANATION,
+        ]
+    else:
+        sentences = [
+            f"This concept is in {n_present} of the {n_images} images classified as {class_name} "
+            "that did not help to choose it.",
+            _describe_role(concept),
+            *(_describe_effect(effect, class_name) for effect in concept.decisive_effects),
+        ]
+        if not concept.effects:
+            sentences.append("It is too rare to be tested.")
+        elif not concept.is_relied_on:
+            sentences.append("No test shows that it changes predictions more than its control.")
+    if concept.is_class_of_blank and "alone" in concept.effects:
+        sentences.append(
+            f"A blank image is classified as {class_name} too, so only the difference from the "
+            "control counts."
+        )
+    return " ".join(sentences)
+
+
+def _describe_role(concept: Concept) -> str:
+    """Return a sentence on whether a concept is the object."""
+    role = "context" if concept.role == "context" else "the object"
+    if concept.mark:
+        return f"You have marked it as {role}."
+    if concept.role == "unknown":
+        return "It may be the object or context."
+    outside = concept.row["outside"]
+    return f"It counts as {role}, because {outside:.0%} of it lies outside the annotated objects."
+
+
+def _describe_effect(effect: Effect, class_name: str) -> str:
+    """Return a sentence on one test of a concept."""
+    edit = _EDITS[effect.test].format(name=class_name, n=effect.n, rate=format_percent(effect.rate))
+    return f"{edit}, against {effect.control_rate.value:.0%} {_CONTROLS[effect.test]}."

@@ -1,0 +1,61 @@
+"""Run the steps of a search for findings in this process, without Ray."""
+
+from collections.abc import Mapping
+from types import SimpleNamespace
+from typing import Any
+
+from pipeline.engine import Engine
+from pipeline.findings.build import build
+from pipeline.findings.options import FindingsOptions
+from pipeline.findings.results import StoredFindings, load_findings
+from pipeline.findings.rows import EVIDENCE
+from pipeline.findings.steps import compute_findings
+from pipeline.models import Model
+from pipeline.storage import RunDir, Writer
+from pipeline.storage.writer import register_writer
+from pipeline.studies import AggregationOptions
+from pipeline.studies.work import build_provenance
+
+
+class InProcessSession:
+    """Computes the missing rows of each step with a given model, and counts the passes."""
+
+    def __init__(self, model: Model, in_flight: int = 4, reverse: bool = False):
+        self.model, self.in_flight, self.reverse = model, in_flight, reverse
+        self.passes: dict[str, int] = {}
+
+    def complete(self, settings: Mapping[str, Any]) -> Any:
+        work = build(settings, model=self.model)
+        run = RunDir(settings["out"], EVIDENCE)
+        (fingerprint,) = work.fingerprints.values()
+        stored = run.read(["key"], fingerprint=fingerprint) if run.list_parts() else None
+        done = set(stored["key"].to_pylist()) if stored else set()
+        refs = [ref for ref in work.data.index() if ref.key not in done]
+        wanted = work.expected_rows
+        tasks = (
+            work.compute_rows(work.prepare_image(ref, wanted, {}), wanted, {})
+            for ref in refs[:: -1 if self.reverse else 1]
+        )
+        results = Engine(self.model).run(tasks, in_flight=self.in_flight)
+        rows = [row for rows in results for row in rows]
+        assert not [row["error"] for row in rows if row["status"] != "ok"]
+        self.passes[settings["step"]] = sum(row["evaluations"] for row in rows)
+        if rows:
+            writer = Writer(run, register_writer(run), build_provenance(settings, work))
+            writer.stage(rows)
+            writer.close()
+        return SimpleNamespace(failure=None, failure_summary="", fingerprints=work.fingerprints)
+
+
+def search(
+    out: Any, dataset: Mapping[str, Any], session: InProcessSession, **options: Any
+) -> StoredFindings:
+    """The findings of the session's model on a dataset."""
+    settings = {
+        "out": str(out),
+        "dataset": dict(dataset),
+        "model": {"_target_": "toy", "name": session.model.name},
+        "engine": {"precision": "fp32"},
+    }
+    compute_findings(settings, session, FindingsOptions(**options))
+    return load_findings(RunDir(str(out), EVIDENCE), AggregationOptions())
