@@ -88,8 +88,8 @@ def test_images_classes_and_splits_of_a_layout(name):
     items = [item.split(">") for item in LAYOUTS[name].strip().replace("\n", ";").split(";")]
     files = {path.strip(): tuple(map(str.strip, facts)) for path, *facts in items}
     layout = FolderLayout(paths=files)
-    names = dict(enumerate(layout.class_names))
-    found = {image.path: (names.get(image.label, ""), image.split) for image in layout.images}
+    names = {None: "", **dict(enumerate(layout.class_names))}
+    found = {image.path: (names[image.label], image.split) for image in layout.images}
     assert found == {path: facts for path, facts in files.items() if facts}
 
 
