@@ -605,7 +605,7 @@ class RunSession(ExitStack):
     ) -> RowScope:
         """Store which rows a run has requested, and return them as its scope."""
         self._requests_by_out.setdefault(run.directory.out, []).append((work, selections))
-        scope = _build_scope(run.settings, work, selections)
+        scope = _build_scope(self._recorded_settings[-1], work, selections)
         self.scope |= scope
         if self.on_scope:
             self.on_scope(scope)

@@ -12,7 +12,7 @@ import hashlib
 import json
 import time
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from ..data.shard_index import ShardIndex
 from ..data.shards import STAMP_SEPARATOR
@@ -20,22 +20,12 @@ from ..storage import RunDir
 from ..storage.outdated import SCOPE_FOLDER
 from ..system.retry import call_with_retries
 
+if TYPE_CHECKING:
+    from ..studies.work import Work
+    from .fingerprint_cache import CachedFingerprints
+
 STAMPS_FILE = "shards.json"
 SAVE_INTERVAL_S = 10.0
-
-
-class SampleReading(Protocol):
-    """The attributes of a `Work` on which the stamps of its rows depend."""
-
-    @property
-    def fingerprints(self) -> Mapping[str, str]:
-        """The fingerprint of each method's rows."""
-        ...
-
-    @property
-    def reading_stamp(self) -> str:
-        """A text that changes with everything outside the shards that the samples depend on."""
-        ...
 
 
 class ShardStamps:
@@ -61,7 +51,7 @@ class ShardStamps:
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, index: ShardIndex, work: SampleReading | None = None) -> None:
+    def record(self, index: ShardIndex, work: "Work | CachedFingerprints | None" = None) -> None:
         """Record a shard's current stamp, and save the file if the last save is long enough ago.
 
         A stamp is a short text that changes when the shard's file or its decoding changes.
@@ -89,7 +79,7 @@ class ShardStamps:
         self._saved_at = time.monotonic()
 
     @staticmethod
-    def compute_row_stamp(index: ShardIndex, work: SampleReading) -> str:
+    def compute_row_stamp(index: ShardIndex, work: "Work | CachedFingerprints") -> str:
         """Compute the text that changes when a work may get other samples from a shard.
 
         Args:
@@ -129,7 +119,7 @@ class ShardStamps:
         self._row_stamps = {}
         self.save()
 
-    def are_rows_valid(self, index: ShardIndex, work: SampleReading) -> bool:
+    def are_rows_valid(self, index: ShardIndex, work: "Work | CachedFingerprints") -> bool:
         """Check whether the stamps prove that a work's stored rows of a shard are valid.
 
         Args:

@@ -56,7 +56,7 @@ class OutdatedRows:
             keys: For each fingerprint and shard whose rows were compared, the keys of the outdated
                 rows. An empty set means that all those rows are valid.
         """
-        self._keys = {group: found for group, found in {**self._keys, **keys}.items() if found}
+        self._keys = {group: stale for group, stale in {**self._keys, **keys}.items() if stale}
 
     def record_shards(self, dataset: str, location: str, shards: Collection[str]) -> None:
         """Mark the rows of the shards that have disappeared from a location as outdated.
