@@ -39,6 +39,7 @@ from benchmarks.turns import (
 )
 from pipeline.engine import Engine
 from pipeline.engine.memory import keep_freed_memory
+from pipeline.fast_copies import attach_fast_copy
 from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
 from pipeline.masking.token_drop import TokenDrop
@@ -113,7 +114,7 @@ def build_random_model(name: str, device: torch.device, schedule: str) -> Model:
         weights_hash="",
         preprocessing={key: config[key] for key in ("input_size", "mean", "std")},
         device=device,
-        precision=schedule if schedule in ("bf16", "verified") else "fp32",
+        precision="bf16" if schedule == "bf16" else "fp32",
     )
 
 
@@ -132,6 +133,8 @@ def measure_schedule(
         The measurements of each row, as they are stored in gpu.json.
     """
     model = build_random_model(case.name, device, schedule)
+    if schedule == "verified":
+        model = attach_fast_copy(model, "bf16", case.masking)
     stop_arguments: Any = (
         {} if options.budget is None else {"stop": "budget", "budget": options.budget}
     )

@@ -1,11 +1,10 @@
-"""Check that verified precision finds the same orders as fp32, and how much it recomputes in fp32.
+"""Check whether a search with a fast copy finds the orders of fp32, and how much it verifies.
 
     python -m benchmarks.verified --shards 'data/imagenet-*.tar' --images 8 --model model.json \\
         --grid 7 --masking zero
 
-The images and --model are chosen as in `benchmarks.screened`. On a CPU, reduced precision is only
-simulated, by rounding the weights and the layers' outputs to bf16. The numbers of forward passes
-are then meaningful, but the running time is not.
+The images and --model are chosen as in `benchmarks.screened`. `benchmarks.fast_runs` measures the
+running time.
 """
 
 import numpy as np
@@ -20,6 +19,7 @@ from benchmarks.screened import (
 )
 from pipeline.api.presets import build_preset
 from pipeline.engine import Engine
+from pipeline.fast_copies import FAST_PRECISIONS, attach_fast_copy
 from pipeline.game.session import EngineCoroutine, ImageSession
 from pipeline.masking import Masking
 from pipeline.methods import Attribution, Method
@@ -62,17 +62,20 @@ def main() -> None:
     """Search each image in both precisions, and print a line for each search and a summary.
 
     Raises:
-        SystemExit: If a method does not support verified precision.
+        SystemExit: If a method is not a search.
     """
     default_methods = ["moxi_insertion", "moxi_deletion"]
     parser = build_search_parser(__doc__, images=4, masking="zero", methods=default_methods)
     default_device = "cuda" if torch.cuda.is_available() else "cpu"
     parser.add_argument("--device", default=default_device, help="The device of the model.")
+    parser.add_argument(
+        "--ranking", default="bf16", choices=FAST_PRECISIONS, help="The precision of the copy."
+    )
     options = parser.parse_args()
     component = read_model_component(options.model)
     exact_model = component.load(options.device, "fp32")
-    verified_model = component.load(options.device, "verified")
     masking = build_preset("masking", options.masking)
+    verified_model = attach_fast_copy(exact_model, options.ranking, masking)
     recomputed_fractions = []
     value_errors = []  # The largest difference of the values along each order that is equal.
     for image in draw_correct_images(exact_model, options.shards, options.images):
@@ -82,7 +85,7 @@ def main() -> None:
             verified = search_image(verified_model, image, method, masking, options.grid)
             if verified.details is None or "recomputed" not in verified.details:
                 raise SystemExit(
-                    f"--methods {name}: Verified precision works only with greedy search. Use a "
+                    f"--methods {name}: A fast copy works only with a search. Use a "
                     "method such as moxi_insertion."
                 )
             assert exact.path is not None and verified.path is not None

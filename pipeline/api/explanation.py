@@ -49,6 +49,7 @@ def explain(
     box: Sequence[float] | None = None,
     prompt: str | None = None,
     phrase: str | None = None,
+    ranking: str | None = None,
 ) -> Explained:
     """Rank the regions of images by their importance for a model's output, and score the ranking.
 
@@ -105,6 +106,9 @@ def explain(
         prompt: For a vision-language model, the question about the image. For CLIP and similar
             models, the text whose similarity to the image is explained.
         phrase: The part of a vision-language model's reply to explain. None explains all of it.
+        ranking: The arithmetic in which a search ranks its candidates, which the model then
+            verifies: `"auto"`, `"int8"`, `"bf16"` or `"fp16"`. A copy that fails its check gives a
+            warning and is not used. None or `"fp32"` ranks with the model itself.
 
     Returns:
         The ranking, the curves and the prediction for each image.
@@ -161,7 +165,16 @@ def explain(
         )
         answer = select_answer(prepared_model, answer, {"prompt": prompt, "phrase": phrase})
         return explain_stream(
-            prepared_model, items, n_images, grid, players, masking, metric, answer, class_names
+            prepared_model,
+            items,
+            n_images,
+            grid,
+            players,
+            masking,
+            metric,
+            answer,
+            class_names,
+            ranking,
         )
 
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from ..models import OUTPUT_KINDS, ImagePreprocessor, OutputKind
+from ..models.onnx_file import OnnxFile
 from ..models.saved_program import SavedProgram
 from ..models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
 from .inputs import choose_device
@@ -52,6 +53,8 @@ def unpack_model_arguments(model: Any, transform: Any, output: OutputKind | None
         return ModelArguments(model.model, transform or _get_pipeline_transform(model), output)
     if isinstance(model, str | PathLike):
         model = build_model_component(str(model))
+    if isinstance(model, OnnxFile) and transform is not None:
+        return ModelArguments(model.load_network(), transform, output or model.output)
     if isinstance(model, SavedProgram) and transform is not None:
         # The transform says more about the normalisation than the component's defaults do.
         network = model.load_network(choose_device())

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -12,6 +13,8 @@ from ..answers import Answer, attach_question, request_question
 from ..engine import Engine
 from ..errors import UsageError
 from ..evaluation.work import Explainer, segment_by_heatmap
+from ..fast_copies import FAST_PRECISIONS, attach_fast_copy, choose_ranking_precision
+from ..fast_copies.selection import TRIAL_IMAGES
 from ..game import OBJECTIVES, Game, Objective
 from ..game.session import EngineCoroutine, ImageSession
 from ..masking import Masking
@@ -21,6 +24,7 @@ from ..models import Model
 from ..models.questions import YES_CLASS
 from ..players import Players, View
 from ..players.patch_grid import choose_patch_grid
+from .caller_warnings import warn_caller
 from .curve import Curve
 from .presets import resolve_component
 from .result_arrays import ArrayBlocks, CompactRegions, compact_regions
@@ -46,6 +50,7 @@ def explain_stream(
     metric: Any,
     answer: Answer | None = None,
     class_names: Sequence[str] = (),
+    ranking: str | None = None,
 ) -> Explained:
     """Explain and score images, while only a few of them are in memory.
 
@@ -60,12 +65,21 @@ def explain_stream(
         metric: A metric, or the name of one.
         answer: The part of the output to explain, or None for a class.
         class_names: The names of the model's classes, by index.
+        ranking: The arithmetic in which searches rank candidates, as in `explain`.
 
     Returns:
         The results, in the order of the items.
+
+    Raises:
+        UsageError: If `ranking` is not a known precision.
     """
     players = players or choose_patch_grid(model.input_hw, grid)
     masking = resolve_component("masking", masking)
+    if ranking := ranking or ("auto" if model.verified else None):
+        items = iter(items)
+        first_items = list(islice(items, TRIAL_IMAGES))
+        items = chain(first_items, items)
+        model = _apply_ranking(model, ranking, masking, [item[0] for item in first_items])
     explainer = Explainer(
         model=model,
         players=players,
@@ -99,6 +113,19 @@ def explain_stream(
         said=[result.answer_details for result in results],
         names=class_names,
     )
+
+
+def _apply_ranking(model: Model, ranking: str, masking: Masking, images: list[Tensor]) -> Model:
+    """Return the model with the requested fast copy, or warn and return it without a copy."""
+    valid_values = ("auto", "fp32", *FAST_PRECISIONS)
+    if ranking not in valid_values:
+        raise UsageError(f"ranking={ranking!r}: Use one of {', '.join(valid_values)}.")
+    if ranking != "fp32":
+        choice = choose_ranking_precision(model, masking, images, ranking)
+        if choice.precision != "fp32":
+            return attach_fast_copy(model, choice.precision, masking)
+        warn_caller(choice.message)
+    return model.with_fast_copy(None)
 
 
 def open_image_game(

@@ -125,6 +125,8 @@ def _resolve_model(text: str) -> Shorthand | None:
         return Shorthand("transformers", {"name": str(adapter_directory)})
     if os.path.isdir(path):
         return _resolve_model_directory(path)
+    if text.lower().endswith(".onnx"):
+        return Shorthand("onnx", {"name": path})
     file_kind = detect_torch_file_kind(path)
     if file_kind in ("export", "torchscript") or text.lower().endswith(".pt2"):
         return Shorthand("program", {"name": path})

@@ -76,7 +76,9 @@ class FastCopy:
             ):
                 network = thread.submit(self._build_network).result()
             original = self._original
-            shared = {field.name: getattr(original, field.name) for field in fields(Model)}
+            shared = {
+                item.name: getattr(original, item.name) for item in fields(Model) if item.init
+            }
             self._loaded = _ApproximateModel(**shared, original=original, network=network)
         return self._loaded
 

@@ -7,7 +7,6 @@ import logging
 import tempfile
 import warnings
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout, suppress
 from functools import cache
 from importlib.metadata import version
@@ -22,7 +21,7 @@ from ..data.cache_files import get_cache_directory, prepend_checksum, strip_chec
 from ..engine.memory import release_freed_memory
 from ..models import Model
 from ..models.loading import hash_weights
-from ..models.onnx_runtime import import_onnx_runtime, open_session
+from ..models.onnx_runtime import import_onnx_runtime, open_session, run_in_threads
 from ..system.files import write_atomically
 from .calibration import generate_calibration_images
 from .features import FeatureNetwork, build_example_inputs, count_flops
@@ -54,8 +53,7 @@ class Int8Network:
         # The slow kernels give the same results, so a run can continue on any CPU.
         self._session = open_session(content, avoid_saturation=not has_native_int8())
         del content
-        self._input_names = [argument.name for argument in self._session.get_inputs()]
-        self._reads_tokens = reads_tokens
+        self._shares_calls = reads_tokens and self._is_independent_of_batch(model)
         release_freed_memory()
 
     def __call__(self, *inputs: Tensor) -> Tensor:
@@ -63,17 +61,20 @@ class Int8Network:
         n_threads = torch.get_num_threads()
         n_rows, length = inputs[0].shape[:2]
         n_calls = n_rows
-        if self._reads_tokens:
+        if self._shares_calls:
             n_rounds = -(-n_rows * length // (TOKENS_PER_CALL * n_threads))  # Rounded up.
             n_calls = min(n_rows, n_rounds * n_threads)
-        calls = zip(*(np.array_split(tensor.numpy(), n_calls) for tensor in inputs), strict=True)
-        with ThreadPoolExecutor(n_threads) as threads:
-            return torch.from_numpy(np.concatenate(list(threads.map(self._run, calls))))
+        arrays = [tensor.numpy() for tensor in inputs]
+        return torch.from_numpy(run_in_threads(self._session, arrays, n_calls)[0])
 
-    def _run(self, arrays: tuple[np.ndarray, ...]) -> np.ndarray:
-        """Return the features of one call's rows."""
-        feed = dict(zip(self._input_names, map(np.ascontiguousarray, arrays), strict=True))
-        return self._session.run(None, feed)[0]
+    def _is_independent_of_batch(self, model: Model) -> bool:
+        """Return whether rows of tokens get the same bits together as alone.
+
+        Some fp32 operations between the int8 layers may round differently in a batch.
+        """
+        arrays = [tensor.numpy() for tensor in build_example_inputs(model, reads_tokens=True)]
+        together, alone = (run_in_threads(self._session, arrays, n) for n in (1, len(arrays[0])))
+        return np.array_equal(together[0], alone[0])
 
 
 @cache
@@ -109,7 +110,7 @@ def get_cache_stem(model: Model, *, reads_tokens: bool) -> Path:
     """
     (x_1CHW,) = build_example_inputs(model, reads_tokens=False)
     with torch.no_grad():
-        features_D = model.encode(x_1CHW)[0].float().cpu()
+        features_D = model.body(x_1CHW)[0].float().cpu()
     # The same weights can be run by other code. A few rounded outputs reveal that.
     rounded_outputs = (100 * features_D / features_D.abs().max()).round()[:16].int().tolist()
     description = [
@@ -145,13 +146,12 @@ def _read_or_convert(model: Model, reads_tokens: bool) -> bytes:
 
 def _convert(model: Model, reads_tokens: bool) -> bytes:
     """Export a model without its head, quantise it, and return the content of the ONNX file."""
-    import_onnx_runtime()  # The exporter may import it, which would start its telemetry.
     from .quantization import quantize_convolutions, quantize_linear_layers
 
     flops, conv_flops = count_flops(model)
     with tempfile.TemporaryDirectory() as directory, _silence_libraries():
         path = Path(directory, "fp32.onnx")
-        _export(model, reads_tokens, path)
+        export_features(model, path, reads_tokens=reads_tokens)
         if not reads_tokens and conv_flops > flops / 2:
             images = (image.numpy() for image in generate_calibration_images(model))
             exported_path, path = path, Path(directory, "convolutions.onnx")
@@ -159,8 +159,15 @@ def _convert(model: Model, reads_tokens: bool) -> bytes:
         return quantize_linear_layers(path)
 
 
-def _export(model: Model, reads_tokens: bool, path: Path) -> None:
-    """Write a model's `FeatureNetwork` as an ONNX file for one image, or for any tokens."""
+def export_features(model: Model, path: Path, *, reads_tokens: bool) -> None:
+    """Write a model's `FeatureNetwork` as an ONNX file in fp32.
+
+    Args:
+        model: The model, on the CPU.
+        path: The file to write. The weights go into a second file beside it.
+        reads_tokens: Whether the file reads any number of rows and tokens, instead of one image.
+    """
+    import_onnx_runtime()  # The exporter may import it, which would start its telemetry.
     network = FeatureNetwork(model.body, model.transformer if reads_tokens else None)
     inputs = build_example_inputs(model, reads_tokens=reads_tokens)
     any_size = torch.export.Dim.AUTO

@@ -38,9 +38,11 @@ LOGIT_TOLERANCE = 1e-4
 
 
 def _count_fused_conv_flops(
-    x_shape: Sequence[int], w_shape: Sequence[int], *_: Any, out_shape: Any
+    x_shape: Sequence[int], w_shape: Sequence[int], bias_shape: Any, *_: Any, out_shape: Any
 ) -> int:
     """Count the FLOPs of the fused call as those of a plain convolution."""
+    if bias_shape is not None and len(bias_shape) > 1:  # A residual comes before the weights.
+        w_shape = bias_shape
     return conv_flop_count(list(x_shape), list(w_shape), list(out_shape))
 
 
@@ -97,7 +99,7 @@ def fold_batch_norms(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn
     folded = copy.deepcopy(module)
     for parent in list(folded.modules()):
         _fold_children(parent)
-    if not _reproduces_logits(folded, x_BCHW, logits_BK):
+    if not reproduces_logits(folded, x_BCHW, logits_BK):
         return module
     return folded.requires_grad_(False)
 
@@ -169,7 +171,7 @@ def _try_fusing(
     for pair in pairs:
         pair.fuse()
     try:
-        if _reproduces_logits(module, x_BCHW, logits_BK):
+        if reproduces_logits(module, x_BCHW, logits_BK):
             return True
     except RuntimeError:  # This build of PyTorch lacks the call, or does not support a shape.
         pass
@@ -178,8 +180,17 @@ def _try_fusing(
     return False
 
 
-def _reproduces_logits(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> bool:
-    """Return whether a changed network still computes `logits_BK`, up to float32 rounding."""
+def reproduces_logits(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> bool:
+    """Return whether a changed network still computes the same outputs, up to float32 rounding.
+
+    Args:
+        module: The changed network.
+        x_BCHW: The images to check.
+        logits_BK: The outputs of the original network for these images.
+
+    Returns:
+        True if the outputs agree.
+    """
     atol = LOGIT_TOLERANCE * float(logits_BK.abs().max())
     return torch.allclose(module(x_BCHW), logits_BK, rtol=LOGIT_TOLERANCE, atol=atol)
 
@@ -255,6 +266,9 @@ class FusedConv(nn.Conv2d):
     Args:
         conv: The convolution, whose parameters are shared.
         activation: A module of a class in `ONEDNN_ACTIVATION_NAMES`.
+
+    Attributes:
+        activation_args: The activation as the last arguments of the oneDNN call.
     """
 
     def __init__(self, conv: nn.Conv2d, activation: nn.Module):
@@ -274,7 +288,7 @@ class FusedConv(nn.Conv2d):
         self.has_same_padding = isinstance(conv, Conv2dSame)
         name = ONEDNN_ACTIVATION_NAMES[type(activation)]
         limits = [activation.min_val, activation.max_val] if name == "hardtanh" else []
-        self._activation_args = (name, limits, "")
+        self.activation_args = (name, limits, "")
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
         """Convolve the input and apply the activation.
@@ -299,7 +313,7 @@ class FusedConv(nn.Conv2d):
             self.stride,
             self.dilation,
             self.groups,
-            *self._activation_args,
+            *self.activation_args,
         )
 
     def _forward_unfused(self, x_BCHW: Tensor) -> Tensor:

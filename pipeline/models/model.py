@@ -16,6 +16,7 @@ from ..errors import UsageError
 from .classifier_head import BodyAndHead, split_classifier
 from .feature_maps import FeatureMap, find_feature_map
 from .layers import get_module_dtype, make_example_image
+from .packed_convs import pack_convolutions
 from .preprocessing import ImagePreprocessor
 from .questions import QuestionNetwork
 from .settings import OutputKind
@@ -56,6 +57,8 @@ class Model:
     class_names: Sequence[str] = ()
     has_imagenet_classes: bool = False
     fast_copy: Any = None
+    # `replace` resets this field, so that it cannot outlive the module that it was built from.
+    _packed_body: nn.Module | None = field(default=None, init=False, repr=False, compare=False)
 
     def encode(self, x_BCHW: Tensor) -> Tensor:
         """Compute the features that the classifier head reads.
@@ -66,6 +69,8 @@ class Model:
         Returns:
             The features (B, D). If `has_features` is False, they are the logits.
         """
+        if self._packed_body is not None and not torch.is_grad_enabled():
+            return self._packed_body(x_BCHW)
         return self._parts.body(x_BCHW)
 
     def classify(self, features_BD: Tensor) -> Tensor:
@@ -123,6 +128,22 @@ class Model:
         mean_C11 = torch.tensor(self.preprocessing["mean"])[:, None, None]
         std_C11 = torch.tensor(self.preprocessing["std"])[:, None, None]
         return (colour - mean_C11) / std_C11
+
+    def with_packed_convolutions(self) -> "Model":
+        """Return this model with faster fp32 passes on a CPU, if it is a CNN that can be traced.
+
+        The weights must not change afterwards. Passes with gradients are not affected.
+
+        Returns:
+            A model that shares its module with this one, and holds a second copy of the weights.
+        """
+        if self.device.type != "cpu" or self.dtype != torch.float32:
+            return self
+        x_1CHW = self._make_example_image()
+        x_BCHW = torch.cat([x_1CHW, x_1CHW / 2]).contiguous(memory_format=torch.channels_last)
+        model = copy.copy(self)
+        object.__setattr__(model, "_packed_body", pack_convolutions(self.body, x_BCHW))
+        return model
 
     def with_fast_copy(self, fast_copy: Any) -> "Model":
         """Return this model with another fast copy.

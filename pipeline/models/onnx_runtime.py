@@ -1,10 +1,15 @@
-"""Open ONNX Runtime sessions that use one thread, send no telemetry and print no warnings."""
+"""Open and run ONNX Runtime sessions that send no telemetry and print no warnings."""
 
 import os
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+
+import numpy as np
+import torch
 
 TELEMETRY_VARIABLE = "ORT_DISABLE_TELEMETRY"
 LOG_ONLY_FATAL_ERRORS = 4
@@ -52,3 +57,25 @@ def open_session(model: Path | bytes, *, avoid_saturation: bool = False) -> Any:
     options.enable_cpu_mem_arena = False
     options.add_session_config_entry("session.x64quantprecision", str(int(avoid_saturation)))
     return onnxruntime.InferenceSession(model, options, providers=["CPUExecutionProvider"])
+
+
+def run_in_threads(session: Any, inputs: Sequence[np.ndarray], n_calls: int) -> list[np.ndarray]:
+    """Divide a batch into calls of a session, and run them on as many threads as PyTorch uses.
+
+    Args:
+        session: A result of `open_session`.
+        inputs: One array for each input of the session. The first axis is the batch.
+        n_calls: The number of calls, whose sizes differ by at most one row.
+
+    Returns:
+        One array for each output of the session, with the rows of all calls in order.
+    """
+    names = [argument.name for argument in session.get_inputs()]
+
+    def run(*arrays: np.ndarray) -> list[np.ndarray]:
+        """Return the outputs for the rows of one call."""
+        return session.run(None, dict(zip(names, map(np.ascontiguousarray, arrays), strict=True)))
+
+    with ThreadPoolExecutor(torch.get_num_threads()) as threads:
+        results = list(threads.map(run, *(np.array_split(array, n_calls) for array in inputs)))
+    return [np.concatenate(pieces) for pieces in zip(*results, strict=True)]

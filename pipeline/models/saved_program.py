@@ -73,11 +73,12 @@ class SavedProgram:
             file_hash = hashlib.file_digest(file, "sha256").hexdigest()
         # The hash covers the computation, so the fingerprint need not depend on the file's path.
         network.pretrained_cfg = {"architecture": "saved program"}
+        input_size = network.input_size if isinstance(network, ExportedNetwork) else None
         return prepare_model(
             network,
             name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
             weights_hash=file_hash,
-            preprocessing=self._build_preprocessing(network),
+            preprocessing=complete_preprocessing(self.name, self.preprocessing, input_size),
             device=device,
             precision=precision,
             output=self.output,
@@ -120,22 +121,34 @@ class SavedProgram:
         """The path of the file, with a leading `~` expanded."""
         return os.path.expanduser(self.name)
 
-    def _build_preprocessing(self, network: nn.Module) -> dict[str, Any]:
-        """Complete the user's preprocessing, and warn if the normalisation has to be assumed."""
-        preprocessing = dict(DEFAULT_PREPROCESSING)
-        if isinstance(network, ExportedNetwork):
-            preprocessing["input_size"] = network.input_size
-        n_channels = self.preprocessing.get("input_size", preprocessing["input_size"])[0]
-        if n_channels != 3:
-            for key in ("mean", "std"):
-                preprocessing[key] = (round(sum(preprocessing[key]) / 3, 6),) * n_channels
-        preprocessing |= self.preprocessing
-        if "mean" not in self.preprocessing:
-            logger.warning(
-                "model=%s: The file does not record its preprocessing, so images are cropped to "
-                "%d x %d pixels and normalised with ImageNet's mean and std. If the network was "
-                "trained differently, set model.preprocessing, or pass `transform` in Python.",
-                self.name,
-                *preprocessing["input_size"][1:],
-            )
-        return preprocessing
+
+def complete_preprocessing(
+    path: str, overrides: dict[str, Any], input_size: tuple[int, ...] | None
+) -> dict[str, Any]:
+    """Complete the preprocessing of a saved network, and warn if its normalisation is assumed.
+
+    Args:
+        path: The network's file, which the warning names.
+        overrides: The setting `model.preprocessing`.
+        input_size: The size (C, H, W) that the file records, or None.
+
+    Returns:
+        The timm data config.
+    """
+    preprocessing = dict(DEFAULT_PREPROCESSING)
+    if input_size is not None:
+        preprocessing["input_size"] = input_size
+    n_channels = overrides.get("input_size", preprocessing["input_size"])[0]
+    if n_channels != 3:
+        for key in ("mean", "std"):
+            preprocessing[key] = (round(sum(preprocessing[key]) / 3, 6),) * n_channels
+    preprocessing |= overrides
+    if "mean" not in overrides:
+        logger.warning(
+            "model=%s: The file does not record its preprocessing, so images are cropped to "
+            "%d x %d pixels and normalised with ImageNet's mean and std. If the network was "
+            "trained differently, set model.preprocessing, or pass `transform` in Python.",
+            path,
+            *preprocessing["input_size"][1:],
+        )
+    return preprocessing

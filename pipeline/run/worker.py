@@ -71,7 +71,7 @@ class Worker:
         device = "cuda" if torch.cuda.is_available() and ray.get_gpu_ids() else "cpu"
         torch.set_num_threads(threads)
         self.threads = threads
-        self.model = load_configured_model(settings, device)
+        self.model = load_configured_model(settings, device).with_packed_convolutions()
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
 
     async def begin(

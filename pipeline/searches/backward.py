@@ -16,7 +16,7 @@ from ..scores import SetFunction, SetValues, compute_curve_drop
 from .base import SearchResult, Stop
 from .candidates import argsort_descending, build_candidate_sets
 from .probes.kv_frozen import KvFrozen, run_with_probe
-from .verified import get_exact_function
+from .verified import VerifiedSetFunction, get_exact_function, run_in_reduced_precision
 from .walk import Walk
 
 
@@ -37,13 +37,15 @@ class Backward(Component, place="search"):
 
     The first rounds are the most expensive. For a Vision Transformer, a `probe` can rank them.
     Every shortlisted player is then evaluated exactly, and it may cost only less than `risk`. If
-    all of them cost more, the cheapest player is removed.
+    all of them cost more, the cheapest player is removed. Without a probe, the model's fast copy
+    ranks in the same way, for as long as such rounds remove half of their shortlist.
 
     Attributes:
         share: The fraction of the remaining players that a round may remove. 0 removes one player.
         risk: The drop of the curve that a removal may always cause.
         probe: The estimator that ranks large rounds, or None to evaluate all players exactly.
-        asked: The probe ranks only rounds with more than this number of players.
+        asked: The probe, or the model's fast copy, ranks only rounds with more than this number
+            of players.
         moved: A round that the probe ranked ends when the curve has changed by more than this
             since the ranking, because the ranking is then outdated. None disables the check.
     """
@@ -136,12 +138,18 @@ class Backward(Component, place="search"):
         initial_N = candidates_N | fixed_N
         initial_value = yield from set_function(torch.from_numpy(initial_N[None]))
         state = _Elimination(set_function, removed_N=~initial_N, path=[initial_value])
+        state.has_strict_rounds = isinstance(set_function, VerifiedSetFunction)
         while len(remaining := np.flatnonzero(candidates_N & ~state.removed_N)) > 1:
-            probe = self._select_probe(len(remaining))
-            if probe is None:
-                yield from self._run_exact_round(state, remaining)
+            if self._select_probe(len(remaining)):
+                yield from self._run_estimated_round(state, remaining)
+            elif len(remaining) > self.asked and state.has_strict_rounds:
+                n_removed = len(state.removed)
+                yield from self._run_estimated_round(state, remaining)
+                n_removed = len(state.removed) - n_removed
+                # If few removals are free, such strict rounds would take a round for each player.
+                state.has_strict_rounds = 2 * n_removed >= self._get_shortlist_size(len(remaining))
             else:
-                yield from self._run_probe_round(state, remaining, probe)
+                yield from self._run_exact_round(state, remaining)
         return [*remaining.tolist(), *state.removed[::-1]], state.path[::-1]
 
     def _run_exact_round(
@@ -153,7 +161,10 @@ class Backward(Component, place="search"):
         player, each shortlisted player is evaluated again. It is removed only if it now costs
         nothing, no more than the last shortlisted player cost in the ranking, or less than `risk`.
         """
-        values = yield from state.set_function(state.build_removal_sets(remaining))
+        set_function = state.set_function
+        if len(remaining) <= self.asked:  # The last rounds are cheap, and decide most of the AUC.
+            set_function = get_exact_function(set_function)
+        values = yield from set_function(state.build_removal_sets(remaining))
         shortlist = self._shortlist_removals(values)
         min_gain = min(state.compute_gain(values[shortlist[-1:]]), 0.0)
         state.remove(int(remaining[shortlist[0]]), values[shortlist[:1]])
@@ -162,17 +173,20 @@ class Backward(Component, place="search"):
             if self._is_acceptable(state, after, min_gain):
                 state.remove(player, after)
 
-    def _run_probe_round(
-        self, state: "_Elimination", remaining: np.ndarray, probe: KvFrozen
+    def _run_estimated_round(
+        self, state: "_Elimination", remaining: np.ndarray
     ) -> Generator[Query, Any, None]:
-        """Rank the removals with the probe, and remove one or more players from `state`.
+        """Rank the removals with the probe or else the fast copy, and remove one or more players.
 
         Each shortlisted player is evaluated exactly, and is removed if it costs nothing or less
         than `risk`. If none qualifies, the cheapest is removed. The round ends early once the curve
         has changed by more than `moved` since the ranking.
         """
         evaluation = get_exact_function(state.set_function)(state.build_removal_sets(remaining))
-        estimates = yield from run_with_probe(evaluation, probe)
+        if self.probe is None:
+            estimates = yield from run_in_reduced_precision(evaluation)
+        else:
+            estimates = yield from run_with_probe(evaluation, self.probe)
         shortlist = self._shortlist_removals(estimates)
         value_at_ranking = state.path[-1]
         rejected: dict[int, SetValues] = {}
@@ -218,12 +232,14 @@ class _Elimination:
         removed_N: True for the players that are not in the current set.
         path: The score of the initial set, and then the score after each removal.
         removed: The removed players, in the order of their removal.
+        has_strict_rounds: Whether the model's fast copy ranks the large rounds as a probe would.
     """
 
     set_function: SetFunction
     removed_N: np.ndarray
     path: list[SetValues]
     removed: list[int] = field(default_factory=list)
+    has_strict_rounds: bool = False
 
     def build_removal_sets(self, players: np.ndarray) -> Tensor:
         """Build, for each of the players, the current set without that player (C, N)."""

@@ -16,6 +16,7 @@ from .candidates import argmax_with_ties, build_candidate_sets
 from .probe_error import ProbeErrorFilter
 from .probes import Probe
 from .probes.stale import Stale
+from .verified import get_exact_function
 from .walk import Walk
 
 
@@ -132,6 +133,9 @@ class Screened(Component, place="search"):
         step = len(walk.order)
         max_verified = int(min(self._count_max_verified(step, len(candidates)), 1 + budget.spare))
         chunk_size = max_verified if self.probe.verifies_all(step) else self.verify
+        if all(map(self.probe.verifies_all, range(step + 1))):
+            # All later estimates build on the first steps, so a fast copy's errors would persist.
+            set_function = get_exact_function(set_function)
         unverified_C = np.ones(len(candidates), dtype=bool)
         chunks: list[np.ndarray] = []
         chunk_values: list[SetValues] = []

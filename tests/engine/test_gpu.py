@@ -4,6 +4,7 @@ import pytest
 import torch
 
 from pipeline.engine import Engine, ObjectRows
+from pipeline.fast_copies import attach_fast_copy
 from pipeline.game.program import CoalitionProgram, CoalitionRows, ReadoutSpec
 from pipeline.game.session import ImageSession
 from pipeline.masking.token_drop import TokenDrop
@@ -153,11 +154,13 @@ def test_masks_mean_on_the_gpu_what_they_mean_on_the_cpu():
     assert (found.final_loss_B[[0, 3]] < found.unmasked_loss_B[[0, 3]]).all()
 
 
-@pytest.mark.parametrize("precision", ["fp32", "verified"])
+@pytest.mark.parametrize("precision", ["fp32", "fp16"])
 @pytest.mark.parametrize(("name", "masking"), GAMES)
 def test_a_whole_search_waits_for_nothing_but_its_answers(name, masking, precision):
     """Where an answer is read its batch's own event is waited for, which PyTorch does not count."""
-    model = load(name, "cuda", precision)
+    model = load(name, "cuda")
+    if precision != "fp32":
+        model = attach_fast_copy(model, precision, masking)
     expected = orders(model, masking, "insertion", 6)  # the first splits the model, say
     torch.cuda.synchronize()
     torch.cuda.set_sync_debug_mode("error")
@@ -170,10 +173,10 @@ def test_a_whole_search_waits_for_nothing_but_its_answers(name, masking, precisi
 
 @pytest.mark.parametrize("objective", ["insertion", "deletion"])
 @pytest.mark.parametrize(("name", "masking"), GAMES)
-def test_verified_precision_gives_fp32_s_orders(name, masking, objective):
+def test_an_fp16_copy_gives_fp32_s_orders(name, masking, objective):
     exact = orders(load(name, "cuda"), masking, objective, 6)
-    found = orders(load(name, "cuda", "verified"), masking, objective, 6)
+    found = orders(attach_fast_copy(load(name, "cuda"), "fp16", masking), masking, objective, 6)
     for key, one in found.items():
         assert one.order == exact[key].order
-        assert one.details["delta"] > 0
+        assert one.details["recomputed"] < 0.5
         torch.testing.assert_close(one.path.value_C, exact[key].path.value_C, atol=1e-3, rtol=1e-3)

@@ -1,6 +1,6 @@
 """Tests of one image's games: the forward passes, failures, and players built from a heatmap."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar
 
@@ -11,6 +11,7 @@ import torch
 from pipeline.engine import Engine, Reply
 from pipeline.errors import UsageError
 from pipeline.evaluation.dry_run import RandomOutputs
+from pipeline.fast_copies import attach_fast_copy
 from pipeline.game import Coalitions, Outputs, VariantGameQuery
 from pipeline.game.program import CoalitionProgram
 from pipeline.game.session import ImageSession
@@ -69,7 +70,7 @@ def test_an_image_without_a_value_leaves_its_neighbours_in_the_batch_alone(linea
 def test_only_a_model_s_own_games_are_verified(linear):
     def opened(answering):
         view = View(torch.ones(3, 12, 12), linear.preprocessing)
-        session = ImageSession(replace(linear, verified=True), view, None, "")
+        session = ImageSession(attach_fast_copy(linear, "bf16", Zero()), view, None, "")
         session.program_factory = answering
         yield from session.evaluate_full_image(Zero(), None)
         return (yield from session.open_game(Zero())).verified

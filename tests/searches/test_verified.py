@@ -7,21 +7,39 @@ import pytest
 import torch
 
 from pipeline.engine import Engine
-from pipeline.game import build_toy_game, drive_coroutine
-from pipeline.game.reduced_precision import ReducedPrecisionQuery, get_reduced_precision_model
+from pipeline.fast_copies import attach_fast_copy
+from pipeline.game import Coalitions, build_toy_game, drive_coroutine
+from pipeline.game.reduced_precision import ReducedPrecisionQuery
 from pipeline.game.session import ImageSession
 from pipeline.masking.token_drop import TokenDrop
 from pipeline.masking.zero import Zero
+from pipeline.methods.fast import Fast
+from pipeline.methods.subset import Subset
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
-from tests.support.games import moxi
+from pipeline.scores.target import Target
+from pipeline.searches.backward import Backward
+from pipeline.searches.beam import Beam
+from pipeline.searches.bidirectional import Bidirectional
+from pipeline.searches.both_ends import BothEnds
+from pipeline.searches.core import Core
+from pipeline.searches.greedy import Greedy
+from pipeline.searches.joint import Joint
+from pipeline.searches.phase_window import PhaseWindow
+from pipeline.searches.probes.stale import Stale
+from pipeline.searches.revised import Revised
+from pipeline.searches.rivals import Rivals
+from pipeline.searches.screened import Screened
+from pipeline.searches.stale_scope import StaleScope
+from pipeline.searches.windowed import Windowed
+from tests.support.games import coalitions, moxi
 
 pytestmark = pytest.mark.usefixtures("one_thread")
-N = 12
+N = 25
 
 
-def game(seed: int, noise: float):
+def game(seed: int, noise: float, offset: float = 0.0):
     """A random game whose reduced answers are off by up to `noise`; counts both questions."""
     rng = np.random.default_rng(seed)
     once_N, pairs_NN = rng.normal(size=N), rng.normal(size=(N, N)) / 4
@@ -29,7 +47,7 @@ def game(seed: int, noise: float):
 
     def value(coalitions_CN):
         x_CN = coalitions_CN.double().numpy()
-        return torch.from_numpy(x_CN @ once_N + ((x_CN @ pairs_NN) * x_CN).sum(1))
+        return torch.from_numpy(x_CN @ once_N + ((x_CN @ pairs_NN) * x_CN).sum(1) + offset)
 
     played, exact = build_toy_game(value, N)
     _, off = build_toy_game(lambda x_CN: value(x_CN) + noise * _noise(x_CN), N)
@@ -54,71 +72,119 @@ def found(played, answer, objective="insertion"):
 
 @pytest.mark.parametrize("objective", ["insertion", "deletion"])
 @pytest.mark.parametrize("seed", range(5))
-def test_orders_and_paths_are_those_of_fp32(seed, objective):
-    played, answer, _ = game(seed, 0.05)
+def test_small_errors_leave_the_orders_and_paths_of_fp32(seed, objective):
+    offset = -50 if objective == "insertion" else 50  # The curve never saturates.
+    played, answer, _ = game(seed, 0.01, offset)
     exact = found(played, answer, objective)
-    played, answer, counts = game(seed, 0.05)
+    played, answer, counts = game(seed, 0.01, offset)
     verified = found(replace(played, verified=True), answer, objective)
     assert verified.order == exact.order and exact.details is None
     torch.testing.assert_close(verified.path.value_C, exact.path.value_C, atol=1e-9, rtol=0)
     assert torch.equal(verified.singles_N, exact.singles_N)
-    assert 0 < verified.details["delta"] <= 0.05 + 1e-9
-    assert counts["reduced"] == N * (N + 1) // 2 and verified.evaluations == sum(counts.values())
-    again = counts["exact"] - N  # but for the first question, which is answered in both
-    assert verified.details["recomputed"] == pytest.approx(
-        again / (counts["reduced"] - N), abs=1e-4
-    )
-    assert verified.details["recomputed"] < 0.5
+    assert verified.details["delta"] <= 0.04 and verified.evaluations == sum(counts.values())
+    assert counts["exact"] < 0.4 * exact.evaluations
 
 
-def test_without_a_difference_only_the_best_is_asked_for_again():
-    played, answer, counts = game(0, 0.0)
-    assert found(replace(played, verified=True), answer).details["delta"] < 1e-9
-    assert counts["exact"] == N + N - 1
+def test_the_model_overrules_the_copy_among_the_best_candidates():
+    gain_N = torch.linspace(0, -0.1, N, dtype=torch.float64)
+    misjudged_N = gain_N.clone()
+    misjudged_N[3] += 1
+    played, exact = build_toy_game(lambda x_CN: x_CN.double() @ gain_N, N)
+    _, off = build_toy_game(lambda x_CN: x_CN.double() @ misjudged_N, N)
+
+    def answer(ask):
+        return off(ask.coalitions) if isinstance(ask, ReducedPrecisionQuery) else exact(ask)
+
+    assert found(replace(played, verified=True), answer).order == list(range(N))
 
 
-def test_where_most_is_asked_for_again_the_rest_is_asked_once():
-    played, answer, counts = game(0, 100.0)
-    order = found(replace(played, verified=True), answer).order
-    assert order == found(*game(0, 0.0)[:2]).order
-    assert counts["reduced"] == N + N - 1 and counts["exact"] == N * (N + 1) // 2
+SEARCHES = [
+    *(
+        Greedy(),
+        Beam(width=3),
+        Backward(),
+        Screened(probe=Stale(refresh=2)),
+        Core(),
+        Joint(),
+        PhaseWindow(),
+    ),
+    *(Windowed(window=8), Bidirectional(), StaleScope(), Rivals(), Revised(), BothEnds(steps=3)),
+]
 
 
-GAMES = [("test_efficientnet", Zero(), 160), ("test_vit", TokenDrop(), 160)]
+@pytest.mark.parametrize("stop", [{}, {"stop": "flip"}, {"reach": 3.0}])
+@pytest.mark.parametrize("search", SEARCHES, ids=lambda search: type(search).__name__)
+def test_every_search_ranks_with_the_copy_and_reports_only_exact_values(search, stop):
+    played, answer, counts = game(1, 3.0, offset=-8.0)
+    method = Subset(score=Target(), search=search, **stop)
+    result = drive_coroutine(method.explain(replace(played, verified=True)), answer)["insertion"]
+    assert counts["reduced"] > 0
+    exact = answer(Coalitions(coalitions(result.order, N, "insertion")))
+    torch.testing.assert_close(result.path.value_C, exact.value_C, atol=1e-9, rtol=0)
+    has_reached_C = exact.top1_C if "stop" in stop else exact.value_C >= stop.get("reach", np.inf)
+    assert not has_reached_C[:-1].any()
+    assert has_reached_C[-1] or len(result.order) == N
+
+
+def test_elimination_stays_cheap_where_every_removal_costs_something():
+    gain_N = torch.linspace(0.01, 0.03, 100, dtype=torch.float64)
+    played, exact = build_toy_game(lambda x_CN: x_CN.double() @ gain_N - 1, 100)
+    method = Subset(score=Target(), search=Backward())
+    n_exact = 0
+
+    def answer(ask):
+        nonlocal n_exact
+        n_exact += ask.sets * isinstance(ask, Coalitions)
+        return exact(getattr(ask, "coalitions", ask))
+
+    expected = drive_coroutine(method.explain(played), exact)["insertion"]
+    result = drive_coroutine(method.explain(replace(played, verified=True)), answer)["insertion"]
+    assert result.order == expected.order and n_exact < 0.75 * expected.evaluations
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("name", "masking", "size"), GAMES)
-def test_a_model_is_verified_by_itself(name, masking, size):
-    x_CHW = torch.randn(3, size, size, generator=torch.Generator().manual_seed(0))
-
-    def order(precision):
-        source = TimmModel(name=name, weights="random", kwargs={"num_classes": 10})
-        model = source.load(precision=precision)
-        regions_HW = PatchGrid(grid=5).cut(size, size)
-
-        def task():
-            session = ImageSession(model, View(x_CHW, model.preprocessing), regions_HW, "")
-            yield from session.evaluate_full_image(masking, 3)
-            played = yield from session.open_game(masking)
-            return (yield from session.play(moxi("insertion").explain(played), masking))
-
-        ((explained, _),) = Engine(model).run([task()], in_flight=1)
-        return explained["insertion"]
-
-    exact, verified = order("fp32"), order("verified")
-    assert verified.order == exact.order and verified.details["delta"] > 0
-    torch.testing.assert_close(verified.path.value_C, exact.path.value_C, atol=1e-5, rtol=1e-5)
-
-
-def test_the_copy_rounds_what_layers_return_and_leaves_the_model_alone(tiny_model):
-    x_BCHW = torch.randn(1, 3, 160, 160, generator=torch.Generator().manual_seed(0))
-    other = get_reduced_precision_model(tiny_model)
-    assert (
-        other is get_reduced_precision_model(tiny_model) and other.module is not tiny_model.module
+@pytest.mark.parametrize(
+    ("name", "masking"), [("test_efficientnet", Zero()), ("test_vit", TokenDrop())]
+)
+def test_a_model_verifies_its_bf16_copy(name, masking):
+    x_CHW = torch.randn(3, 80, 80, generator=torch.Generator().manual_seed(0))
+    kwargs = {"num_classes": 10} | ({"img_size": 80} if name == "test_vit" else {})
+    preprocessing = {"input_size": (3, 80, 80)}
+    model = TimmModel(
+        name=name, weights="random", kwargs=kwargs, preprocessing=preprocessing
+    ).load()
+    model = attach_fast_copy(model, "bf16", masking)
+    session = ImageSession(
+        model, View(x_CHW, model.preprocessing), PatchGrid(grid=5).cut(80, 80), ""
     )
-    with torch.inference_mode():
-        plain_BK, rough_BK = tiny_model.logits(x_BCHW), other.logits(x_BCHW)
-    assert torch.equal(rough_BK, rough_BK.bfloat16().float())
-    assert not torch.equal(plain_BK, plain_BK.bfloat16().float())
-    torch.testing.assert_close(plain_BK, rough_BK, atol=0.05, rtol=0.05)
+
+    def task():
+        yield from session.evaluate_full_image(masking, 3)
+        played = yield from session.open_game(masking)
+        explained, _ = yield from session.play(Fast().explain(played), masking)
+        visible_CN = coalitions(explained["insertion"].order, 25, "insertion")
+        request = session.get_context(masking).request(Coalitions(visible_CN))
+        exact = (yield request).answer
+        rough = yield ReducedPrecisionQuery(Coalitions(visible_CN)).at(session.get_context(masking))
+        return explained["insertion"], exact, rough.answer
+
+    ((result, exact, rough),) = Engine(model).run([task()], in_flight=1)
+    assert "recomputed" in result.details
+    torch.testing.assert_close(result.path.value_C, exact.value_C, atol=1e-5, rtol=1e-5)
+    assert 0 < (rough.value_C - exact.value_C).abs().max() < 0.1
+
+
+def test_without_a_copy_the_model_answers_itself(linear):
+    session = ImageSession(
+        linear, View(torch.ones(3, 12, 12), linear.preprocessing), PatchGrid(grid=2).cut(12, 12), ""
+    )
+    query = Coalitions(torch.eye(4, dtype=torch.bool))
+
+    def task():
+        yield from session.evaluate_full_image(Zero(), None)
+        assert not (yield from session.open_game(Zero())).verified
+        context = session.get_context(Zero())
+        return (yield query.at(context)), (yield ReducedPrecisionQuery(query).at(context))
+
+    ((exact, rough),) = Engine(linear).run([task()], in_flight=1)
+    assert torch.equal(rough.answer.value_C, exact.answer.value_C)

@@ -1,0 +1,263 @@
+"""Compare whole commands with those of an earlier release: CPU time, AUCs and picks.
+
+    python -m benchmarks.fast_runs --images photos/ --n 8 --release ../release --out runs/fast
+
+The cases are:
+  run           `run` with its defaults.
+  greedy        Exact greedy search, which the current code ranks with a fast copy.
+  avx2          `run` with PyTorch limited to AVX2, and without a copy. ONNX Runtime cannot be
+                limited, so `engine.ranking=fp32` stands for what a CPU without VNNI chooses.
+  unexportable  `run` with a model whose export fails.
+
+Each case runs in the release's checkout and then in this one, on the same images. CPU time is
+summed over the command and all its descendants, and is also shown for the workers alone, which is
+the part that grows with the number of images. The cache starts empty, so the first case includes
+the conversion. The "plain loop" is the time that the release's forward passes would take in a loop
+over the unchanged timm model, in full batches on one thread.
+
+Finished measurements are kept in --out, and the same command continues with the others.
+"""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import psutil
+import pyarrow.dataset
+import timm
+import torch
+
+from benchmarks.turns import describe_machine
+from pipeline.engine.memory import keep_freed_memory
+
+ROOT = Path(__file__).parents[1]
+CASES = ("run", "greedy", "avx2", "unexportable")
+AVX2_VARIABLES = {
+    "ONEDNN_MAX_CPU_ISA": "AVX2",
+    "ATEN_CPU_CAPABILITY": "avx2",
+    "MKL_ENABLE_INSTRUCTIONS": "AVX2",
+}
+POLL_S = 0.25
+LOOP_BATCH_SIZE = 12
+COMPARED_PICKS = 10
+ROW_COLUMNS = ["key", "method", "objective", "order", "auc_probability", "evaluations", "status"]
+
+Measurement = dict[str, Any]
+
+
+def copy_images(source: Path, n_images: int, destination: Path) -> None:
+    """Copy a seeded random sample of a folder's images into a flat folder.
+
+    Args:
+        source: A folder with JPEG or PNG files at any depth.
+        n_images: The number of images. A larger sample includes every smaller one.
+        destination: The folder to fill.
+    """
+    suffixes = (".jpg", ".jpeg", ".png")
+    paths = sorted(path for path in source.rglob("*") if path.suffix.lower() in suffixes)
+    destination.mkdir(parents=True, exist_ok=True)
+    for index in np.random.default_rng(0).permutation(len(paths))[:n_images]:
+        shutil.copy(paths[index], destination / f"{index}-{paths[index].name}")
+
+
+def measure_command(
+    arguments: Sequence[str], checkout: Path, variables: Mapping[str, str], log_path: Path
+) -> Measurement:
+    """Run a Python command, and measure it together with its descendants.
+
+    Args:
+        arguments: The arguments of the interpreter.
+        checkout: The working directory.
+        variables: Additional environment variables.
+        log_path: The file that receives the command's output.
+
+    Returns:
+        The wall seconds, the CPU seconds of all processes, and those of the workers.
+
+    Raises:
+        SystemExit: If the command fails.
+    """
+    cpu_by_process: dict[psutil.Process, float] = {}
+    workers: set[psutil.Process] = set()
+    start = time.monotonic()
+    with open(log_path, "wb") as log:
+        command = psutil.Popen(
+            [sys.executable, *arguments],
+            cwd=checkout,
+            env=os.environ | dict(variables),
+            stdout=log,
+            stderr=subprocess.STDOUT,
+        )
+        while command.poll() is None:
+            with suppress(psutil.Error):
+                for process in [command, *command.children(recursive=True)]:
+                    with suppress(psutil.Error):
+                        cpu_by_process[process] = sum(process.cpu_times()[:2])
+                        if "".join(process.cmdline()).startswith("ray::Worker"):
+                            workers.add(process)
+            time.sleep(POLL_S)
+    if command.returncode:
+        raise SystemExit(f"The command failed. See {log_path}.")
+    return {
+        "wall": time.monotonic() - start,
+        "cpu": sum(cpu_by_process.values()),
+        "worker cpu": sum(cpu_by_process[worker] for worker in workers),
+    }
+
+
+def measure_case(case: str, side: str, options: argparse.Namespace) -> Measurement:
+    """Run one case in one checkout, unless its measurement is stored.
+
+    Args:
+        case: One of `CASES`.
+        side: `release` or `current`.
+        options: The command line.
+
+    Returns:
+        The times of `measure_command`, and the `rows` of the run.
+    """
+    run = options.out / f"{case}-{options.model}-{options.n}-{side}"
+    record_path = run.parent / f"{run.name}.json"
+    if record_path.exists():
+        return json.loads(record_path.read_text("utf8"))
+    shutil.rmtree(run, ignore_errors=True)  # A partial run would make the rest look fast.
+    checkout = options.release if side == "release" else ROOT
+    plugins = options.out / "plugins"
+    variables = {
+        "PYTHONPATH": os.pathsep.join(map(str, (checkout, plugins))),
+        "PIXEL_QUORUM_CACHE": str(options.out / "cache"),
+        "OMP_NUM_THREADS": str(os.cpu_count()),
+    }
+    job, settings = "run", ["model=timm", f"model.name={options.model}"]
+    if case == "greedy":
+        job = "evaluate"
+        settings += [f"methods=[{','.join(options.greedy)}]", "tracking=disabled"]
+        settings += ["engine.ranking=auto"] if side == "current" else []
+    elif case == "avx2":
+        variables |= AVX2_VARIABLES
+        settings += ["engine.ranking=fp32"] if side == "current" else []
+    elif case == "unexportable":
+        plugins.mkdir(exist_ok=True)
+        shutil.copy(ROOT / "benchmarks" / "unexportable.py", plugins)
+        settings = ["model=module", "model.name=unexportable.Unexportable"]
+        settings += [f"+model.kwargs.name={options.model}", "plugins=[unexportable]"]
+    arguments = ["-m", f"jobs.{job}", str(options.out / f"images{options.n}"), f"out={run}"]
+    log_path = run.parent / f"{run.name}.log"
+    measurement = measure_command([*arguments, *settings], checkout, variables, log_path)
+    rows = pyarrow.dataset.dataset(run / "results").to_table(ROW_COLUMNS)
+    measurement["rows"] = rows.sort_by(
+        [(name, "ascending") for name in ROW_COLUMNS[:3]]
+    ).to_pylist()
+    record_path.write_text(json.dumps(measurement), "utf8")
+    return measurement
+
+
+def measure_plain_loop(name: str) -> float:
+    """Time a timm model in a plain batched loop on one thread.
+
+    Args:
+        name: The model's name in timm.
+
+    Returns:
+        The CPU seconds for one image, as the median of three batches.
+    """
+    torch.set_num_threads(1)
+    keep_freed_memory()
+    module = timm.create_model(name, pretrained=True).eval()
+    x_BCHW = torch.randn(
+        LOOP_BATCH_SIZE, *timm.data.resolve_model_data_config(module)["input_size"]
+    )
+    seconds = []
+    with torch.inference_mode():
+        for _ in range(3):
+            start = time.process_time()
+            module(x_BCHW)
+            seconds.append(time.process_time() - start)
+    return float(np.median(seconds)) / LOOP_BATCH_SIZE
+
+
+def count_forwards(rows: Sequence[Mapping[str, Any]]) -> int:
+    """Count the forward passes of a run: each search's own, and the curves of all other rows.
+
+    Args:
+        rows: The rows of a run of the cases above.
+
+    Returns:
+        The number of passes.
+    """
+    return sum(max(row["evaluations"], len(row["order"]) - 1) for row in rows)
+
+
+def print_comparison(release: Measurement, current: Measurement, loop_seconds: float) -> None:
+    """Print the times of one case, and how the rows of each method differ.
+
+    Args:
+        release: The measurement of the release.
+        current: The measurement of the current code.
+        loop_seconds: The CPU seconds of one forward pass in the plain loop.
+    """
+    for clock in ("cpu", "worker cpu", "wall"):
+        before, after = release[clock], current[clock]
+        print(f"  {clock}: {before:.0f} s -> {after:.0f} s, {before / after:.2f} times as fast")
+    n_forwards = count_forwards(release["rows"])
+    print(f"  plain loop: {n_forwards * loop_seconds:.0f} CPU s for {n_forwards} forward passes")
+    pairs_by_group: dict[str, list[tuple[Any, Any]]] = {}
+    for old, new in zip(release["rows"], current["rows"], strict=True):
+        pairs_by_group.setdefault(f"{old['method']} {old['objective']}", []).append((old, new))
+    for group, pairs in pairs_by_group.items():
+        differences = np.array(
+            [new["auc_probability"] - old["auc_probability"] for old, new in pairs]
+        )
+        is_equal = np.array(
+            [np.equal(*(row["order"][:COMPARED_PICKS] for row in pair)) for pair in pairs]
+        )
+        print(
+            f"  {group}: AUC {differences.mean():+.4f} (from {differences.min():+.4f} to "
+            f"{differences.max():+.4f}); {is_equal.mean():.0%} of the first {COMPARED_PICKS} picks "
+            f"are equal, and all of them on {is_equal.all(1).sum()} of {len(pairs)} images",
+            flush=True,
+        )
+
+
+def main() -> None:
+    """Measure the requested cases, and print a comparison for each."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    folders = {
+        "--images": "A folder of images.",
+        "--release": "A checkout of the release to compare with.",
+        "--out": "The folder for the runs and their measurements.",
+    }
+    for flag, text in folders.items():
+        parser.add_argument(flag, required=True, type=lambda path: Path(path).resolve(), help=text)
+    parser.add_argument("--n", type=int, default=8, help="The number of images.")
+    parser.add_argument("--model", default="resnet50.a1_in1k", help="A pretrained model of timm.")
+    parser.add_argument("--cases", nargs="+", default=CASES, choices=CASES, help="What to measure.")
+    parser.add_argument(
+        "--greedy",
+        nargs="+",
+        default=["moxi_insertion", "moxi_deletion"],
+        help="The methods of the case greedy.",
+    )
+    options = parser.parse_args()
+    copy_images(options.images, options.n, options.out / f"images{options.n}")
+    print(describe_machine(torch.device("cpu")))
+    loop_seconds = measure_plain_loop(options.model)
+    for case in options.cases:
+        print(f"{case}: {options.model}, {options.n} images", flush=True)
+        release, current = (measure_case(case, side, options) for side in ("release", "current"))
+        print_comparison(release, current, loop_seconds)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,187 @@
+"""Load a classifier from an ONNX file, for the methods that need no gradients."""
+
+import hashlib
+import os
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from .loading import prepare_model
+from .model import Model
+from .onnx_runtime import open_session, run_in_threads
+from .own_network import DEFAULT_PREPROCESSING
+from .saved_program import complete_preprocessing
+from .settings import Device, OutputKind, Plugins, check_model_settings
+
+INPUT_DTYPES = {
+    "tensor(float)": np.float32,
+    "tensor(float16)": np.float16,
+    "tensor(double)": np.float64,
+}
+CHANNEL_COUNTS = (1, 3, 4)
+
+
+@dataclass(frozen=True, kw_only=True)
+class OnnxFile:
+    """Loads an .onnx file, which ONNX Runtime then runs on the CPU."""
+
+    # The path of the file.
+    name: str
+    # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
+    label: str | None = None
+    # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
+    # ImageNet's mean and std, at the size in the file or else at 224 x 224 pixels.
+    preprocessing: dict[str, Any] = field(default_factory=dict)
+    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
+    # (one number). null infers it from the outputs.
+    output: OutputKind | None = None
+
+    def __post_init__(self):
+        output = self.output or "softmax"
+        check_model_settings(match="name", preprocessing=self.preprocessing, output=output)
+
+    def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
+        """Open the file, and prepare it like any other network.
+
+        Args:
+            device: The device of the masked images. The network itself runs on the CPU.
+            precision: A value of `engine.precision`.
+            plugins: Not used, because an ONNX file holds no code.
+
+        Returns:
+            The model, ready for forward passes.
+
+        Raises:
+            UsageError: If the file cannot be read, is not an image classifier, or is to run in
+                bf16.
+        """
+        if precision == "bf16":
+            raise UsageError(
+                "engine.precision=bf16: An ONNX file runs in the precision in which it was saved. "
+                "Use engine.precision=fp32."
+            )
+        network = self.load_network()
+        file_hash = _hash_files(Path(self.name).expanduser())
+        return prepare_model(
+            network,
+            name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
+            weights_hash=file_hash,
+            preprocessing=complete_preprocessing(self.name, self.preprocessing, network.input_size),
+            device=device,
+            precision=precision,
+            output=self.output,
+        )
+
+    def load_network(self) -> "OnnxNetwork":
+        """Open the file as a module.
+
+        Returns:
+            The network.
+
+        Raises:
+            UsageError: If the file is missing or damaged, or does not read one batch of images.
+        """
+        prefix = f"model.name={self.name!r}"
+        path = Path(self.name).expanduser()
+        if not os.path.isfile(path):
+            raise UsageError(f"{prefix}: There is no such file. Give the path of an .onnx file.")
+        with translate_errors(
+            f"{prefix}: ONNX Runtime cannot load this file",
+            "Export the network again, and keep any file of external weights beside it.",
+        ):
+            session = open_session(path)
+        inputs = session.get_inputs()
+        if len(inputs) != 1 or len(inputs[0].shape) != 4 or inputs[0].type not in INPUT_DTYPES:
+            found = ", ".join(f"{item.name} {item.type} {item.shape}" for item in inputs) or "none"
+            raise UsageError(
+                f"{prefix}: The network must have one input, a batch of normalised images as "
+                f"floats, but its inputs are: {found}. Export it with such an input."
+            )
+        return OnnxNetwork(session)
+
+
+class OnnxNetwork(nn.Module):
+    """Runs an ONNX Runtime session on batches of any size. Its outputs have no gradients.
+
+    Args:
+        session: A session with one input, of the shape (B, C, H, W) or (B, H, W, C).
+
+    Attributes:
+        input_size: The size (C, H, W) in the file. An open dimension has its usual size.
+    """
+
+    # The hash covers the computation, so the fingerprint need not depend on the file's path.
+    pretrained_cfg = {"architecture": "onnx"}
+
+    def __init__(self, session: Any):
+        super().__init__()
+        self._session = session
+        (image_input,) = session.get_inputs()
+        self._dtype = INPUT_DTYPES[image_input.type]
+        batch_size, *sizes = (size if isinstance(size, int) else 0 for size in image_input.shape)
+        self._rows_per_call = max(1, batch_size)
+        self._is_channels_last = sizes[2] in CHANNEL_COUNTS and sizes[0] not in CHANNEL_COUNTS
+        if self._is_channels_last:
+            sizes = [sizes[2], *sizes[:2]]
+        usual_sizes = DEFAULT_PREPROCESSING["input_size"]
+        self.input_size = tuple(
+            size or usual for size, usual in zip(sizes, usual_sizes, strict=True)
+        )
+
+    def forward(self, x_BCHW: Tensor) -> Tensor | dict[str, Tensor]:
+        """Run the network.
+
+        Args:
+            x_BCHW: Any number of normalised images, on any device.
+
+        Returns:
+            The output on the same device, or the outputs by name if there are several.
+        """
+        images = x_BCHW.detach().cpu().numpy().astype(self._dtype, copy=False)
+        if self._is_channels_last:
+            images = images.transpose(0, 2, 3, 1)
+        n_calls = -(-len(images) // self._rows_per_call)  # Rounded up.
+        if n_calls * self._rows_per_call > len(images):
+            images = np.resize(images, (n_calls * self._rows_per_call, *images.shape[1:]))
+        arrays = run_in_threads(self._session, [images], n_calls)
+        outputs = {
+            output.name: _to_tensor(array[: len(x_BCHW)]).to(x_BCHW.device)
+            for output, array in zip(self._session.get_outputs(), arrays, strict=True)
+        }
+        return outputs if len(outputs) > 1 else next(iter(outputs.values()))
+
+    def __deepcopy__(self, memo: Any) -> "OnnxNetwork":
+        raise UsageError(
+            "model: The weights of an ONNX file cannot be copied or changed. Load the network in "
+            "PyTorch, or choose a method and a metric that only hide parts of the image."
+        )
+
+
+def _to_tensor(array: np.ndarray) -> Tensor:
+    """Convert an output to a tensor, with floats of any width as float32."""
+    tensor = torch.from_numpy(array)
+    return tensor.float() if tensor.is_floating_point() else tensor
+
+
+def _hash_files(path: Path) -> str:
+    """Return the SHA-256 of an ONNX file together with the files of its external weights."""
+    import onnx
+
+    graph = onnx.load(path, format="protobuf", load_external_data=False).graph
+    locations = {
+        entry.value
+        for tensor in graph.initializer
+        for entry in tensor.external_data
+        if entry.key == "location"
+    }
+    digest = hashlib.sha256()
+    for file_path in [path, *(path.parent / location for location in sorted(locations))]:
+        with open(file_path, "rb") as file:
+            digest.update(hashlib.file_digest(file, "sha256").digest())
+    return digest.hexdigest()

@@ -1,0 +1,140 @@
+"""Run a CNN's forward passes on the CPU with weights that are stored in oneDNN's own layout.
+
+PyTorch converts the weights of every convolution to that layout in every call, which takes a third
+of the time of a single image. The traced graph also lets a convolution add a residual connection
+and apply the ReLU after it while its output is still in the CPU's cache. The arithmetic stays fp32.
+"""
+
+import copy
+import logging
+import operator
+from typing import Any
+
+import torch
+from torch import Tensor, fx, nn
+from torch.nn.functional import relu
+
+from .conv_fusion import HAS_FUSED_CONV, FusedConv, reproduces_logits
+
+logger = logging.getLogger(__name__)
+
+MIN_CONV_WEIGHTS = 2_000_000
+"""With fewer weights, converting them in each call costs next to nothing."""
+NO_ACTIVATION = ("none", [], "")
+
+
+class PackedConv(nn.Module):
+    """A convolution for inference only, which holds its own copy of the weights.
+
+    Args:
+        conv: A `Conv2d` or `FusedConv` with explicit zero padding.
+    """
+
+    def __init__(self, conv: nn.Conv2d):
+        super().__init__()
+        self.activation_args = conv.activation_args if type(conv) is FusedConv else NO_ACTIVATION
+        self._geometry = (conv.padding, conv.stride, conv.dilation, conv.groups)
+        self._weight: Tensor = conv.weight.data
+        self._bias = conv.bias
+
+    def forward(self, x_BCHW: Tensor, residual_BCHW: Tensor | None = None) -> Tensor:
+        """Convolve the input.
+
+        Args:
+            x_BCHW: The input feature maps.
+            residual_BCHW: Feature maps to add to the output, which a ReLU then follows.
+
+        Returns:
+            The output feature maps.
+        """
+        if not self._weight.is_mkldnn:  # The best layout depends on the size of the input.
+            self._weight = torch.ops.mkldnn._reorder_convolution_weight(
+                self._weight, *self._geometry, list(x_BCHW.shape)
+            )
+        convolve = torch.ops.mkldnn._convolution_pointwise
+        operands = (self._weight, self._bias, *self._geometry)
+        if residual_BCHW is None:
+            return convolve(x_BCHW, *operands, *self.activation_args)
+        return convolve.binary(x_BCHW, residual_BCHW, *operands, "add", None, "relu", [], None)
+
+
+class _ConvTracer(fx.Tracer):
+    """A tracer that keeps convolutions whole and leaves no trace of identities."""
+
+    def is_leaf_module(self, m: nn.Module, module_qualified_name: str) -> bool:
+        """Return whether a layer becomes one node of the graph."""
+        if type(m) is nn.Identity:
+            return False
+        return isinstance(m, nn.Conv2d) or super().is_leaf_module(m, module_qualified_name)
+
+
+@torch.no_grad()
+def pack_convolutions(body: nn.Module, x_BCHW: Tensor) -> nn.Module | None:
+    """Build a faster equivalent of a CNN for forward passes without gradients.
+
+    The result does not follow later changes of the weights, and hooks on `body` do not see it.
+
+    Args:
+        body: A network in eval mode and in fp32 on the CPU. It is not changed.
+        x_BCHW: At least two images, on which the result is verified.
+
+    Returns:
+        The new network. It is None if `body` has few convolutions, cannot be traced, or gives other
+        outputs.
+    """
+    n_weights = sum(layer.weight.numel() for layer in body.modules() if _can_be_packed(layer))
+    if not HAS_FUSED_CONV or n_weights < MIN_CONV_WEIGHTS:
+        return None
+    try:
+        # Tracing runs the network's code, which may change its modules. The weights are shared.
+        copied = copy.deepcopy(body, {id(weight): weight for weight in body.parameters()})
+        packed = fx.GraphModule(copied, _ConvTracer().trace(copied))
+        _replace_convolutions(packed)
+        if all(reproduces_logits(packed, x, body(x)) for x in (x_BCHW, x_BCHW[:1])):
+            return packed
+    except Exception as error:
+        logger.debug("The convolutions are not packed: %s", error)
+    return None
+
+
+def _can_be_packed(layer: Any) -> bool:
+    """Return whether a layer is a convolution that `PackedConv` reproduces."""
+    if type(layer) not in (nn.Conv2d, FusedConv) or getattr(layer, "has_same_padding", False):
+        return False
+    return layer.padding_mode == "zeros" and not isinstance(layer.padding, str)
+
+
+def _replace_convolutions(network: fx.GraphModule) -> None:
+    """Replace the convolutions of a graph in place, and merge residual connections into them."""
+    for path, layer in list(network.named_modules()):
+        if _can_be_packed(layer):
+            network.add_submodule(path, PackedConv(layer))  # type: ignore[arg-type]
+    for node in list(network.graph.nodes):
+        if node.target in (operator.add, torch.add) and len(node.all_input_nodes) == 2:
+            _merge_residual(network, node)
+    network.recompile()
+
+
+def _merge_residual(network: fx.GraphModule, addition: fx.Node) -> None:
+    """Replace relu(conv(x) + residual) with one call, if nothing else reads the steps between."""
+
+    def get_layer(node: fx.Node) -> nn.Module | None:
+        """Return the layer that a node calls."""
+        return network.get_submodule(str(node.target)) if node.op == "call_module" else None
+
+    if len(addition.users) != 1 or addition.kwargs:
+        return
+    (activation,) = addition.users
+    if type(get_layer(activation)) is not nn.ReLU and activation.target not in (relu, torch.relu):
+        return
+    first, second = addition.all_input_nodes
+    for conv, residual in ((first, second), (second, first)):
+        layer = get_layer(conv)
+        is_plain = isinstance(layer, PackedConv) and layer.activation_args is NO_ACTIVATION
+        if is_plain and len(conv.users) == 1 and len(conv.args) == 1:
+            with network.graph.inserting_before(activation):
+                merged = network.graph.call_module(str(conv.target), (conv.args[0], residual))
+            activation.replace_all_uses_with(merged)
+            for node in (activation, addition, conv):
+                network.graph.erase_node(node)
+            return

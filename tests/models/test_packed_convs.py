@@ -1,0 +1,59 @@
+"""A network with packed convolutions computes the same fp32 outputs as the network itself."""
+
+from dataclasses import replace
+
+import pytest
+import torch
+from torch import nn
+from torch.utils.flop_counter import FlopCounterMode
+
+from pipeline.models import packed_convs
+from pipeline.models.conv_fusion import FUSED_FLOP_FORMULAS
+from pipeline.models.timm import TimmModel
+from tests.support.games import sharpened
+
+X_BCHW = torch.randn(5, 3, 64, 64, generator=torch.Generator().manual_seed(0))
+
+
+@pytest.fixture(autouse=True)
+def pack_small_networks(monkeypatch):
+    monkeypatch.setattr(packed_convs, "MIN_CONV_WEIGHTS", 1)
+
+
+def load(name):
+    given = {"kwargs": {"num_classes": 10}, "preprocessing": {"input_size": (3, 64, 64)}}
+    return sharpened(TimmModel(name=name, weights="random", **given).load())
+
+
+def encode_and_count(model):
+    counter = FlopCounterMode(display=False, custom_mapping=FUSED_FLOP_FORMULAS)
+    with torch.inference_mode(), counter:
+        features_BD = model.encode(X_BCHW.contiguous(memory_format=torch.channels_last))
+    return features_BD, counter.get_total_flops()
+
+
+@pytest.mark.parametrize("name", ["test_resnet", "test_efficientnet"])
+def test_outputs_and_counted_operations_stay_the_same(name):
+    model = load(name)
+    packed = model.with_packed_convolutions()
+    assert packed._packed_body is not None and model._packed_body is None
+    (expected_BD, expected_flops), (features_BD, flops) = map(encode_and_count, (model, packed))
+    torch.testing.assert_close(features_BD, expected_BD, rtol=1e-4, atol=1e-5 * expected_BD.max())
+    assert flops == expected_flops
+
+
+def test_residual_connections_are_merged():
+    graph = load("test_resnet").with_packed_convolutions()._packed_body.graph
+    assert not [node for node in graph.nodes if "add" in node.name]
+
+
+def test_gradients_and_other_weights_use_the_network_itself():
+    packed = load("test_resnet").with_packed_convolutions()
+    assert packed.encode(X_BCHW.clone().requires_grad_()).requires_grad
+    assert replace(packed, module=load("test_resnet").module)._packed_body is None
+
+
+def test_a_network_that_a_trace_would_change_is_left_alone():
+    conv = nn.Conv2d(3, 4, 3)
+    conv.register_forward_hook(lambda _layer, _inputs, output: 2 * output)
+    assert packed_convs.pack_convolutions(nn.Sequential(conv), X_BCHW) is None
