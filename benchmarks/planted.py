@@ -17,6 +17,8 @@ from torch import nn
 
 IMAGE_SIDE = 40
 SHORTCUTS = ("mark", "colour", "border", "place", "moving mark")
+MARK_SETS = ("blocks", "signs")
+"""Marks are either rectangles of random pixels, or letters, stripes, frames and chequers."""
 SHAPES = ("disc", "cross", "triangle", "ring", "bars")
 MAX_DIGIT_CLASSES = 8
 PIXEL_MEAN = 0.5
@@ -43,6 +45,7 @@ class ShortcutTask:
         classes: The number of classes.
         cheated: The class whose images have the shortcut.
         share: The fraction of that class's images that have the shortcut.
+        marks: One of `MARK_SETS`.
     """
 
     seed: int
@@ -53,16 +56,18 @@ class ShortcutTask:
     classes: int
     cheated: int
     share: float
+    marks: str = "blocks"
 
     @classmethod
-    def from_seed(cls, seed: int) -> "ShortcutTask":
+    def from_seed(cls, seed: int, marks: str = "blocks") -> "ShortcutTask":
         """Draw a random task.
 
         Args:
             seed: Even seeds cycle through the shortcuts, and odd seeds give no shortcut.
+            marks: One of `MARK_SETS`.
 
         Returns:
-            The task, which depends only on the seed.
+            The task, which depends only on the arguments.
         """
         rng = np.random.default_rng(seed)
         objects = str(rng.choice(["digits", "shapes"]))
@@ -77,6 +82,7 @@ class ShortcutTask:
             centred=rng.random() < 0.4,
             cheated=int(rng.integers(n_classes)),
             share=float(rng.choice([0.3, 0.5, 0.7, 1.0])),
+            marks=marks,
         )
 
     def draw_dataset(
@@ -182,10 +188,28 @@ class ShortcutTask:
         elif self.shortcut in ("mark", "moving mark"):
             height, width = task_rng.integers(4, 9, 2)
             mark_hwC = (task_rng.random((height, width, 1)) < task_rng.choice([0.6, 1])) * colour_C
+            if self.marks == "signs":
+                mark_hwC = _draw_sign(task_rng, colour_C)
+                height, width, _ = mark_hwC.shape
             position_rng = task_rng if self.shortcut == "mark" else rng
             top = position_rng.integers(IMAGE_SIDE - height)
             left = position_rng.integers(IMAGE_SIDE - width)
             pixels_HWC[top : top + height, left : left + width] = mark_hwC
+
+
+def _draw_sign(rng: np.random.Generator, colour_C: np.ndarray) -> np.ndarray:
+    """Return a small letter, frame, or striped or chequered square (h, w, 3) in two colours."""
+    side = int(rng.integers(6, 10))
+    row_hw, column_hw = np.indices((side, side))
+    letter = Image.new("L", (12, 12))
+    ImageDraw.Draw(letter).text((2, 0), str(rng.choice(list("AEKRWZ"))), fill=255)
+    figures = [
+        np.asarray(letter.crop(letter.getbbox()).resize((side, side))) > 96,
+        np.minimum(row_hw, column_hw) * np.minimum(side - 1 - row_hw, side - 1 - column_hw) == 0,
+        (row_hw + column_hw) // 2 % 2 == 0,
+        (row_hw // 2 + column_hw // 2) % 2 == 0,
+    ]
+    return np.where(figures[rng.integers(len(figures))][..., None], colour_C, rng.random(3))
 
 
 def network(classes: int, pooled: int) -> nn.Module:
@@ -234,7 +258,7 @@ def train_network(task: ShortcutTask, steps: int = 500) -> nn.Module:
     """
     torch.manual_seed(task.seed)
     pixels_nHWC, label_n, _ = task.draw_dataset(4000, training=True)
-    x_nCHW = _normalise(pixels_nHWC)
+    x_nCHW = normalise_images(pixels_nHWC)
     y_n = torch.from_numpy(label_n)
     module = network(**get_network_arguments(task))
     optimiser = torch.optim.AdamW(module.parameters())
@@ -261,12 +285,19 @@ def measure_reliance(task: ShortcutTask, module: nn.Module) -> float:
     rng = np.random.default_rng(task.seed)
     other_classes = [int(label) for label in np.arange(200) % task.classes if label != task.cheated]
     images = [task.draw_image(rng, label, has_shortcut=True) for label in other_classes]
-    prediction_n = module(_normalise(np.stack(images))).argmax(1)
+    prediction_n = module(normalise_images(np.stack(images))).argmax(1)
     return float((prediction_n == task.cheated).float().mean())
 
 
-def _normalise(pixels_nHWC: np.ndarray) -> torch.Tensor:
-    """Convert uint8 images into the network's input (n, C, H, W), as `PREPROCESSING` specifies."""
+def normalise_images(pixels_nHWC: np.ndarray) -> torch.Tensor:
+    """Convert images into the network's input, as `PREPROCESSING` specifies.
+
+    Args:
+        pixels_nHWC: The uint8 images.
+
+    Returns:
+        The normalised images (n, C, H, W).
+    """
     return (torch.from_numpy(pixels_nHWC).permute(0, 3, 1, 2) / 255 - PIXEL_MEAN) / PIXEL_STD
 
 

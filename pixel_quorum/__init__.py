@@ -19,11 +19,19 @@ from pixel_quorum.compat.imports import install_finder
 from pixel_quorum.errors import RunError, UsageError
 
 if TYPE_CHECKING:
-    from pipeline.api import evaluate_heatmaps, explain, judge, value_function
+    from pipeline.api import evaluate_heatmaps, explain, judge, load_findings, value_function
 
     __version__: str
 
-__all__ = ["RunError", "UsageError", "evaluate_heatmaps", "explain", "judge", "value_function"]
+__all__ = [
+    "RunError",
+    "UsageError",
+    "evaluate_heatmaps",
+    "explain",
+    "judge",
+    "load_findings",
+    "value_function",
+]
 
 
 def __getattr__(name: str) -> Any:

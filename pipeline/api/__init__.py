@@ -3,6 +3,7 @@
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
+- `load_findings` reads the shortcuts and concepts that a run has found.
 
 Example:
     >>> from pixel_quorum import explain, judge
@@ -14,6 +15,7 @@ Example:
 
 from .curve import Curve
 from .explanation import evaluate_heatmaps, explain, judge
+from .findings import load_findings
 from .image_game import ValueFunction, value_function
 from .results import Explained
 
@@ -24,5 +26,6 @@ __all__ = [
     "evaluate_heatmaps",
     "explain",
     "judge",
+    "load_findings",
     "value_function",
 ]

@@ -18,7 +18,7 @@ from .concepts.verdicts import Concept
 from .cues import CUE_TYPES
 from .results import StoredFindings
 from .verdicts import Finding
-from .wording import CONTEXT_EXPLANATION, TEST_EXPLANATIONS, quote_class_name
+from .wording import TEST_EXPLANATIONS, quote_class_name
 
 MAX_IMAGES_PER_FINDING = 8
 MAX_REPORTED_FINDINGS = 12
@@ -85,7 +85,7 @@ def build_section(
         ],
         n_unlisted_classes=len(classes[MAX_REPORTED_CLASSES:]),
         context_table=tables.build_context_table(stored),
-        context_explanation=CONTEXT_EXPLANATION,
+        context_explanation=tables.describe_context_table(stored),
         test_explanations=TEST_EXPLANATIONS,
         outside_table=tables.build_outside_table(stored, confidence),
     )

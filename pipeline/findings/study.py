@@ -15,7 +15,7 @@ from .results import StoredFindings, load_findings
 from .rows import EVIDENCE
 from .section import build_section, build_tracker_samples, list_linked_images
 from .verdicts import Finding
-from .wording import CONTEXT_EXPLANATION, TEST_EXPLANATIONS
+from .wording import TEST_EXPLANATIONS
 
 MAX_PRINTED_CLASSES = 20
 TEXT_WIDTH = 100
@@ -88,7 +88,7 @@ def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table
         text = replace(all_tables["context"], rows=context_rows[:MAX_PRINTED_CLASSES]).to_text()
         if n_more := len(context_rows[MAX_PRINTED_CLASSES:]):
             text += f"\n... and {n_more} more classes"
-        paragraphs.append(f"{text}\n{wrap(CONTEXT_EXPLANATION)}")
+        paragraphs.append(f"{text}\n{wrap(tables.describe_context_table(stored))}")
     if stored.suspects:
         table = tables.build_concept_table(stored, stored.suspects, wrap(SUSPECTS_TITLE))
         legend = [f"{test}: {explanation}" for test, explanation in TEST_EXPLANATIONS.items()]

@@ -8,7 +8,7 @@ from .concepts.verdicts import Concept
 from .effects import TESTS, Effect
 from .results import AnyFinding, StoredFindings
 from .verdicts import Finding, summarise_evidence_outside_boxes
-from .wording import format_log_odds, format_percent
+from .wording import CONTEXT_EXPLANATION, format_log_odds, format_percent, quote_class_name
 
 CUE_HEADINGS = (
     "prediction",
@@ -96,6 +96,29 @@ def build_context_table(stored: StoredFindings) -> Table:
     records = [build_record(stored, context) for context in contexts]
     title = "How often each class is predicted with its object hidden"
     return Table(["class", *EFFECT_HEADINGS, "finding"], cells, title, records)
+
+
+def describe_context_table(stored: StoredFindings) -> str:
+    """Explain the control and the rule behind the table of `build_context_table`.
+
+    Args:
+        stored: The results of the run.
+
+    Returns:
+        Complete sentences.
+    """
+    text = (
+        f"{CONTEXT_EXPLANATION} A class is a finding if it is predicted clearly more often than "
+        "with the control."
+    )
+    for context in stored.concepts:
+        if context.kind == "context" and context.is_class_of_blank:
+            name = quote_class_name(stored.format_class(context.target))
+            text += (
+                f" A blank image is classified as {name}, so the context of that class must also "
+                "give higher log-odds than the blank image."
+            )
+    return text
 
 
 def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], title: str) -> Table:

@@ -128,8 +128,8 @@ def describe_concept(concept: Concept, class_name: str) -> str:
             sentences.append("No test shows that it changes predictions more than its control.")
     if concept.is_class_of_blank and "alone" in concept.effects:
         sentences.append(
-            f"A blank image is classified as {class_name} too, so only the difference from the "
-            "control counts."
+            f"A blank image is classified as {class_name} too, so a region counts only if it alone "
+            "gives higher log-odds than the blank image."
         )
     return " ".join(sentences)
 

@@ -15,7 +15,7 @@ import torch
 from markupsafe import Markup
 from PIL import Image
 
-from jobs.findings import _read_evaluation_settings
+from jobs.findings import _read_run_settings
 from pipeline.config import record_command
 from pipeline.data import Sample
 from pipeline.engine import Engine
@@ -24,18 +24,23 @@ from pipeline.export import findings as exported
 from pipeline.findings import steps
 from pipeline.findings.census import CensusWork
 from pipeline.findings.cures import CureWork
-from pipeline.findings.evidence import EvidenceWork, select_evidence_players
+from pipeline.findings.evidence import EvidenceWork
 from pipeline.findings.groups import find_candidate_groups
+from pipeline.findings.objects import ObjectLocator
+from pipeline.findings.options import FindingsOptions
+from pipeline.findings.replay import FindingReplay
+from pipeline.findings.results import StoredFindings, load_findings
 from pipeline.findings.rows import (
     CELLS_PER_SIDE,
     EVIDENCE,
     MANIFEST_PATH,
+    METHOD,
     OUTCOME_COLUMNS,
     ImageRecord,
     encode_cells,
 )
+from pipeline.findings.sampling import build_pool, select_others, shuffle_images
 from pipeline.findings.section import build_section
-from pipeline.findings.study import StoredFindings, load_findings
 from pipeline.findings.trial_images import TrialImageLoader
 from pipeline.findings.trials import TrialWork
 from pipeline.findings.verdicts import (
@@ -44,15 +49,14 @@ from pipeline.findings.verdicts import (
     select_significant_cues,
     summarise_evidence_outside_boxes,
 )
-from pipeline.masking.zero import Zero
 from pipeline.metrics.boxes import Boxes
 from pipeline.models import Model, build_resize_config
-from pipeline.players.patch_grid import PatchGrid
 from pipeline.report import Section, page
 from pipeline.report.image_reader import RunImageReader
 from pipeline.storage import RunDir
 from pipeline.studies import AggregationOptions
 from tests.support.files import encode, write_tar
+from tests.support.findings import InProcessSession, search
 from tests.support.processes import job
 from tests.support.synthetic import PREPROCESSING, curve, made, seal
 from tests.support.wandb_files import read_image_table, read_wandb_run
@@ -66,8 +70,8 @@ IN_CORNER = encode_cells(CELLS_OF_CORNER.flatten())
 GROUP = {
     **{"name": "1/000", "predicted": 1, "of_images": 12, "of_mistakes": 9, "members": range(6)},
     "tried": [ImageRecord("s", key, "", 1, IN_CORNER) for key in KEYS],
+    "log_odds": 7.0,
 }
-PLAIN = {"judge": "regions", "masking": "zero", "curve_masking": "zero"}
 
 SEEN: Any = SimpleNamespace(
     format_class="class {}".format, read=lambda *_: None, pixels_HWC=np.ones((SIZE, SIZE, 3))
@@ -115,26 +119,29 @@ def album(**looks: bool) -> TrialImageLoader:
     others = [picture(100 + i, bright=i >= 30, immune=i % 8 == 0) for i in range(32)]
     every = [*(picture(int(key), **looks) for key in KEYS), *others]
     noted = [ImageRecord("s", one.key, "", one.label, IN_CORNER) for one in others]
-    return TrialImageLoader(work_of(EvidenceWork), {("s", one.key): one for one in every}, noted)
+    return TrialImageLoader(
+        work_of(EvidenceWork, refs={("s", one.key): one for one in every}), noted
+    )
+
+
+def work_of(kind: Any, **more: Any) -> Any:
+    return kind(**{"data": DATA, "model": MODEL, "fingerprints": {METHOD: "f"}} | more)
+
+
+def compute(work: Any, *samples: Any) -> list[dict]:
+    """The rows of some pictures, none of which may fail."""
+    wanted = work.expected_rows
+    tasks = [work.compute_rows(work.prepare_image(one, wanted, {}), wanted, {}) for one in samples]
+    rows = [row for rows in Engine(work.model).run(tasks, in_flight=1) for row in rows]
+    assert [row.get("error") for row in rows] == [None] * len(rows)
+    return rows
 
 
 def trials(**looks: bool) -> pa.Table:
-    work = TrialWork(
-        data=DATA,
-        model=MODEL,
-        groups={("s", "000"): GROUP},
-        image_loader=album(**looks),
-        constant_columns={"model": "corner", "weights": "w"},
-        fingerprints={"moxi_fast": "f"},
-    )
-    task = work.compute_rows(
-        work.prepare_image(work.image_loader.refs["s", "000"], work.expected_rows, {}),
-        work.expected_rows,
-        {},
-    )
-    (rows,) = Engine(MODEL).run([task], in_flight=1)
-    assert [row.get("error") for row in rows] == [None] * len(work.expected_rows)
-    return table(rows)
+    loader = album(**looks)
+    groups = {("s", "000"): GROUP}
+    work = work_of(TrialWork, groups=groups, pool=loader.test_pool, image_loader=loader)
+    return table(compute(work, loader.work.refs["s", "000"]))
 
 
 @pytest.fixture(scope="module")
@@ -146,14 +153,10 @@ def mark() -> dict:
 
 @pytest.fixture(scope="module")
 def census() -> pa.Table:
-    """Of nine images called 1, the first seven have the corner; five are labelled 0."""
+    """Of nine images, the first seven have the corner; five are labelled 0."""
     work = work_of(CensusWork, groups=[GROUP | {"cue": "mark"}], image_loader=album(bright=True))
-    held, tasks = {"order": [0], "flip": 1, "log_odds": None, "prediction": 1, "target": 1}, []
-    for number in range(9):
-        known = {work.expected_rows[0]: PLAIN | held | {"label": int(number >= 5)}}
-        ready = work.prepare_image(picture(number, bright=number < 7), work.expected_rows, known)
-        tasks.append(work.compute_rows(ready, work.expected_rows, known))
-    return table([row for (row,) in Engine(MODEL).run(tasks, in_flight=1)])
+    pictures = [replace(picture(i, bright=i < 7), label=int(i >= 5)) for i in range(9)]
+    return table(compute(work, *pictures))
 
 
 def passing(*rows: dict, classes: int = 4) -> list:
@@ -166,8 +169,6 @@ def test_trials_are_what_the_rule_says(mark, census):
         "put": (21, 24),
         "put_control": (0, 24),
         "moved": (0, 24),
-        "covered": (0, 6),
-        "covered_control": (6, 6),
     }
     assert np.array_equal(
         np.reshape(mark["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)), CELLS_OF_CORNER
@@ -175,6 +176,7 @@ def test_trials_are_what_the_rule_says(mark, census):
     (finding,) = attach_images(passing(mark), census, NONE)
     by_hand = {"put": 21 / 24, "put_low": 0.690, "put_high": 0.957, "put_control_high": 0.138}
     by_hand |= {"share": 64 / 784, "images": 7, "mistakes": 5, "right_without": 5, "n": 24}
+    by_hand |= {"covered": 0, "covered_high": 0.354, "covered_control": 1}  # Of all 7 images.
     assert {name: finding.summary[name] for name in by_hand} == pytest.approx(by_hand, abs=1e-3)
     assert (
         finding.p_value == pytest.approx(2**-24)
@@ -204,34 +206,23 @@ def test_a_cue_whose_images_have_a_stronger_one_is_not_told_again(mark, census):
     assert len(tested) == 2 and len(attach_images(tested, census, NONE)) == 1
 
 
-def work_of(kind: type[EvidenceWork], judge: Any = None, **more: Any) -> EvidenceWork:
-    return kind(
-        **more,
-        data=DATA,
-        model=MODEL,
-        players=PatchGrid(grid=7),
-        **dict.fromkeys(("masking", "curve_masking"), Zero()),
-        judge=judge,
-        methods={"moxi_fast": None},  # type: ignore[dict-item]
-        names={},
-        fingerprints={"moxi_fast": "f"},
-        order_fingerprints={"moxi_fast": "o"},
-    )
+def test_the_cue_is_removed_from_all_images_that_have_it(mark, census):
+    """The six images that it was fitted to all lose their class, but a seventh keeps it."""
+    rows = [row | {"without": 1} if row["key"] == "006" else row for row in census.to_pylist()]
+    (finding,) = attach_images(passing(mark), table(rows), NONE)
+    assert finding.summary["covered"] == 1 / 7
+    old_rows = table([row | {"without_control": None} for row in rows])
+    (old,) = attach_images(passing(mark), old_rows, NONE)
+    assert old.summary["covered_control"] is None and "control edit that leaves" not in render(old)
 
 
 def test_the_cure_of_a_mistake_is_what_has_to_be_hidden():
-    """The patch with the last pixel, which is black when it is hidden."""
-    work = work_of(CureWork)
-    held = {"order": [0, 1, 7, 8], "flip": 3, "log_odds": None, "prediction": 1, "target": 1}
-    rows = dict[int, dict]()
-    for label in (0, 3):
-        known = {work.expected_rows[0]: PLAIN | held | {"label": label}}
-        ready = work.prepare_image(picture(0, bright=True), work.expected_rows, known)  # type: ignore[arg-type]
-        task = work.compute_rows(ready, work.expected_rows, known)
-        ((rows[label],),) = Engine(work.model).run([task], in_flight=1)
-    cure_cc = np.reshape(rows[0]["cure"], (CELLS_PER_SIDE, CELLS_PER_SIDE))
-    assert cure_cc.sum() == cure_cc[-2:, -2:].sum() == 4
-    assert rows[3]["cure"] == [] and rows[3]["status"] == "ok"  # the model has no such class
+    """Hiding the first of 4 x 4 patches darkens most of the corner."""
+    mistakes = [replace(picture(0, bright=True), label=label) for label in (0, 3)]
+    cured, unknown = compute(work_of(CureWork), *mistakes)
+    cure_cc = np.reshape(cured["cure"], (CELLS_PER_SIDE, CELLS_PER_SIDE))
+    assert cure_cc.sum() == cure_cc[:4, :4].sum() == 3.5**2
+    assert unknown["cure"] == []  # The model has no such class.
 
 
 def test_what_others_have_in_common_as_well_is_no_finding(mark):
@@ -258,9 +249,18 @@ def table(rows: list[dict]) -> pa.Table:
     return pa.Table.from_pylist(rows, schema=EVIDENCE.schema)
 
 
+def section_of(run: RunDir, *findings: Any) -> Section:
+    stored = StoredFindings(verdict="", findings=findings, image_reader=SEEN)
+    return build_section(run, stored, 0.95, 24)
+
+
+def render(*findings: Any) -> str:
+    return section_of(RunDir("", EVIDENCE), *findings).html
+
+
 def test_the_report_opens_with_findings_that_lead_to_their_images(mark, census, tmp_path):
     run = RunDir(str(tmp_path), EVIDENCE)
-    mine = build_section(run, "", attach_images(passing(mark), census, NONE), None, SEEN, 24)
+    mine = section_of(run, *attach_images(passing(mark), census, NONE))
     assert (
         mine.show_first and "relies on a mark in the upper left to predict “class 1”" in mine.html
     )
@@ -280,7 +280,7 @@ def test_mistakes_come_with_what_makes_them_right(mark, census):
         [place | {"key": key, "cure": cure} for key, cure in zip(KEYS[:5], cures, strict=True)]
     )
     found = attach_images(passing(mark), census, cured)
-    html = build_section(RunDir("", EVIDENCE), "", found, None, SEEN, 24).html
+    html = render(*found)
     assert "appears in 5 of these 9 misclassified images" in html
     assert (
         "corrects 4 of the 5 misclassified images" in html
@@ -289,23 +289,11 @@ def test_mistakes_come_with_what_makes_them_right(mark, census):
 
 
 def test_evidence_outside_of_boxes_is_told_by_class():
-    """Of the 8 x 8 pixels that are enough, a box holds 4 rows."""
-    work = work_of(EvidenceWork, Boxes(form="xywh"))
-    held = {"order": [0, 1, 7, 8], "flip": 4, "log_odds": None}
-    known = {
-        work.expected_rows[0]: PLAIN | held | dict.fromkeys(("label", "prediction", "target"), 1)
-    }
-    rows = []
-    for boxes in ([[0, 0, SIZE, 4]], []):
-        member = {"json": json.dumps({"boxes": boxes}).encode()}
-        ready = work.prepare_image(
-            replace(picture(0, bright=True), members=member), work.expected_rows, known
-        )  # type: ignore[arg-type]
-        ((row,),) = Engine(work.model).run(
-            [work.compute_rows(ready, work.expected_rows, known)], in_flight=1
-        )
-        rows.append(row)
-    assert [row["outside"] for row in rows] == [0.5, None]
+    """The first and the last patch of 7 x 7 pixels matter, and a box holds 4 rows of the first."""
+    work = work_of(EvidenceWork, objects=ObjectLocator(Boxes(form="xywh")))
+    members = [{"json": json.dumps({"boxes": one}).encode()} for one in ([[0, 0, SIZE, 4]], [])]
+    rows = compute(work, *(replace(picture(0, bright=True), members=one) for one in members))
+    assert [row.get("outside") for row in rows] == [pytest.approx(10 / 14), None]
     many = [rows[0] | {"outside": share} for share in (0.5, 0.5, 0.2, 0.2, 0.1)]
     other = [row | {"prediction": 2, "outside": 0.9} for row in many]
     few = [row | {"prediction": 3} for row in many[:2]]
@@ -314,30 +302,22 @@ def test_evidence_outside_of_boxes_is_told_by_class():
     assert found[1]["outside"] == pytest.approx(0.3)
 
 
-@pytest.mark.parametrize("other", [{"judge": "sparseness"}, {"curve_masking": "blur"}])
-def test_evidence_is_not_read_from_a_curve_of_another_kind(other):
-    """It takes the last pixel and three of the corner's four patches."""
-    work, order = work_of(EvidenceWork), [48, 0, 1, 7, 8, 20]
-    held = {"order": order, "flip": None, "log_odds": None, "label": 1, "prediction": 1}
-    known = {work.expected_rows[0]: PLAIN | held | other | {"target": 1}}
-    ready = work.prepare_image(picture(0, bright=True), work.expected_rows, known)
-    ((row,),) = Engine(MODEL).run(
-        [work.compute_rows(ready, work.expected_rows, known)], in_flight=1
-    )
-    assert row.get("error") is None and list(row["evidence"]) == order[:4]
+def test_evidence_is_where_the_class_activation_map_is_high():
+    """One pass is enough, and the cells are those of the bright corner."""
+    head = torch.nn.Linear(1, 2, bias=False)
+    head.weight.data = torch.tensor([[0.0], [1.0]])
+    pooling = torch.nn.Conv2d(3, 1, 4, stride=4, bias=False)
+    pooling.weight.data.fill_(1)
+    layers = (pooling, torch.nn.ReLU(inplace=True), torch.nn.AdaptiveAvgPool2d(1))
+    module = torch.nn.Sequential(*layers, torch.nn.Flatten(), head).requires_grad_(False)
+    (row,) = compute(work_of(EvidenceWork, model=replace(MODEL, module=module)), picture(0, True))
+    assert (row["prediction"], row["evaluations"], row["grid"]) == (1, 1, [7, 7])
+    assert np.array_equal(row["cells"], CELLS_OF_CORNER.flatten())
 
 
 def test_seven_photographs_cannot_decide_twelve_trials(mark):
     assert has_enough_test_images(table([mark] * 12))
     assert not has_enough_test_images(table([mark | {"put_control": [False] * 7}] * 12))
-
-
-def test_evidence_ends_where_the_answer_is_given_and_half_of_the_way_is_gone():
-    held = {"order": [3, 1, 0, 2], "flip": 2, "log_odds": [-4, -3, 1, 2, 4]}
-    assert select_evidence_players(held) == [3, 1]
-    blank = {"order": [3, 1, 0, 2], "flip": 0, "log_odds": [1, 1.2, 2, 4, 5]}
-    assert select_evidence_players(blank) == [3, 1, 0]  # 4 is the first above the middle of 1 and 5
-    assert select_evidence_players({"order": [1, 0], "flip": 1, "log_odds": None}) == [1]
 
 
 def test_alike_evidence_is_a_group():
@@ -352,7 +332,6 @@ def test_alike_evidence_is_a_group():
             {
                 "key": f"{i}",
                 "prediction": 1,
-                "evidence": [],
                 "cells": cells.flatten().astype(np.float16),
                 "features": (features / np.linalg.norm(features)).astype(np.float16),
             }
@@ -380,9 +359,8 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
     found = [replace(one, images=[{**one.images[0], **member}])]
     corners_P = (CELLS_OF_CORNER | CELLS_OF_CORNER[::-1]).flatten().astype(np.float16)
     evidence = table([member | {"prediction": 1, "cells": corners_P, "heat": corners_P}])
-    monkeypatch.setattr(
-        exported, "load_findings", lambda *_: StoredFindings("", found, evidence, [], photographs)
-    )
+    stored = StoredFindings(verdict="", findings=found, evidence=evidence, image_reader=photographs)
+    monkeypatch.setattr(exported, "load_findings", lambda *_: stored)
     to = tmp_path / "to"
     said = exported.export_findings(RunDir("", EVIDENCE), {"to": str(to)})
     assert said == f"1 images of 1 findings: {to}"
@@ -403,27 +381,32 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
     assert (to / place).read_bytes() == wide and place.startswith("images/") == packed
 
 
-def test_findings_are_about_predictions(tmp_path):
+def test_findings_are_about_predictions():
     """Whatever a run has explained."""
-    rows = [curve("a", "f", "moxi_fast")]
-    run = seal(tmp_path / "labels", (rows, made("f", "moxi_fast", target="label")))
-    assert _read_evaluation_settings(run, None, [])["target"] == "prediction"
-    run = seal(tmp_path / "boxes", (rows, made("f", "moxi_fast", answer={"_target_": "b.Box"})))
+    settings = {"out": "run", "model": {}, "engine": {}, "target": "label"}
+    assert steps._build_step_settings(settings, FindingsOptions())["target"] == "prediction"
     with pytest.raises(UsageError, match="no classes"):
-        _read_evaluation_settings(run, None, [])
+        steps._build_step_settings(settings | {"answer": {"_target_": "b.Box"}}, FindingsOptions())
 
 
 def test_findings_are_about_the_images_asked_for_last(tmp_path):
     """Files of several commands come in no order of time."""
     made_of = [made("f", "moxi_fast", dataset={"name": "toy", "keys": key}) for key in "ab"]
     rows = [curve("a", "f", "moxi_fast")]
-    run = seal(tmp_path, *((rows, one) for one in made_of))
+    seal(tmp_path, *((rows, one) for one in made_of))
     for one in made_of:
         record_command([one["config"] | {"out": str(tmp_path)}], is_repeat=True)
         assert (
-            _read_evaluation_settings(run, None, [])["dataset"]["keys"]
+            _read_run_settings(str(tmp_path), None)["dataset"]["keys"]
             == one["config"]["dataset"]["keys"]
         )
+
+
+def test_a_method_that_the_run_lacks_is_refused(tmp_path):
+    seal(tmp_path, ([curve("a", "f", "gradcam")], made("f", "gradcam")))
+    assert "gradcam" in _read_run_settings(str(tmp_path), None)["methods"]
+    with pytest.raises(UsageError, match=r"no rows of method=rise.*one of gradcam"):
+        _read_run_settings(str(tmp_path), "rise")
 
 
 def test_trials_of_an_earlier_kind_are_not_told(tmp_path):
@@ -432,12 +415,32 @@ def test_trials_of_an_earlier_kind_are_not_told(tmp_path):
     assert "Run pixel-quorum findings again" in load_findings(run, AggregationOptions()).verdict
 
 
-def test_photographs_to_try_on_are_of_each_class_in_turn():
-    images = [ImageRecord("s", str(i), "", min(i, 9), "") for i in range(500)]
-    others = steps._select_test_images(images)
-    assert (
-        len(others) == steps.MAX_TEST_IMAGES and len({one.prediction for one in others[:10]}) == 10
+def test_images_of_other_classes_are_a_simple_random_sample():
+    """Nine in ten images are of class 9, and the other classes have one image each."""
+    predictions = [9 if i % 10 else 10 + i for i in range(2000)]
+    shuffled = shuffle_images(
+        ImageRecord("s", str(i), "", p, "") for i, p in enumerate(predictions)
     )
+    pool = build_pool(shuffled, [9, 10], 100)
+    assert len(pool) < 200
+    for target, low, high in ((10, 80, 97), (9, 0, 0)):
+        others = [pool[index] for index in select_others(pool, target, 100)]
+        assert others == [image for image in shuffled if image.prediction != target][:100]
+        assert low <= sum(image.prediction == 9 for image in others) <= high
+
+
+@pytest.mark.thorough
+def test_a_cue_is_added_removed_and_tested_again(tmp_path):
+    write_tar(tmp_path / "toy.tar", {f"{i}.png": picture(i, i < 10).encoded for i in range(40)})
+    dataset = {"_target_": "pipeline.data.shards.Shards", "shards": f"{tmp_path}/toy.tar"}
+    stored = search(tmp_path, dataset | {"name": "toy"}, InProcessSession(MODEL), concepts=0)
+    (finding,) = stored.findings
+    replay = FindingReplay(RunDir(str(tmp_path), EVIDENCE), stored, finding.id, MODEL)
+    effect = replay.run_now(replay.repeat_tests())["added"]
+    assert (effect.n, effect.rate.value) == (finding.summary["n"], finding.summary["put"])
+    for ref in replay.list_images()[9:11]:  # One image has the corner, and one lacks it.
+        pair = replay.run_now(replay.make_pair(replay.work.read_view(ref)))
+        assert pair and MODEL.logits(torch.stack(pair)).argmax(1).tolist() == [1, 0]
 
 
 @pytest.mark.thorough
@@ -467,10 +470,10 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
         f"model.preprocessing={{input_size:[3,{SIZE},{SIZE}],crop_pct:1.0}}",
         *(shared_ray, "cluster.actors=1", "tracking=disabled"),
     )
-    said = run("findings")
+    said = run("findings", "concepts=0")
     assert "a mark in the upper left  10 of 10  1.00 [0.86, 1.00]  0.00" in said
     assert "a pattern" not in said
-    again = run("findings", "to=curated")
+    again = run("findings", "concepts=0", "to=curated")
     assert "10 images of 1 findings" in again and "computing" not in again
     run("aggregate", "tracking=offline")
     (tracked,) = map(read_wandb_run, tmp_path.glob("run/wandb/offline-run-*"))
@@ -484,6 +487,6 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     run("verify", "out=moved")
     del members["0.png"], members["0.cls"]
     write_tar(tmp_path / "toy.tar", members | {"1.png": picture(1, bright=False).encoded})
-    assert "a mark in the upper left  8 of 8" in run("findings", "out=moved")
+    assert "a mark in the upper left  8 of 8" in run("findings", "concepts=0", "out=moved")
     rows = RunDir(str(tmp_path / "moved"), EVIDENCE).read().to_pylist()
     assert len({row["fingerprint"] for row in rows if row["objective"] == "mark"}) == 1

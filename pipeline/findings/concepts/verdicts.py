@@ -14,10 +14,10 @@ import torch
 from PIL import Image
 
 from ...components import compute_fingerprint
-from ...statistics.certainty import estimate_proportion
+from ...statistics.certainty import estimate_mean, estimate_proportion
 from ...statistics.paired import apply_holm_correction
 from ..cells import pool_to_cells, upsample_grid
-from ..effects import TESTS, Effect, Interval, estimate_effect
+from ..effects import LOG_ODDS_DECIMALS, TESTS, Effect, Interval, estimate_effect
 from ..rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA, ID_DIGITS, Group, ImageRecord
 
 Row = Mapping[str, Any]
@@ -86,12 +86,27 @@ class Concept:
 
     @property
     def decisive_effects(self) -> list[Effect]:
-        """The tests whose log-odds differ significantly and whose predictions change too."""
+        """The tests whose log-odds differ significantly and whose predictions change too.
+
+        For the class of a blank image, the region must beat the blank image as well. Otherwise a
+        difference only shows that the donors speak for their own classes.
+        """
+        if self.is_class_of_blank and not self.beats_blank_image:
+            return []
         return [
             effect
             for test, effect in self.effects.items()
             if self.p_values[test] <= FAMILYWISE_ALPHA and effect.changes_predictions
         ]
+
+    @cached_property
+    def beats_blank_image(self) -> bool:
+        """Whether the region alone gives significantly higher log-odds than a blank image."""
+        alone_n = np.array(
+            [pair["log_odds"] for pair in self.row["pairs"] if pair["test"] == "alone"]
+        )
+        gain_n = (alone_n - self.row["log_odds"]).round(LOG_ODDS_DECIMALS)
+        return estimate_mean(gain_n, confidence=1 - FAMILYWISE_ALPHA).low > 0
 
     @property
     def is_relied_on(self) -> bool:
@@ -270,8 +285,7 @@ def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
 
     def guess(concept: Concept) -> float:
         """Return the suspicion. A region that does no more than a blank image has none."""
-        alone = [pair["log_odds"] for pair in concept.row["pairs"] if pair["test"] == "alone"]
-        if not alone or np.mean(alone) <= concept.row["log_odds"]:
+        if not concept.beats_blank_image:
             return 0.0
         weakness = 1 - measure_added(concept) / strongest[concept.target]
         return max(0.0, concept.effects["alone"].change.value) * weakness

@@ -1,0 +1,117 @@
+"""Look for the shortcuts of a model on a dataset, and measure what the search alone costs.
+
+    python -m benchmarks.findings dataset=data/imagenette/images model=resnet50 out=runs/nette
+    python -m benchmarks.findings dataset=data/marked.tar model=resnet18 out=runs/marked
+
+The arguments are those of `pixel-quorum evaluate`, but no orders are computed. The sheets of all
+concepts are written to <out>/curated/sheets. Use a new `out`, because stored rows cost nothing.
+"""
+
+import argparse
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import psutil
+import pyarrow.compute as pc
+from pixel_quorum.export.findings import export_findings
+from pixel_quorum.findings.options import BoxOptions, FindingsOptions
+from pixel_quorum.findings.results import StoredFindings, load_findings, read_step_rows
+from pixel_quorum.findings.rows import EVIDENCE, STEP_DESCRIPTIONS
+from pixel_quorum.findings.steps import compute_findings
+from pixel_quorum.findings.study import summarise_findings
+from pixel_quorum.run.session import RunSession
+from pixel_quorum.run.stopping import listen_for_stop
+from pixel_quorum.storage import RunDir
+from pixel_quorum.studies import AggregationOptions
+
+from pixel_quorum.jobs import evaluate
+
+MEMORY_POLL_INTERVAL_S = 0.25
+
+
+def measure_search(
+    overrides: Sequence[str], options: FindingsOptions | None = None
+) -> tuple[StoredFindings, dict[str, Any]]:
+    """Start Ray workers and search for findings, as `pixel-quorum findings` does.
+
+    Args:
+        overrides: The arguments of `pixel-quorum evaluate` that name the model, the data and `out`.
+        options: The options of the search.
+
+    Returns:
+        The findings, and the cost: the forward `passes` of each step, `seconds`, `cpu_seconds` and
+        `peak_gb`.
+    """
+    settings = evaluate.main.settings([*overrides, "tracking=disabled"])
+    with (
+        _watch_processes() as cost,
+        listen_for_stop(settings) as stop,
+        RunSession("evidence", stop, record=lambda *_: None, record_scope=False) as session,
+    ):
+        compute_findings(settings, session, options)
+    run = RunDir(settings["out"], EVIDENCE)
+    stored = load_findings(run, AggregationOptions(plugins=settings["plugins"]))
+    return stored, {"passes": _count_passes(run, stored.manifest), **cost}
+
+
+def _count_passes(run: RunDir, manifest: Mapping[str, Any]) -> dict[str, int]:
+    """Return the number of forward passes of each step that ran."""
+    return {
+        step: pc.sum(read_step_rows(run, manifest, step)["evaluations"]).as_py()
+        for step in STEP_DESCRIPTIONS
+        if step in manifest
+    }
+
+
+@contextmanager
+def _watch_processes() -> Iterator[dict[str, float]]:
+    """Yield a dictionary that gets the time and peak memory of this process and its children."""
+    own = psutil.Process()
+    cpu_seconds_before = sum(own.cpu_times()[:2])
+    cpu_seconds: dict[int, float] = {}
+    total_bytes = [0]
+    is_done = threading.Event()
+
+    def poll() -> None:
+        """Sample all processes until the block ends."""
+        while not is_done.wait(MEMORY_POLL_INTERVAL_S):
+            with suppress(psutil.Error):  # A process may end while it is being measured.
+                processes = [own, *own.children(recursive=True)]
+                cpu_seconds.update({one.pid: sum(one.cpu_times()[:2]) for one in processes})
+                total_bytes.append(sum(one.memory_info().rss for one in processes))
+
+    cost: dict[str, float] = {}
+    start = time.monotonic()
+    threading.Thread(target=poll, daemon=True).start()
+    try:
+        yield cost
+    finally:
+        is_done.set()
+    cost["seconds"] = round(time.monotonic() - start)
+    cost["cpu_seconds"] = round(sum(cpu_seconds.values()) - cpu_seconds_before)
+    cost["peak_gb"] = round(max(total_bytes) / 1e9, 1)
+
+
+def main() -> None:
+    """Run one search, and print its results and its cost."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("overrides", nargs="+", help="The model, the dataset and out.")
+    parser.add_argument("--without-boxes", action="store_true", help="Ignore the dataset's boxes.")
+    arguments = parser.parse_args()
+    boxes = BoxOptions(field=None) if arguments.without_boxes else BoxOptions()
+    _, cost = measure_search(arguments.overrides, FindingsOptions(boxes=boxes))
+    settings = evaluate.main.settings(arguments.overrides)
+    run = RunDir(settings["out"], EVIDENCE)
+    options = AggregationOptions(plugins=settings["plugins"])
+    print(summarise_findings(run, options).terminal_text)
+    print(export_findings(run, {"to": run.location("curated"), "plugins": options.plugins}))
+    print(f"{sum(cost['passes'].values())} passes in all: {cost}")
+
+
+if __name__ == "__main__":
+    main()
