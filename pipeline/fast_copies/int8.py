@@ -37,8 +37,8 @@ TOKENS_PER_CALL = 256
 class Int8Network:
     """Computes a model's features in int8, on as many CPU threads as PyTorch uses.
 
-    The threads divide the rows of a batch among themselves, and each row gets the same result in
-    any batch.
+    The threads divide the rows of a batch among themselves, and a row is quantised in the same way
+    in any batch.
 
     Args:
         model: The model, in fp32 on the CPU. It is converted unless the cache holds its copy.
@@ -53,7 +53,7 @@ class Int8Network:
         # The slow kernels give the same results, so a run can continue on any CPU.
         self._session = open_session(content, avoid_saturation=not has_native_int8())
         del content
-        self._shares_calls = reads_tokens and self._is_independent_of_batch(model)
+        self._reads_tokens = reads_tokens
         release_freed_memory()
 
     def __call__(self, *inputs: Tensor) -> Tensor:
@@ -61,20 +61,11 @@ class Int8Network:
         n_threads = torch.get_num_threads()
         n_rows, length = inputs[0].shape[:2]
         n_calls = n_rows
-        if self._shares_calls:
+        if self._reads_tokens:
             n_rounds = -(-n_rows * length // (TOKENS_PER_CALL * n_threads))  # Rounded up.
             n_calls = min(n_rows, n_rounds * n_threads)
         arrays = [tensor.numpy() for tensor in inputs]
         return torch.from_numpy(run_in_threads(self._session, arrays, n_calls)[0])
-
-    def _is_independent_of_batch(self, model: Model) -> bool:
-        """Return whether rows of tokens get the same bits together as alone.
-
-        Some fp32 operations between the int8 layers may round differently in a batch.
-        """
-        arrays = [tensor.numpy() for tensor in build_example_inputs(model, reads_tokens=True)]
-        together, alone = (run_in_threads(self._session, arrays, n) for n in (1, len(arrays[0])))
-        return np.array_equal(together[0], alone[0])
 
 
 @cache

@@ -19,8 +19,10 @@ from .walk import Walk
 
 MIN_RANKED_SETS = 4
 """With fewer candidates, ranking them and verifying the best saves nothing."""
-SETS_PER_VERIFICATION = 6
-"""A call verifies its best candidate, and at most one more for this number of candidates."""
+EARLY_VERIFIED_FRACTION, LATE_VERIFIED_FRACTION = 1 / 3, 1 / 12
+"""The largest fraction of a call's candidates that is verified in addition to the best."""
+EARLY_SETS_PER_PLAYER = 3
+"""A search is in its early steps, which decide most of the AUC, until it has verified this many."""
 ERROR_MARGIN = 2.0
 """A candidate may beat the best if it is within this many standard deviations of the error."""
 MIN_OBSERVED_ERRORS = 4
@@ -35,10 +37,10 @@ class VerifiedSetFunction:
     """A set function that is exact for the best set of each call, and estimates the other sets.
 
     A call with many sets of one size compares candidates. The fast copy ranks them, and the model
-    verifies them from the top until no other candidate is within `delta` of the best exact value.
-    `delta` is learned from the verified sets of this image alone, so an order does not depend on
-    the other images of a worker. The sets that are not verified keep their estimates, but can never
-    win the call or end the search.
+    verifies them from the top until no other candidate is within `delta` of the best exact value,
+    or until a limit on their number is reached. `delta` is learned from the verified sets of this
+    image alone, so an order does not depend on the other images of a worker. The sets that are not
+    verified keep their estimates, but can never win the call or end the search.
 
     All other calls are exact: a few sets, the prefixes of an order, and all single players, whose
     values are reported as interactions.
@@ -100,7 +102,10 @@ class VerifiedSetFunction:
         """Return the exact values of the first sets, which are sorted by descending estimate."""
         estimate_C = estimates.value_C.numpy()
         verified = yield from self.exact(picked_CN[:1])
-        for row in range(1, 1 + len(estimates) // SETS_PER_VERIFICATION):
+        n_sets, n_players = picked_CN.shape
+        is_early = self._n_recomputed < EARLY_SETS_PER_PLAYER * n_players
+        fraction = EARLY_VERIFIED_FRACTION if is_early else LATE_VERIFIED_FRACTION
+        for row in range(1, 1 + int(fraction * n_sets)):
             offset = float((verified.value_C - estimates.value_C[:row]).mean())
             if not self._may_beat(estimate_C[row] + offset, verified):
                 break

@@ -112,7 +112,9 @@ def test_a_copy_is_close_to_its_model_and_independent_of_its_batch(cnn, network,
         assert 0 < selection.measure_relative_error(exact_CK[None], fast_CK[None]) < 0.3
         torch.testing.assert_close(fast_CK, exact_CK, atol=0.1 * exact_CK.abs().max(), rtol=0)
         alone_CK = torch.cat([logits(fast_model, masking, image, row[None]) for row in visible_CN])
-        assert torch.equal(alone_CK, fast_CK)
+        # EVA ends in a mean over the tokens, whose fp32 rounding depends on the batch.
+        tolerance = 1e-5 if network.startswith("eva") else 0
+        torch.testing.assert_close(alone_CK, fast_CK, atol=tolerance, rtol=0)
     empty_1N = draw_coalitions(0)[:1]
     expected_1K = logits(model, masking, image, empty_1N)
     torch.testing.assert_close(
