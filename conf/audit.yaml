@@ -18,7 +18,20 @@ evidence:
   controls: 0.1  # The share of the images on which the search is repeated for a random wrong class.
   seed: 0  # Chooses those images and their wrong classes.
 findings:
-  enabled: false  # Whether to look for shortcuts after the evidence. `pixel-quorum findings` has more settings.
+  enabled: true  # Whether to look for shortcuts after the evidence.
+  concepts: 5  # The number of concepts for each class. With 0, no concepts are looked for.
+  encoder: null  # A timm model by whose features regions are grouped. null uses the model's own features, or DINOv2 if it exposes none.
+  objects: null  # The IDs of concepts that are the object, such as 'findings.objects=[concept-0-3fa2]'. null keeps your earlier marks.
+  context: null  # The IDs of concepts that are not the object. They become findings if the model relies on them. null keeps your earlier marks.
+  images: 24  # The largest number of a group's images from which its cues are estimated.
+  groups: 10000  # The largest number of groups to test. Large groups are tested first.
+  confidence: 0.95  # The confidence level of the intervals.
+  boxes:  # Bounding boxes, which tell the object from its context.
+    field: boxes  # The field of a sample's JSON that holds the boxes. null ignores boxes.
+    form: xyxy  # xyxy (left, top, right, bottom) | xywh (left, top, width, height)
+  masks:  # Masks of the objects, used instead of boxes. The value 0 is the background.
+    member: null  # The extension of the mask in a sample, such as seg.png for <key>.seg.png.
+    folder: null  # A directory that holds <key>.png or <key>.npz for each image.
 engine:
   precision: fp32  # The arithmetic of every decision and reported number: fp32 | tf32 | bf16
   ranking: auto  # The arithmetic in which searches rank candidates, which the model then verifies: auto (the fastest that passes a check) | int8 | bf16 | fp16 | fp32

@@ -30,6 +30,7 @@ from pixel_quorum.config.schema import (
     TrackingConfig,
 )
 from pixel_quorum.errors import RunError, UsageError
+from pixel_quorum.findings.options import FindingsOptions
 
 from . import aggregate, evaluate, run
 
@@ -58,10 +59,10 @@ class EvidenceConfig:
 
 
 @dataclass
-class AuditFindingsConfig:
+class AuditFindingsConfig(FindingsOptions):
     """The search for shortcuts that follows the evidence. conf/audit.yaml describes it."""
 
-    enabled: bool = False
+    enabled: bool = True
 
 
 @dataclass
@@ -233,7 +234,6 @@ def _compute_findings(session: "RunSession", settings: dict[str, Any]) -> dict[s
 
     A model or dataset that allows no findings gets a warning, and keeps its evidence.
     """
-    from pixel_quorum.findings.options import FindingsOptions
     from pixel_quorum.findings.steps import compute_findings
 
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)

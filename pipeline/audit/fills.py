@@ -38,7 +38,7 @@ class Fills:
         """Find the first fill under which the model does not predict a class for the blank image.
 
         Args:
-            session: The image. Its first class must be the rule's target.
+            session: The image. Its classes must be the rule's target and `PREDICTED_CLASS`.
             rule: The class, and what it means that the model predicts it.
             excluded: The fills that must not be chosen.
 

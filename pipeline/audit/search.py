@@ -6,8 +6,9 @@ confirmed it, so an error of an estimate can make a set larger, but never invali
 """
 
 import math
-from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from statistics import median
 from typing import Any, NamedTuple, TypeVar
 
@@ -24,8 +25,15 @@ TIE = 1e-5
 """Values this close are equal, so that rounding differences between batches change no choice."""
 MAX_LOG_ODDS = 1e4
 """Log-odds are limited to this magnitude, so that their differences are finite."""
-ESTIMATE_TOLERANCE = 0.25
-"""A set is confirmed even if its estimated log-odds are too low by this much."""
+EVIDENCE_TOLERANCE = 0.6
+"""The model is asked to confirm evidence even if the estimate of its logit is this much too low."""
+REMOVAL_MARGIN = 0.5
+"""An estimate counts as a changed prediction only if the target's logit is this much too low.
+
+Pruning selects the sets whose errors favour them, so without a margin few sets would be confirmed.
+"""
+REMOVAL_PRUNING_PASSES = 16
+"""The number of forward passes that are spent on making a removal set smaller."""
 
 
 class Reading(NamedTuple):
@@ -34,10 +42,12 @@ class Reading(NamedTuple):
     Attributes:
         log_odds: The log-odds of the class that is explained.
         prediction: The class with the largest logit.
+        deficit: The largest logit minus the logit of the class that is explained.
     """
 
     log_odds: float
     prediction: int
+    deficit: float
 
     @property
     def probability(self) -> float:
@@ -73,13 +83,48 @@ class Rule:
     min_probability: float
     is_multi_label: bool = False
 
-    def is_predicted(self, reading: Reading) -> bool:
-        """Return whether the model predicts the target."""
-        return reading.log_odds > 0 if self.is_multi_label else reading.prediction == self.target
+    def is_predicted(self, reading: Reading, bonus: float = 0.0) -> bool:
+        """Check whether the model predicts the target.
 
-    def is_evidence(self, reading: Reading) -> bool:
-        """Return whether the model predicts the target with at least the required probability."""
-        return self.is_predicted(reading) and reading.probability >= self.min_probability
+        Args:
+            reading: The model's output.
+            bonus: An amount of at least 0 that is first added to the target's logit.
+
+        Returns:
+            Whether the target is a predicted class.
+        """
+        if self.is_multi_label:
+            return reading.log_odds + bonus > 0
+        return reading.prediction == self.target or reading.deficit < bonus
+
+    def is_evidence(self, reading: Reading, bonus: float = 0.0) -> bool:
+        """Check whether the model predicts the target with at least the required probability.
+
+        Args:
+            reading: The model's output.
+            bonus: An amount of at least 0 that is first added to the target's logit.
+
+        Returns:
+            Whether the visible players meet the definition of evidence.
+        """
+        probability = reading._replace(log_odds=reading.log_odds + bonus).probability
+        return self.is_predicted(reading, bonus) and probability >= self.min_probability
+
+
+class _Goal(NamedTuple):
+    """What a set must achieve.
+
+    Attributes:
+        list_visible: Returns the players that the model sees for a set.
+        is_reached: Decides by the model's own output.
+        seems_reached: Decides by an estimate.
+        max_pruning_passes: The forward passes that pruning may use. None tries every player.
+    """
+
+    list_visible: Callable[[list[int]], list[int]]
+    is_reached: Callable[[Reading], bool]
+    seems_reached: Callable[[Reading], bool]
+    max_pruning_passes: int | None = None
 
 
 class Effort(NamedTuple):
@@ -112,7 +157,7 @@ def choose_effort(n_players: int, *, has_heatmap: bool) -> Effort:
     """
     if has_heatmap:
         first = max(20, math.ceil(0.4 * n_players))
-        return Effort(first=first, group=4, again=6, fresh=3, steps=max(10, n_players // 10))
+        return Effort(first=first, group=4, again=6, fresh=3, steps=max(7, n_players // 10))
     return Effort(first=n_players, group=n_players, again=16, fresh=0, steps=20)
 
 
@@ -120,13 +165,15 @@ def to_readings(outputs: Outputs) -> list[Reading]:
     """Convert the answer to a query.
 
     Args:
-        outputs: The model's outputs for some coalitions.
+        outputs: The model's outputs for some coalitions. Their classes must be the class that is
+            explained and then `PREDICTED_CLASS`.
 
     Returns:
         One reading for each coalition.
     """
     log_odds = outputs.value_C.clamp(-MAX_LOG_ODDS, MAX_LOG_ODDS).tolist()
-    return list(map(Reading, log_odds, outputs.prediction_C.tolist()))
+    deficits = (outputs.logits_CT[:, -1] - outputs.logits_CT[:, 0]).tolist()
+    return list(map(Reading, log_odds, outputs.prediction_C.tolist(), deficits))
 
 
 def build_query(sets: Sequence[Collection[int]], n_players: int) -> Coalitions:
@@ -189,8 +236,9 @@ class SetSearch:
         """Find a small set of players that alone meets the rule.
 
         The search is greedy, but a step tries only the players that gained most when they were last
-        tried, and a few new players. After the last step, players are added in the order of their
-        gains. Players that have become unnecessary are dropped at the end.
+        tried, and a few new players. If the greedy steps fail, it starts again from the other end,
+        with the largest set of the most promising players. Players that have become unnecessary are
+        dropped at the end.
 
         Args:
             max_size: The largest number of players.
@@ -219,18 +267,15 @@ class SetSearch:
             picked.append(best)
             picked_log_odds = log_odds[best]
             del gains[best]
-        order = [*picked, *_rank(gains), *self._list_untried(picked, gains)][:max_size]
-        (largest,) = yield from self._estimate([order])
-        if len(order) == len(picked) or not self._rule.is_evidence(largest):
-            return None
-        return (yield from self._shrink_prefix(order, list, self._rule.is_evidence))
+        order = self._heat_order or [*picked, *_rank(gains)]
+        return (yield from self._shrink_evidence(order[:max_size]))
 
     def find_removal(self, evidence: Sequence[int] = ()) -> SearchCoroutine[FoundSet | None]:
         """Find a small set of players without which the model no longer predicts the target.
 
-        Players are removed in a fixed order until the prediction changes. Then every player that
-        can be put back is put back. The order starts with the evidence, and follows the heatmap or
-        else the value of each player alone.
+        Players are removed in a fixed order until the prediction changes. Then players are put
+        back where that keeps the change. The order starts with the evidence, and follows
+        the heatmap or else the value of each player alone.
 
         Args:
             evidence: The players of the evidence, if there is any.
@@ -246,7 +291,14 @@ class SetSearch:
             singles = yield from self._estimate([[player] for player in self._players])
             ranking = _rank({player: single.log_odds for player, single in enumerate(singles)})
         order = list(dict.fromkeys([*evidence, *ranking]))
-        return (yield from self._shrink_prefix(order, self._list_others, self._is_changed))
+        margin = REMOVAL_MARGIN if self._has_fast_copy else 0.0
+        goal = _Goal(
+            list_visible=lambda removed: sorted(set(self._players).difference(removed)),
+            is_reached=lambda reading: not self._rule.is_predicted(reading),
+            seems_reached=lambda reading: not self._rule.is_predicted(reading, margin),
+            max_pruning_passes=REMOVAL_PRUNING_PASSES,
+        )
+        return (yield from self._shrink_prefix(order, goal))
 
     def _choose_candidates(self, picked: list[int], gains: Mapping[int, float]) -> list[list[int]]:
         """Return the players that the next greedy step tries, in groups that are tried in turn."""
@@ -264,72 +316,72 @@ class SetSearch:
         tried = {*picked, *gains}
         return [player for player in self._heat_order or self._players if player not in tried]
 
-    def _list_others(self, players: Iterable[int]) -> list[int]:
-        """Return the players that stay visible when some players are removed."""
-        return sorted(set(self._players).difference(players))
-
-    def _is_changed(self, reading: Reading) -> bool:
-        """Return whether the model no longer predicts the target."""
-        return not self._rule.is_predicted(reading)
-
     def _finish_evidence(
         self, picked: list[int], tried: Mapping[int, Reading]
     ) -> SearchCoroutine[FoundSet | None]:
         """Return confirmed evidence if one of the tried players completes the picked players."""
-        tolerance = ESTIMATE_TOLERANCE if self._has_fast_copy else 0.0
+        tolerance = EVIDENCE_TOLERANCE if self._has_fast_copy else 0.0
         promising = {
             player: reading.log_odds
             for player, reading in tried.items()
-            if self._rule.is_evidence(reading._replace(log_odds=reading.log_odds + tolerance))
+            if self._rule.is_evidence(reading, tolerance)
         }
         if not promising:
             return None
         players = [*picked, *_rank(promising, 1)]
-        sets = yield from self._prune(players, list, self._rule.is_evidence)
-        return (yield from self._confirm_smallest(sets, list, self._rule.is_evidence))
+        goal = _Goal(list, self._rule.is_evidence, self._rule.is_evidence)
+        sets = yield from self._prune(players, goal)
+        return (yield from self._confirm_smallest(sets, goal))
 
-    def _shrink_prefix(
-        self,
-        order: list[int],
-        list_visible: Callable[[list[int]], list[int]],
-        is_goal: Callable[[Reading], bool],
-    ) -> SearchCoroutine[FoundSet | None]:
+    def _shrink_evidence(self, order: list[int]) -> SearchCoroutine[FoundSet | None]:
+        """Return evidence among some players if they are evidence together, or else None."""
+        (reading,) = yield from self._read([order], self._confirmed, is_estimate=False)
+        if not self._rule.is_evidence(reading):
+            return None
+        # The estimates of similar sets share much of their error.
+        (estimate,) = yield from self._estimate([order])
+        bonus = max(0.0, reading.log_odds - estimate.log_odds)
+        goal = _Goal(list, self._rule.is_evidence, partial(self._rule.is_evidence, bonus=bonus))
+        return (yield from self._shrink_prefix(order, goal))
+
+    def _shrink_prefix(self, order: list[int], goal: _Goal) -> SearchCoroutine[FoundSet | None]:
         """Find a short prefix of an order that reaches a goal by bisection, and prune it."""
         too_short, long_enough = 0, len(order)
         while long_enough - too_short > 1:
             size = (too_short + long_enough) // 2
-            (reading,) = yield from self._estimate([list_visible(order[:size])])
-            if is_goal(reading):
+            (reading,) = yield from self._estimate([goal.list_visible(order[:size])])
+            if goal.seems_reached(reading):
                 long_enough = size
             else:
                 too_short = size
         longer_prefixes = [order[:size] for size in range(len(order), long_enough, -1)]
-        pruned = yield from self._prune(order[:long_enough], list_visible, is_goal)
-        return (yield from self._confirm_smallest(longer_prefixes + pruned, list_visible, is_goal))
+        pruned = yield from self._prune(order[:long_enough], goal)
+        return (yield from self._confirm_smallest(longer_prefixes + pruned, goal))
 
-    def _prune(
-        self,
-        players: list[int],
-        list_visible: Callable[[list[int]], list[int]],
-        is_goal: Callable[[Reading], bool],
-    ) -> SearchCoroutine[list[list[int]]]:
-        """Drop each player that the goal does not need, and return all sets along the way.
+    def _prune(self, players: list[int], goal: _Goal) -> SearchCoroutine[list[list[int]]]:
+        """Drop the players that the goal does not need, and return all sets along the way.
 
-        The last player is what reached the goal, so it is kept. The last set is the smallest.
+        The last player is what reached the goal, so it is kept. The others are tried from the end.
+        With limited passes, they are tried in groups that grow while they can be dropped. The last
+        set is the smallest.
         """
         sets = [players]
-        for player in reversed(players[:-1]):
-            smaller = [other for other in sets[-1] if other != player]
-            (reading,) = yield from self._estimate([list_visible(smaller)])
-            if is_goal(reading):
+        untried = players[-2::-1]
+        streak = n_tries = 0
+        while untried and n_tries != goal.max_pruning_passes:
+            group = untried[: max(1, streak) if goal.max_pruning_passes else 1]
+            smaller = [player for player in sets[-1] if player not in group]
+            (reading,) = yield from self._estimate([goal.list_visible(smaller)])
+            n_tries += 1
+            if goal.seems_reached(reading):
                 sets.append(smaller)
+                untried, streak = untried[len(group) :], streak + len(group)
+            else:  # A single player is needed. The players of a larger group are tried again.
+                untried, streak = untried[1:] if len(group) == 1 else untried, 0
         return sets
 
     def _confirm_smallest(
-        self,
-        sets: list[list[int]],
-        list_visible: Callable[[list[int]], list[int]],
-        is_goal: Callable[[Reading], bool],
+        self, sets: list[list[int]], goal: _Goal
     ) -> SearchCoroutine[FoundSet | None]:
         """Return a late one of ever smaller sets for which the model itself reaches the goal.
 
@@ -337,9 +389,9 @@ class SetSearch:
         """
         index, stride = len(sets) - 1, 1
         while True:
-            visible = list_visible(sets[index])
+            visible = goal.list_visible(sets[index])
             (reading,) = yield from self._read([visible], self._confirmed, is_estimate=False)
-            if is_goal(reading):
+            if goal.is_reached(reading):
                 return FoundSet(sets[index], reading)
             if index == 0:
                 return None

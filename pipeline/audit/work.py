@@ -14,6 +14,7 @@ from ..data import Sample, SampleRef
 from ..engine import Task
 from ..errors import UsageError
 from ..game import create_sample_rng
+from ..game.program import PREDICTED_CLASS
 from ..game.session import EngineCoroutine, ImageSession
 from ..masking import Masking, count_image_tokens
 from ..methods.gradcam import GradCam
@@ -153,6 +154,7 @@ class AuditWork(Work):
         label = sample.resolve_label(prediction)
         columns |= {"label": label, "prediction": prediction, "target": prediction}
         (whole,) = to_readings(session.full_outputs)
+        session.classes = (prediction, PREDICTED_CLASS)
         rule = Rule(
             target=prediction,
             min_probability=self.options.share * whole.probability,
@@ -259,7 +261,7 @@ class AuditWork(Work):
         The first value is None if the search would say nothing: the class is a default class, or a
         multi-label model predicts it too. The session is left with the wrong class as its class.
         """
-        session.classes = (rule.target,)
+        session.classes = (rule.target, PREDICTED_CLASS)
         if rule.is_multi_label:
             whole = yield from read_visible(session, self.masking, range(len(session.share_N)))
             if rule.is_predicted(whole):

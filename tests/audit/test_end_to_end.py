@@ -80,7 +80,7 @@ def test_the_tracker_gets_the_numbers_and_the_pictures(finished):
 def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(finished, given, tmp_path):
     arguments = [*given, f"out={tmp_path}", "cluster.actors=2", "findings.enabled=false"]
     said = Started("audit", *arguments, patched={"jobs.audit.write_report": kill_process}).wait()
-    assert 0 < RunDir(str(tmp_path), AUDIT).count_rows() < N_IMAGES, said
+    assert 0 < len(RunDir(str(tmp_path), AUDIT).read()) < N_IMAGES, said
     assert "images are already done" in job("audit", *arguments).stdout
     assert read_rows(tmp_path) == read_rows(finished[0])
 

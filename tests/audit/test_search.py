@@ -5,7 +5,8 @@ import pytest
 import torch
 
 from pipeline.audit.search import Reading, Rule, SetSearch
-from pipeline.game import build_toy_game, drive_coroutine
+from pipeline.game import Outputs, drive_coroutine
+from pipeline.game.program import PREDICTED_CLASS, compute_readout
 from pipeline.game.reduced_precision import ReducedPrecisionQuery
 
 N = 49
@@ -21,11 +22,18 @@ def additive(weights, bias=-4.0):
 
 def answer_with(value, estimate=None):
     """Answer ordinary queries from `value`, and those in reduced precision from `estimate`."""
-    _, exact = build_toy_game(value, N)
-    _, approximate = build_toy_game(estimate or value, N)
-    return lambda query: (
-        approximate(query.coalitions) if isinstance(query, ReducedPrecisionQuery) else exact(query)
-    )
+
+    def answer(query):
+        if isinstance(query, ReducedPrecisionQuery):
+            value_C = estimate(query.coalitions.coalitions_CN)
+        else:
+            value_C = value(query.coalitions_CN)
+        classes = (0, PREDICTED_CLASS)
+        logits_CK = torch.stack([value_C, torch.zeros_like(value_C)], 1)
+        read_CR = compute_readout(logits_CK, torch.tensor([classes] * len(value_C)))
+        return Outputs(classes, read_CR.numpy(), n_classes=2)
+
+    return answer
 
 
 def value_of(value, players):
@@ -36,7 +44,7 @@ def value_of(value, players):
 def test_evidence_has_the_strongest_players_whatever_the_heatmap_says(heat):
     value = additive({24: 4.0, 30: 3.0, 20: 1.0})
     found = drive_coroutine(SetSearch(N, RULE, heat).find_evidence(25), answer_with(value))
-    assert sorted(found.players) == [24, 30] and found.reading == Reading(3.0, 0)
+    assert sorted(found.players) == [24, 30] and found.reading == Reading(3.0, 0, 0.0)
 
 
 def test_ranking_first_is_not_enough():
@@ -77,10 +85,10 @@ def test_evidence_is_never_empty():
 
 
 def test_removal_keeps_only_the_players_that_matter():
-    value = additive({10: 3.0, 20: 3.0, 30: 3.0})
+    value = additive({10: 3.0, 20: 3.0, 21: 3.0})
     search = SetSearch(N, RULE, list(range(N)))
     found = drive_coroutine(search.find_removal(), answer_with(value))
-    assert found.players == [30, 20] and found.reading == Reading(-1.0, 1)
+    assert found.players == [21, 20] and found.reading == Reading(-1.0, 1, 1.0)
 
 
 def test_there_is_no_removal_set_if_nothing_changes_the_prediction():
@@ -120,5 +128,5 @@ def test_rounding_differences_do_not_break_ties():
 
 def test_a_label_of_a_multi_label_model_need_not_rank_first():
     rule = Rule(target=0, min_probability=0.3, is_multi_label=True)
-    assert rule.is_evidence(Reading(0.5, prediction=1))
-    assert not rule.is_evidence(Reading(-0.5, prediction=0))
+    assert rule.is_evidence(Reading(0.5, prediction=1, deficit=2.0))
+    assert not rule.is_evidence(Reading(-0.5, prediction=0, deficit=0.0))

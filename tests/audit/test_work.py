@@ -86,9 +86,9 @@ def test_the_control_finds_a_wrong_class_only_where_it_has_evidence(
         compute_row(tmp_path, patches, "evidence.controls=1", f"evidence.seed={seed}")
         for seed in range(8, 12)
     ]
-    # The default class GREY cannot serve as a control.
-    controls = {(row.get("wrong_class"), row.get("wrong_class_found")) for row in rows}
-    assert controls == {(GREEN, is_found), (None, None)}
+    controls = {row.get("wrong_class"): row.get("wrong_class_found") for row in rows}
+    assert controls.pop(GREEN) is is_found and RED not in controls
+    assert controls and not any(controls.values())  # The blank image is no evidence of GREY.
 
 
 def test_a_multi_label_model_is_held_to_its_threshold(tmp_path):
