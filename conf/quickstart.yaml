@@ -4,4 +4,4 @@ defaults:
   - _self_
 
 out: runs/quickstart  # The run directory, which receives the results and the report.
-photographs: 8  # The number of demo images to evaluate.
+photographs: 5  # The number of example images to audit. There are five.

@@ -1,5 +1,5 @@
 # jobs: evaluate, plan
-# The evaluation that `pixel-quorum quickstart` runs. It compares a fast search with Grad-CAM and
+# A small evaluation, to run after `pixel-quorum demo`. It compares a fast search with Grad-CAM and
 # a random order on the eight demo images, with 7 x 7 patches.
 defaults:
   - override /dataset: demo

@@ -18,6 +18,7 @@ from pipeline.run.settings import WORKER_ENVIRONMENT
 @pytest.mark.parametrize(
     "name",
     [
+        "audit",
         "certainty",
         "gpu",
         "host",

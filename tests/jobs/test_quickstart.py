@@ -1,11 +1,14 @@
-"""Runs the first command of the README on a single image."""
+"""Runs the quickstart on a single image, and checks the choice of its images."""
 
 import time
 from contextlib import suppress
 
 import psutil
+import torch
+from PIL import Image
 
-from pipeline.evaluation.rows import CURVES
+from pipeline.audit.rows import AUDIT
+from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from pipeline.storage import RunDir
 from tests.support.processes import Started
 
@@ -23,8 +26,14 @@ def test_it_ends_in_a_report_and_leaves_no_process(tmp_path, resnet18):
     assert f"a first picture: {out}/first.png" in said
     assert running.stdout.rstrip().endswith(f"report: {out}/report/index.html")
     assert (out / "first.png").is_file() and (out / "report" / "index.html").is_file()
-    rows = RunDir(str(out), CURVES).read(["method", "objective", "auc_probability"]).to_pylist()
-    area = {(r["method"], r["objective"]): r["auc_probability"] for r in rows}
-    assert area["moxi_fast", "insertion"] > area["random_0", "insertion"]
-    assert area["moxi_fast", "deletion"] < area["random_0", "deletion"]
+    (row,) = RunDir(str(out), AUDIT).read().to_pylist()
+    assert row["prediction"] == row["label"] and 0 < len(row["evidence"]) < 10
+    assert row["evidence_probability"] >= row["probability"] / 2 and not row["wrong_class_found"]
     assert len(begun) >= 4 and not [p for p in begun if p.is_running() and p.status() != "zombie"]
+
+
+def test_the_model_recognises_all_its_images(resnet18):
+    entries = list(Demo(images=QUICKSTART_IMAGES).entries())
+    images = [resnet18.transform(Image.open(str(entry.image)).convert("RGB")) for entry in entries]
+    predictions = resnet18.logits(torch.stack(images)).argmax(1)
+    assert predictions.tolist() == [entry.label for entry in entries]

@@ -1,4 +1,4 @@
-"""Read the eight sample images that ship with scikit-image and scikit-learn."""
+"""Read the sample images that ship with scikit-image, scikit-learn and Matplotlib."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -19,11 +19,25 @@ DEMO_IMAGES = (
     ("skimage", "data/clock_motion.png", 892),  # wall clock, with motion blur
 )
 """For each image: its package, its path in the package, and the ImageNet class that it shows."""
+QUICKSTART_IMAGES = (
+    ("skimage", "data/chelsea.png", 285),  # Egyptian cat
+    ("skimage", "data/coffee.png", 967),  # espresso
+    ("skimage", "data/camera.png", 872),  # tripod, in greyscale
+    ("skimage", "data/motorcycle_left.png", 665),  # moped
+    ("matplotlib", "mpl-data/sample_data/grace_hopper.jpg", 457),  # bow tie
+)
+"""Images whose class ResNet-18 recognises. They are model-labelled, with its predictions."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Demo:
-    """The reader for the demo images, which it takes from the installed packages."""
+    """The reader for the demo images, which it takes from the installed packages.
+
+    Attributes:
+        images: The package, the path and the class of each image.
+    """
+
+    images: tuple[tuple[str, str, int], ...] = DEMO_IMAGES
 
     def entries(self) -> Iterator[Entry]:
         """Locate the demo images without importing their packages.
@@ -34,7 +48,7 @@ class Demo:
         Raises:
             UsageError: If one of the packages is not installed.
         """
-        for package, file, label in DEMO_IMAGES:
+        for package, file, label in self.images:
             spec = find_spec(package)
             if spec is None or spec.origin is None:
                 raise UsageError(
