@@ -121,7 +121,8 @@ class VerifiedSetFunction:
         probability = self.chance(verified[best_row : best_row + 1])
         if probability is not None and probability > 1 - NEGLIGIBLE_SHORTFALL:
             return False
-        if len(self._error_differences) < MIN_OBSERVED_ERRORS:
+        # One verified set cannot tell its own error from the offset that all estimates share.
+        if len(verified) == 1 or len(self._error_differences) < MIN_OBSERVED_ERRORS:
             return True
         return expected_value + self.delta + self.tie >= float(verified.value_C[best_row])
 
