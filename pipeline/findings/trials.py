@@ -19,7 +19,7 @@ from .rows import METHOD
 from .trial_images import TrialImageLoader, TrialImages
 from .work import GroupWork
 
-SCREENINGS = ((4, 0.1), (16, 0.25))
+SCREENINGS = ((3, 0.1), (8, 0.2), (16, 0.25))
 """A cue is first added to only a few test images. Each entry is their number, and the normalised
 effect that the cue must have on them for its trial to continue."""
 N_CONTENT_IMAGES = 16
@@ -136,9 +136,16 @@ def run_trial(
         The trial's columns, which `rows.SCHEMA` describes. A trial that ends early has only `way`
         and possibly `put`.
     """
-    row: Row = {}
+    row: Row = {"way": 0.0}
+    # The effect of a kind that objects have too is a baseline for other classes, so it is needed.
+    if not cue.occurs_in_objects and images.fit_detector(cue).distinctness < cue.min_distinctness:
+        return row
+    screened_B = torch.zeros(0, dtype=torch.float64)
     for n_images, min_effect in SCREENINGS:
-        _, screened_B = yield from probe.classify(cue.add_to(images.test_images[:n_images]))
+        if len(screened_B) < len(images.test_images):
+            changed_BCHW = cue.add_to(images.test_images[:n_images])[len(screened_B) :]
+            _, new_B = yield from probe.classify(changed_BCHW)
+            screened_B = torch.cat([screened_B, new_B])
         row["way"] = yield from scale.normalise(probe, screened_B, torch.arange(len(screened_B)))
         if row["way"] < min_effect:
             return row

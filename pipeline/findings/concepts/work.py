@@ -25,9 +25,11 @@ from .edits import AnnotatedImage, ImagePair, hide_region, paste_region
 from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
 from .plan import MAX_CLASS_IMAGES
 
-MAX_PAIRS = {"alone": 20, "removed": 8, "added": 8}
+MAX_PAIRS = {"alone": 16, "removed": 8, "added": 8}
 """The largest number of pairs in each test of a concept. `alone` gets most, because context shows
 there: it rarely overturns an object."""
+MAX_OBJECT_PAIRS = 8
+"""The limit for all tests of a concept that the annotations show to be the object."""
 SHEET_TILES = 8
 TILE_SIDE_PIXELS = 112
 
@@ -317,10 +319,12 @@ class ConceptWork(ClassWork):
         tested = [member for member in held_out if has_concept_I[member]]
         typicality_I = strength_Ihw.flatten(1).topk(3).values.sum(1).numpy()
         shown = sorted(np.flatnonzero(has_concept_I), key=lambda member: -typicality_I[member])
+        is_object = row["outside"] is not None and not row["cut_object"]
+        limits = dict.fromkeys(MAX_PAIRS, MAX_OBJECT_PAIRS) if is_object else MAX_PAIRS
         return row | {
             "held_out": len(held_out),
             "share": float(area_I[has_concept_I].mean()) if shown else 0.0,
-            "pairs": images.plan_pairs(tested, MAX_PAIRS, cut_object=row["cut_object"]),
+            "pairs": images.plan_pairs(tested, limits, cut_object=row["cut_object"]),
             "shown": [
                 self._encode_tile(images.members[member].pixels_CHW, regions[member])
                 for member in shown[:SHEET_TILES]
