@@ -2,7 +2,7 @@
 
 The images are synthetic and seeded, so a converted model depends on no data set and can be shared
 by all runs. They follow the dead leaves model (Lee, Mumford and Huang, IJCV 2001): overlapping
-discs whose sizes have a power law, which gives edges and contrasts like those of photographs.
+discs whose sizes have a power law, which gives edges and contrasts like those of natural images.
 """
 
 from collections.abc import Iterator

@@ -104,6 +104,8 @@ class _ApproximateModel(Model):
 
     def classify(self, features_BD: Tensor) -> Tensor:
         """Apply the head. On a CPU, float64 keeps its rounding from depending on the batch size."""
+        # An overflow in the copy must not fail an image, whose result the original confirms anyway.
+        features_BD = features_BD.nan_to_num(0.0, 0.0, 0.0)
         if self.device.type != "cpu":
             return self.original.classify(features_BD)
         return self._double_head(features_BD.double()).float()

@@ -74,6 +74,9 @@ def has_native_int8() -> bool:
 
     Without the VNNI instructions, an x86 CPU adds pairs of products in 16 bits, which saturate. One
     product of the largest values reveals that.
+
+    Returns:
+        True if the product is exact.
     """
     from onnx import TensorProto, helper, numpy_helper
 

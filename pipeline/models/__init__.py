@@ -1,9 +1,9 @@
 """Load networks and wrap them in a `Model`: a classifier in eval mode with its preprocessing.
 
 Loaders, which the setting `model` chooses from:
-    timm, torchvision, transformers, clip, dual_encoder, own_network, functions.
+    timm, torchvision, transformers, clip, dual_encoder, own_network, functions, onnx_file.
 Steps that the loaders share:
-    weights, weight_matching, loading, examination, conv_fusion.
+    weights, weight_matching, loading, examination, conv_fusion, packed_convs.
 Networks that are not classifiers, which `questions` makes look like classifiers:
     detectors, segmenters, embedders, language.
 Access to the inside of a network, for attribution methods:

@@ -98,10 +98,10 @@ class OnnxFile:
             session = open_session(path)
         inputs = session.get_inputs()
         if len(inputs) != 1 or len(inputs[0].shape) != 4 or inputs[0].type not in INPUT_DTYPES:
-            found = ", ".join(f"{item.name} {item.type} {item.shape}" for item in inputs) or "none"
+            listing = ", ".join(f"{item.name} {item.type} {item.shape}" for item in inputs)
             raise UsageError(
                 f"{prefix}: The network must have one input, a batch of normalised images as "
-                f"floats, but its inputs are: {found}. Export it with such an input."
+                f"floats, but its inputs are: {listing or 'none'}. Export it with one such input."
             )
         return OnnxNetwork(session)
 

@@ -440,6 +440,8 @@ class RunSession(ExitStack):
         if choice.message and choice.precision != self._announced_ranking:
             _log(choice.message)
             self._announced_ranking = choice.precision
+        if choice.precision == "fp32" and not run.settings["engine"].get("ranking"):
+            return run, work
         engine_settings = {**run.settings["engine"], "ranking": choice.precision}
         settings = {**run.settings, "engine": engine_settings}
         if choice.precision != work.model.ranking:
