@@ -237,8 +237,8 @@ class SetSearch:
 
         The search is greedy, but a step tries only the players that gained most when they were last
         tried, and a few new players. If the greedy steps fail, it starts again from the other end,
-        with the largest set of the most promising players. Players that have become unnecessary are
-        dropped at the end.
+        with the most promising players and then with all players. Players that have become
+        unnecessary are dropped at the end.
 
         Args:
             max_size: The largest number of players.
@@ -268,7 +268,11 @@ class SetSearch:
             picked_log_odds = log_odds[best]
             del gains[best]
         order = self._heat_order or [*picked, *_rank(gains)]
-        return (yield from self._shrink_evidence(order[:max_size]))
+        for start in (order[:max_size], order):
+            evidence = yield from self._shrink_evidence(start)
+            if evidence and len(evidence.players) <= max_size:
+                return evidence
+        return None
 
     def find_removal(self, evidence: Sequence[int] = ()) -> SearchCoroutine[FoundSet | None]:
         """Find a small set of players without which the model no longer predicts the target.

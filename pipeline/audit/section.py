@@ -204,8 +204,8 @@ def _build_example(
 
 
 def _name_class(reader: RunImageReader, index: int) -> str:
-    """Return the name of a class without its index, or `class <index>` if it has no name."""
-    return reader.format_class(index).removesuffix(f" ({index})")
+    """Return the first name of a class without its index, or `class <index>` if it has no name."""
+    return reader.format_class(index).removesuffix(f" ({index})").partition(",")[0]
 
 
 def _summarize_evidence(row: GalleryRow) -> str:

@@ -79,6 +79,14 @@ def test_evidence_may_outgrow_the_greedy_steps_but_not_the_limit(max_size, size)
     assert (found and len(found.players)) == size
 
 
+def test_players_that_count_only_together_are_found_from_the_whole_image():
+    def value(visible_CN):
+        return -4.0 + 8 * visible_CN[:, [30, 40, 48]].all(1)
+
+    found = drive_coroutine(SetSearch(N, RULE).find_evidence(25), answer_with(value))
+    assert found.players == [30, 40, 48]
+
+
 def test_evidence_is_never_empty():
     found = drive_coroutine(SetSearch(N, RULE).find_evidence(25), answer_with(additive({5: 1}, 9)))
     assert found.players == [5]
