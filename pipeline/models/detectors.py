@@ -15,13 +15,13 @@ from torchvision.ops import box_convert, box_iou
 
 from ..errors import UsageError
 from ..system.error_messages import translate_errors
-from .downloads import silence_hub_requests
 from .questions import (
     Question,
     QuestionCountError,
     QuestionNetwork,
     get_network_class_name,
 )
+from .transformers_utils import load_pretrained, use_transformers
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -273,17 +273,16 @@ def _tokenize_prompt(network: Any, prompt: str, device: torch.device) -> Tokeniz
 
     Raises UsageError if no tokenizer can be loaded from the model's location.
     """
-    import transformers
-
     location = network.config.name_or_path
+    revision = getattr(network, "hub_revision", "main")
     phrases = split_prompt(prompt)
     fix = "Save the tokenizer next to the model with save_pretrained."
     with (
         translate_errors(f"answer.prompt: {location!r} has no tokenizer that loads", fix),
-        silence_hub_requests(),
+        use_transformers(location) as transformers,
     ):
-        tokenizer: Any = transformers.AutoTokenizer.from_pretrained(
-            location, trust_remote_code=False
+        tokenizer = load_pretrained(
+            transformers.AutoTokenizer, location, revision=revision, trust_remote_code=False
         )
     if network.config.model_type in ("owlvit", "owlv2"):
         # Each phrase is a separate text, and a box has one logit per text.

@@ -12,7 +12,7 @@ from torch.func import functional_call
 
 from ..errors import UsageError
 from ..system.error_messages import format_one_line, translate_errors
-from .downloads import hold_process_lock
+from .downloads import load_from_hub
 from .layers import replace_submodule
 from .loading import hash_weights
 from .settings import Plugins
@@ -47,7 +47,7 @@ def import_open_clip(name: str = "") -> Any:
         subject = f"model.name={name!r}" if name else "This model"
         raise UsageError(
             f"{subject} needs the package open_clip, which cannot be imported "
-            f"({format_one_line(error)}). Run `pip install open_clip_torch`."
+            f"({format_one_line(error)}). Run `pip install 'pixel-quorum[clip]'`."
         ) from None
     return open_clip
 
@@ -102,9 +102,11 @@ def create_clip_model(
 
     context = f"model.name={name!r}, model.weights={weights}"
     fix = "Check these settings and model.kwargs."
-    with translate_errors(context, fix), hold_process_lock(), torch.random.fork_rng(devices=[]):
+    create = partial(open_clip.create_model, model_name, tag, **default_kwargs | dict(kwargs))
+    needs_hub = tag or model_name.startswith("hf-hub:")
+    with translate_errors(context, fix), torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
-        clip: Any = open_clip.create_model(model_name, tag, **default_kwargs | dict(kwargs))
+        clip: Any = load_from_hub(create) if needs_hub else create()
     if not hasattr(clip, "visual"):
         raise UsageError(
             f"model.name={name!r}: This model has no image encoder. Choose another model, such as "
@@ -211,8 +213,9 @@ def build_text_encoder(clip: Any, name: str) -> TextEncoder:
         """Tokenize texts. The tokenizer may have to be downloaded first."""
         context = f"model.name={name!r}: The tokenizer failed"
         fix = "Check that transformers is installed and that the hub can be reached."
-        with translate_errors(context, fix), hold_process_lock():
-            return import_open_clip(name).get_tokenizer(name.removeprefix(NAME_PREFIX))(texts)
+        get_tokenizer = import_open_clip(name).get_tokenizer
+        with translate_errors(context, fix):
+            return load_from_hub(partial(get_tokenizer, name.removeprefix(NAME_PREFIX)))(texts)
 
     logit_bias = getattr(text_model, "logit_bias", None)
     return TextEncoder(

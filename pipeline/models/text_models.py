@@ -17,7 +17,7 @@ from .embedders import Embedder
 from .model import Model
 from .text_encoders import build_text_embedder
 from .transformers_tasks import LANGUAGE_TASK, find_network_task
-from .transformers_utils import is_transformers_model, use_transformers
+from .transformers_utils import is_transformers_model, load_pretrained, use_transformers
 
 PROCESSOR_ADVICE = "Pass transform=<its processor>."
 
@@ -83,7 +83,7 @@ def _wrap_transformers_model(network: Any, processor: Any) -> Model | None:
             context = f"model: {location!r} holds no processor that loads"
             with translate_errors(context, PROCESSOR_ADVICE):
                 processor_class = getattr(transformers, task.processor_class)
-                processor = processor_class.from_pretrained(location, trust_remote_code=False)
+                processor = load_pretrained(processor_class, location, trust_remote_code=False)
         preprocessing = task.read_preprocessing(processor)
     return Model(
         module=task.wrap_network(network, processor),

@@ -4,16 +4,17 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from huggingface_hub import try_to_load_from_cache
 from torch import Tensor, nn
 
 from ..errors import UsageError
 from ..system.error_messages import translate_errors
-from .downloads import hold_process_lock
 from .image_processors import translate_processor
 from .text_encoders import EncoderPair, TextEncoder, build_transformers_text_encoder
 from .transformers_utils import (
     describe_architecture,
     enable_position_interpolation,
+    load_pretrained,
     use_transformers,
 )
 
@@ -150,7 +151,7 @@ def load_encoder_pair(name: str) -> EncoderPair:
         image_encoder=ImageEncoder(vision_model).eval(),
         preprocessing=translate_processor(_load_pretrained(transformers.AutoImageProcessor, name)),
         is_siglip=model_type == "siglip",
-        text_cache_key=["transformers", transformers.__version__, _identify_files(name, config)],
+        text_cache_key=["transformers", transformers.__version__, _identify_files(name)],
         architecture=(
             f"{model_type}, {vision_config.hidden_act}, {vision_config.num_attention_heads} heads, "
             f"eps {vision_config.layer_norm_eps:g}"
@@ -175,15 +176,16 @@ def _load_complete_network(model_class: Any, name: str, **kwargs: Any) -> Any:
 
 
 def _load_pretrained(library_class: Any, name: str, **kwargs: Any) -> Any:
-    """Call a class's `from_pretrained` under the download lock, with one-line errors."""
+    """Call a class's `from_pretrained`, with one-line errors."""
     fix = "Check that model.name is a hub repository or a directory of transformers."
-    with translate_errors(f"model.name={name!r}", fix), hold_process_lock(), use_transformers(name):
-        return library_class.from_pretrained(name, **kwargs)
+    with translate_errors(f"model.name={name!r}", fix), use_transformers(name):
+        return load_pretrained(library_class, name, **kwargs)
 
 
-def _identify_files(name: str, config: Any) -> Any:
+def _identify_files(name: str) -> Any:
     """Return a value that changes with a model's files: the hub commit, or sizes and mtimes."""
     if not Path(name).is_dir():
-        return [name, getattr(config, "_commit_hash", None)]
+        path = try_to_load_from_cache(name, "config.json")  # It is in `snapshots/<commit>`.
+        return [name, Path(path).parent.name if isinstance(path, str) else None]
     paths = sorted(path for path in Path(name).iterdir() if path.is_file())
     return [[path.name, path.stat().st_size, path.stat().st_mtime_ns] for path in paths]

@@ -13,7 +13,7 @@ from torch import nn
 from ..components import compute_fingerprint
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
-from .downloads import silence_hub_requests
+from .downloads import load_from_hub, silence_hub_requests
 from .preprocessing import build_resize_config
 from .settings import OutputKind
 
@@ -22,6 +22,8 @@ OUTPUT_KIND_BY_PROBLEM_TYPE: dict[str | None, OutputKind] = {
     "multi_label_classification": "sigmoid",
     "regression": "scalar",
 }
+CONVERSION_VARIABLE = "DISABLE_SAFETENSORS_CONVERSION"
+"""Without it, the library asks a bot on the hub to add safetensors to a repository without them."""
 INTERPOLATION_ARGUMENT = "interpolate_pos_encoding"
 IRRELEVANT_CONFIG_KEYS = (
     "_name_or_path",
@@ -37,9 +39,6 @@ IRRELEVANT_CONFIG_KEYS = (
 @contextmanager
 def use_transformers(name: str) -> Iterator[Any]:
     """Import transformers, and switch off its log messages and progress bars inside the block.
-
-    The environment variable DISABLE_SAFETENSORS_CONVERSION is set to 1 if it is unset, and stays so
-    after the block.
 
     Args:
         name: The value of `model.name`, for the error message.
@@ -58,8 +57,8 @@ def use_transformers(name: str) -> Iterator[Any]:
             f"model.name={name!r} needs the package transformers, which cannot be imported "
             f"({format_one_line(error)}). Run `pip install 'pixel-quorum[transformers]'`."
         ) from None
-    # Otherwise the library asks a bot on the hub to add safetensors to repositories without them.
-    os.environ.setdefault("DISABLE_SAFETENSORS_CONVERSION", "1")
+    had_conversion_variable = CONVERSION_VARIABLE in os.environ
+    os.environ.setdefault(CONVERSION_VARIABLE, "1")
     previous_verbosity = logging.get_verbosity()
     had_progress_bars = logging.is_progress_bar_enabled()
     logging.set_verbosity_error()
@@ -68,9 +67,38 @@ def use_transformers(name: str) -> Iterator[Any]:
         with silence_hub_requests():
             yield transformers
     finally:
+        if not had_conversion_variable:
+            os.environ.pop(CONVERSION_VARIABLE, None)
         logging.set_verbosity(previous_verbosity)
         if had_progress_bars:
             logging.enable_progress_bar()
+
+
+def load_pretrained(library_class: Any, location: str, **options: Any) -> Any:
+    """Call a class's `from_pretrained`, without waiting for a hub that does not answer.
+
+    Args:
+        library_class: A class of transformers for a model, configuration, processor or tokenizer.
+        location: A directory or a repository of the hub.
+        **options: The keyword arguments of `from_pretrained`.
+
+    Returns:
+        The loaded object.
+
+    Raises:
+        OSError: If files are missing or the hub refuses them. The library raises other types too.
+    """
+
+    def load() -> Any:
+        """Load the object, and reject the empty tokenizer that the library builds without files."""
+        loaded = library_class.from_pretrained(location, **options)
+        tokenizer = getattr(loaded, "tokenizer", loaded)
+        special_tokens = getattr(tokenizer, "all_special_tokens", None)
+        if special_tokens is not None and len(tokenizer) <= len(special_tokens):
+            raise OSError("The files with the tokenizer's vocabulary are missing.")
+        return loaded
+
+    return load() if Path(location).is_dir() else load_from_hub(load)
 
 
 def is_transformers_model(module: nn.Module) -> bool:
@@ -141,7 +169,7 @@ def load_image_processor(network: Any) -> Any:
     try:
         with use_transformers(location) as transformers:
             processor_class = transformers.AutoImageProcessor
-            return processor_class.from_pretrained(location, trust_remote_code=False)
+            return load_pretrained(processor_class, location, trust_remote_code=False)
     except Exception:  # The caller warns that there is no processor.
         return None
 

@@ -379,7 +379,8 @@ def test_what_does_not_fit_is_told_in_one_line(models, folder, tmp_path, monkeyp
     ):
         with monkeypatch.context() as patch:
             patch.setitem(sys.modules, package, None)
-            with pytest.raises(UsageError, match=rf"pip install '?(pixel-quorum\[)?{package}"):
+            extra = package.removeprefix("open_")
+            with pytest.raises(UsageError, match=rf"pip install 'pixel-quorum\[{extra}\]'"):
                 Clip(**models[name][0], classes=NAMES, templates="a {}.").load()
     monkeypatch.setitem(sys.modules, "open_clip", None)
     with pytest.raises(UsageError, match=r"classes='imagenet' is a list from open_clip, .*pip"):

@@ -202,7 +202,7 @@ def test_open_clip_is_asked_for_by_name(spec):
     try:
         import open_clip  # noqa: F401
     except ImportError:
-        with pytest.raises(UsageError, match="pip install open_clip_torch"):
+        with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[clip\]'"):
             DualEncoder(**given).load()
         return
     model = DualEncoder(**given).load()
