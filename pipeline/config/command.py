@@ -30,6 +30,7 @@ from . import history
 from .arguments import HYDRA_FLAGS, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
 from .help_text import format_help
+from .hydra_versions import VERSION_BASE_OPTIONS
 from .pipe_arguments import find_typed_pipes
 from .sweeps import parse_sweep
 from .yaml_files import CONF_DIR
@@ -117,7 +118,7 @@ class Command:
         if "--help" in flags or "--help-all" in flags:
             self._print_help(overrides, complete="--help-all" in flags)
         elif HYDRA_FLAGS & set(flags):
-            hydra.main(str(CONF_DIR), self.name, version_base="1.3")(lambda config: None)()
+            hydra.main(str(CONF_DIR), self.name, **VERSION_BASE_OPTIONS)(lambda config: None)()
         else:
             with allow_pipes(find_typed_pipes(overrides)):
                 self._run(flags, overrides)

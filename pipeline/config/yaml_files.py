@@ -31,6 +31,7 @@ from ..data.text_encoding import decode_text
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
 from .class_fields import NO_DEFAULT, read_dataclass_fields
+from .hydra_versions import VERSION_BASE_OPTIONS, register_resolver
 from .override_values import SettingKind, parse_override_value
 from .shorthands import derive_dataset_name
 
@@ -187,7 +188,7 @@ def hydra_context(
         SearchPath.use_old_defaults = use_old_defaults
         try:
             # Hydra requires a directory that it reads by itself, so it gets one without YAML files.
-            with hydra.initialize_config_dir(str(Path(__file__).parent), version_base="1.3"):
+            with hydra.initialize_config_dir(str(Path(__file__).parent), **VERSION_BASE_OPTIONS):
                 yield GlobalHydra.instance().config_loader()
         finally:
             GlobalHydra.instance().hydra = previous_hydra
@@ -255,7 +256,7 @@ def _register_extensions() -> None:
     """Register our plugins with Hydra, and the `${stem:...}` resolver with OmegaConf."""
     Plugins.instance().register(YamlSource)
     Plugins.instance().register(SearchPath)
-    OmegaConf.register_new_resolver("stem", derive_dataset_name, replace=True)
+    register_resolver("stem", derive_dataset_name)
 
 
 def _parse_search_paths(overrides: Sequence[str]) -> list[str]:

@@ -1,0 +1,28 @@
+"""Call Hydra 1.3 and 1.4, and OmegaConf 2.3 and 2.4, in the way that each expects.
+
+The older releases warn about the calls of the newer releases, and the newer about the older.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+import hydra
+import omegaconf
+from omegaconf import OmegaConf
+
+VERSION_BASE_OPTIONS: dict[str, Any] = (
+    {"version_base": "1.3"} if hydra.__version__.startswith("1.3.") else {}
+)
+"""The keyword arguments that make `hydra.main` and `hydra.initialize` behave as Hydra 1.3 does."""
+
+
+def register_resolver(name: str, resolver: Callable[..., Any]) -> None:
+    """Register a function for `${name:...}` with OmegaConf, and replace any earlier one.
+
+    Args:
+        name: The name in interpolations.
+        resolver: The function that computes the value.
+    """
+    has_old_name = omegaconf.__version__.startswith(("2.2.", "2.3."))
+    register: Any = OmegaConf.register_new_resolver if has_old_name else OmegaConf.register_resolver
+    register(name, resolver, replace=True)
