@@ -225,7 +225,8 @@ def _open_tiff(encoded: bytes, channels: int) -> LazyArray:
     if find_spec("tifffile") is None:
         raise ValueError(
             "A TIFF needs the package tifffile if it has other than 1 or 3 channels or if "
-            "dataset.window is set. Run `pip install tifffile`, or save the image as .npy."
+            "dataset.window is set. Run `pip install 'pixel-quorum[tiff]'`, or save the image as "
+            ".npy."
         )
     import tifffile
 

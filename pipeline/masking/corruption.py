@@ -17,7 +17,6 @@ from ..errors import UsageError
 from ..models import Model
 from .pixel_masking import PixelMasking
 
-PIP_PACKAGE = "imagecorruptions-imaug"
 KINDS_WITH_SEED_ARGUMENT = ("impulse_noise", "glass_blur")
 """These corruptions ignore NumPy's global random state and take their seed as an argument."""
 KINDS = (
@@ -96,8 +95,8 @@ class Corruption(PixelMasking):
         except ImportError as error:
             raise UsageError(
                 f"masking.kind={self.kind}: The package imagecorruptions cannot be imported "
-                f"({error}). Run `pip install {PIP_PACKAGE}`. If only libGL is missing, install "
-                "it, or replace opencv-python with opencv-python-headless."
+                f"({error}). Run `pip install 'pixel-quorum[corruptions]'`. If only libGL is "
+                "missing, install it, or replace opencv-python with opencv-python-headless."
             ) from None
         seed = crc32(pixels_HWC.tobytes(), self.seed)
         options = {"seed": seed} if self.kind in KINDS_WITH_SEED_ARGUMENT else {}

@@ -106,6 +106,7 @@ def _get_open_clip_list(attribute: str, prefix: str, alternative: str) -> Any:
     except ImportError as error:
         raise UsageError(
             f"{prefix} is a list from open_clip, which cannot be imported "
-            f"({format_one_line(error)}). Run `pip install open_clip_torch`, or give {alternative}."
+            f"({format_one_line(error)}). Run `pip install 'pixel-quorum[clip]'`, or give "
+            f"{alternative}."
         ) from None
     return getattr(open_clip, attribute)

@@ -25,6 +25,7 @@ def import_opencv() -> Any:
     except ImportError as error:
         raise UsageError(
             f"players: Superpixels need OpenCV's extra modules ({error}). Run `pip install "
+            "'pixel-quorum[superpixels]'`. If another build of OpenCV hides them, run `pip install "
             "--force-reinstall --no-deps opencv-contrib-python-headless`."
         ) from None
     return cv2

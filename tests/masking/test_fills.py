@@ -150,7 +150,7 @@ def test_unknown_settings_and_a_missing_package_name_the_fix(tiny_model, images,
         return real(name, *args, **kwargs)
 
     monkeypatch.setattr(builtins, "__import__", missing)
-    with pytest.raises(UsageError, match="pip install imagecorruptions-imaug"):
+    with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[corruptions\]'"):
         Corruption(kind="fog").fill(tiny_model, images[0])
 
 

@@ -13,7 +13,6 @@ import numpy as np
 from PIL import Image
 
 from ...data.packers import Entry
-from ...errors import UsageError
 
 TILE_PIXELS = 8
 N_TILES = 4
@@ -61,17 +60,9 @@ def load_digit_splits(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
 
     Returns:
         The training digits and the test digits, which are disjoint.
-
-    Raises:
-        UsageError: If scikit-learn cannot be imported.
     """
-    try:
-        from sklearn.datasets import load_digits
-    except ImportError as error:
-        raise UsageError(
-            f"The handwritten digits need scikit-learn, which cannot be imported ({error}). "
-            "Install or repair it with `pip install 'pixel-quorum[demo]'`."
-        ) from None
+    from sklearn.datasets import load_digits
+
     dataset = load_digits()
     tiles_MHW = (dataset.images * 255 / 16).round().astype(np.uint8)  # The originals are 0 to 16.
     shuffled_M = np.random.default_rng([seed, 0]).permutation(len(tiles_MHW))
