@@ -122,7 +122,7 @@ def show_progress(
     Yields:
         A function to call with the number of items that were finished since the previous call.
     """
-    from tqdm import tqdm
+    from pixel_quorum.system.progress_bars import open_progress_bar
 
     started_at = time.monotonic()
     printed_at = started_at
@@ -140,10 +140,10 @@ def show_progress(
         line = f"{description} {n_done:,} {unit}"
         if total:
             remaining_s = (total - n_done) * (now - started_at) / n_done
-            line += f" of {total:,}, {tqdm.format_interval(remaining_s)} to go"
+            line += f" of {total:,}, {bar.format_interval(remaining_s)} to go"
         print(line, file=sys.stderr, flush=True)
 
-    with tqdm(desc=description, total=total, unit=f" {unit}", disable=None) as bar:
+    with open_progress_bar(desc=description, total=total, unit=f" {unit}") as bar:
         yield advance
 
 

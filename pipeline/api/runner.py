@@ -7,7 +7,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 from torch import Tensor
-from tqdm import tqdm
 
 from ..answers import Answer, attach_question, request_question
 from ..engine import Engine
@@ -24,6 +23,7 @@ from ..models import Model
 from ..models.questions import YES_CLASS
 from ..players import Players, View
 from ..players.patch_grid import choose_patch_grid
+from ..system.progress_bars import open_progress_bar
 from .caller_warnings import warn_caller
 from .curve import Curve
 from .presets import resolve_component
@@ -94,8 +94,8 @@ def explain_stream(
 
     engine = Engine(model)
     results: list[_ImageResult] = []
-    progress = tqdm(
-        total=n_images, unit=" images", delay=PROGRESS_DELAY_S, leave=False, disable=None
+    progress = open_progress_bar(
+        total=n_images, unit=" images", delay=PROGRESS_DELAY_S, leave=False
     )
     with progress:
         for result in engine.run(tasks, in_flight=in_flight):

@@ -205,12 +205,17 @@ def open_range_reader(url: str) -> Iterator[RangeReader]:
     if not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):  # Opening a FIFO would block.
         raise UsageError(f"dataset.shards: {url} is not a regular file. Give the path of a tar.")
     with open(path, "rb", buffering=0) as file:
-        descriptor = file.fileno()
-        status = os.fstat(descriptor)
+        status = os.fstat(file.fileno())
+
+        def fetch(start: int, end: int) -> bytes:
+            """Read one byte range. Windows has no `os.pread`."""
+            file.seek(start)
+            return file.read(end - start)
+
         yield RangeReader(
             size=status.st_size,
             stamp=f"{status.st_size}-{status.st_mtime_ns}",
-            fetch=lambda start, end: os.pread(descriptor, end - start, start),
+            fetch=fetch,
             stride=_LOCAL_STRIDE_BYTES,
         )
 

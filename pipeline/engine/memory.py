@@ -1,10 +1,11 @@
 """Measure peak memory use, and tune glibc's allocator for inference on a CPU."""
 
 import ctypes
-import resource
+import sys
 from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import torch
 
 # The option numbers of `mallopt`, from glibc's malloc.h.
@@ -50,7 +51,12 @@ def _read_peak_resident_bytes() -> int:
         for line in Path("/proc/self/status").read_text("utf-8", "replace").splitlines():
             if line.startswith("VmHWM:"):
                 return 1024 * int(line.split()[1])
-    return 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    if sys.platform == "win32":
+        return psutil.Process().memory_info().peak_wset
+    import resource  # psutil knows the peak only on Windows, which lacks this module.
+
+    unit_bytes = 1 if sys.platform == "darwin" else 1024
+    return unit_bytes * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
 
 def release_freed_memory() -> None:

@@ -3,8 +3,9 @@
 - `<to>/findings.parquet` and `findings.csv` have one row for each image. A row has the bounding
   box of the finding's cue and the cue's effect when it is pasted onto other images. The box (`x`,
   `y`, `width`, `height`) is in fractions of the original image, from its top left corner.
-- `<to>/samples.json` is a `fiftyone.types.LegacyFiftyOneDataset`. It is the only FiftyOne format
-  with heatmaps that no release of FiftyOne has to migrate.
+- `<to>/samples.json` opens as a `fiftyone.types.FiftyOneDataset`. It has the layout of
+  `LegacyFiftyOneDataset`, the only one with heatmaps that no release of FiftyOne has to migrate.
+  That layout has no schema, so `add_dynamic_sample_fields()` declares the boxes' attributes.
 - `<to>/labels.json` and `data.json` are a `FiftyOneImageDetectionDataset` with only the boxes. Load
   it with `data_path="data.json"`.
 

@@ -8,8 +8,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import normalize
-from tqdm import tqdm
 
+from ..system.progress_bars import open_progress_bar
 from .settings import Device
 
 TextEmbedder = Callable[[str], Tensor]
@@ -56,7 +56,7 @@ class TextEncoder:
         """
         self.module.eval().to(device)
         batch_size = max(1, TEXTS_PER_BATCH // texts_per_class) * texts_per_class
-        batches = tqdm(tokens_TL.split(batch_size), "Encoding texts", disable=None, leave=False)
+        batches = open_progress_bar(tokens_TL.split(batch_size), desc="Encoding texts", leave=False)
         class_means = []
         for batch_TL in batches:
             embeddings_TD = normalize(self.encode(batch_TL.to(device)).float())

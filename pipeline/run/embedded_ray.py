@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
+import psutil
 import ray
 from ray import _raylet
 from ray._private import services, utils
@@ -25,10 +26,11 @@ from ray._private.node import Node
 
 from ..errors import UsageError
 from ..system.files import is_writable
+from ..system.platforms import refuse_windows
 from .settings import WORKER_ENVIRONMENT
 
-MAX_TEMP_DIR_LENGTH = 36
-"""The longest path to which Ray can still append its socket names within the limit of 107 bytes."""
+MAX_TEMP_DIR_LENGTH = 32 if sys.platform == "darwin" else 36
+"""The longest path to which Ray can append its socket names within 107 bytes, or 103 on macOS."""
 PLAIN_PATH_PATTERN = re.compile(r"/[\w./+=@-]*", re.ASCII)
 RAY_DEFAULT_ENVIRONMENT = {
     "RAY_USAGE_STATS_ENABLED": "0",
@@ -65,8 +67,9 @@ def prepare_embedded_ray() -> dict[str, Any]:
         The keyword arguments for `ray.init` that are specific to an embedded Ray.
 
     Raises:
-        UsageError: If no directory is usable for Ray's sockets.
+        UsageError: If no directory is usable for Ray's sockets, or on Windows.
     """
+    refuse_windows("A run")
     os.environ.update(RAY_DEFAULT_ENVIRONMENT | os.environ | WORKER_ENVIRONMENT)
     options: dict[str, Any] = {"include_dashboard": False, "resources": {PREPARED_RESOURCE: 1}}
     temp_dir = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
@@ -167,8 +170,6 @@ def kill_embedded_ray(node: Any) -> None:
     Args:
         node: The `Node` that `ray.init` has started.
     """
-    import psutil  # Ray bundles psutil, which can be imported only after `import ray`.
-
     pids = [info.process.pid for infos in node.all_processes.values() for info in infos]
     ray_processes = [psutil.Process(pid) for pid in pids if psutil.pid_exists(pid)]
     children = [child for process in ray_processes for child in process.children(recursive=True)]

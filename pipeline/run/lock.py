@@ -31,6 +31,7 @@ from typing import Any, Self
 from ..errors import RunError, UsageError
 from ..storage.files import Storage
 from ..system.credentials import redact_secrets
+from ..system.platforms import refuse_windows
 from ..system.retry import call_with_retries
 from .processes import read_machine_id, read_process_start_time
 
@@ -49,7 +50,7 @@ class Lock:
     """A context manager that holds the lock of a run directory.
 
     Entering waits while another process holds the lock. It raises `UsageError` if the wait lasts
-    longer than `wait_s`, or if the directory cannot be written.
+    longer than `wait_s`, if the directory cannot be written, or on Windows.
 
     Attributes:
         storage: The run directory.
@@ -71,6 +72,7 @@ class Lock:
     _stop: threading.Event = field(default_factory=threading.Event)
 
     def __enter__(self) -> Self:
+        refuse_windows("A run")
         self._record = _build_holder_record()
         try:
             self._generation = self._acquire()

@@ -10,12 +10,11 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, TextIO
 
-from tqdm import tqdm
-
 from ..errors import UsageError
 from ..storage import Storage
 from ..system.credentials import redact_secrets
 from ..system.failures import format_failure_reasons, group_failure_reasons
+from ..system.progress_bars import open_progress_bar
 from .rate import RateEstimator
 from .status import Status
 
@@ -112,7 +111,7 @@ class Progress(AbstractContextManager["Progress"]):
         """Redraw the progress bar with the latest status."""
         status = self._status
         if self._bar is None:
-            self._bar = tqdm(file=self.stream, dynamic_ncols=True, bar_format=BAR_FORMAT)
+            self._bar = open_progress_bar(file=self.stream, bar_format=BAR_FORMAT)
         self._bar.total = max(status.forwards, 1)
         self._bar.n = min(status.counters.forwards, self._bar.total)
         self._bar.set_description_str(_format_image_count(status), refresh=False)

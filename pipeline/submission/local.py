@@ -13,6 +13,7 @@ from typing import Any, ClassVar
 
 from ..compat.old_members import serve_old_members
 from ..run.processes import read_process_start_time
+from ..system.platforms import refuse_windows
 from .backend import Job, Log, State
 from .job_folder import SubmissionFolder
 from .templates import render_template
@@ -49,7 +50,8 @@ class Local:
         )
 
     def check(self, job: Job, log: Log) -> None:
-        """Do nothing, because this backend has no requirements beyond valid settings."""
+        """Raise `UsageError` on Windows, which cannot run the job's script."""
+        refuse_windows("submit=local")
 
     def start(self, job: Job, id: str) -> None:
         """Start the script in a new process session, and record its process ID."""

@@ -2,10 +2,13 @@
 
 import errno
 import os
+import re
 import tempfile
 import uuid
 from contextlib import suppress
 from functools import cache
+
+from .platforms import get_user_id
 
 UNSUPPORTED_ERRNOS = {
     errno.EINVAL,
@@ -85,7 +88,8 @@ def is_writable(directory: str) -> bool:
         Whether the write succeeded.
     """
     existing = os.path.abspath(directory)
-    while not os.path.lexists(existing):
+    # On Windows, even the root may be missing, if the path names a drive that does not exist.
+    while not os.path.lexists(existing) and existing != os.path.dirname(existing):
         existing = os.path.dirname(existing)
     try:
         with tempfile.TemporaryFile(dir=existing, buffering=0) as file:
@@ -125,7 +129,7 @@ def get_writable_directory(directory: str) -> str:
     cache_directories = _list_cache_directories(directory)
     if not directory.startswith("~") and all(map(is_writable, cache_directories)):
         return directory
-    name = directory.strip("/~").replace("/", "-") or "home"
+    name = re.sub(r"[/\\:]", "-", directory.strip("/~")) or "home"
     with suppress(OSError):
         mirror = os.path.join(_create_private_temporary_directory(), name)
         for source in cache_directories:
@@ -145,9 +149,9 @@ def _list_cache_directories(directory: str) -> list[str]:
 
 def _create_private_temporary_directory() -> str:
     """Create or reuse a temporary directory that belongs to the current user."""
-    directory = os.path.join(tempfile.gettempdir(), f"pixel-quorum-{os.getuid()}")
+    directory = os.path.join(tempfile.gettempdir(), f"pixel-quorum-{get_user_id()}")
     os.makedirs(directory, 0o700, exist_ok=True)
-    if os.lstat(directory).st_uid != os.getuid():  # Another user has taken the name.
+    if os.lstat(directory).st_uid != get_user_id():  # Another user has taken the name.
         return tempfile.mkdtemp()
     return directory
 
@@ -176,7 +180,7 @@ def _sync_directory(directory: str) -> None:
     """Flush a directory's entries to the disk, so that a rename survives a power failure."""
     try:
         descriptor = os.open(directory, os.O_RDONLY)
-    except PermissionError:  # The directory is writable but not readable.
+    except PermissionError:  # The directory is not readable, or this is Windows.
         return
     try:
         _sync_descriptor(descriptor)

@@ -25,6 +25,7 @@ from ...system.credentials import redact_secrets
 from ...system.error_messages import format_one_line
 from ...system.files import write_atomically
 from ...system.pipe_permission import get_allowed_pipes
+from ...system.progress_bars import open_progress_bar
 from ..archive_names import expand_pipe, hash_text, is_pipe, name_archive
 from ..byte_ranges import NotSeekableError, open_range_reader
 from ..cache_files import get_cache_directory
@@ -388,7 +389,7 @@ def _remove_files(directory: Path, keep: Path | None) -> None:
 def _show_progress(source: str, total_bytes: int | None) -> tqdm:
     """Open a progress bar, which is shown only on a terminal."""
     name = name_archive(source)
-    return tqdm(desc=name, total=total_bytes, unit="B", unit_scale=True, disable=None, leave=False)
+    return open_progress_bar(desc=name, total=total_bytes, unit="B", unit_scale=True, leave=False)
 
 
 def _describe(source: str) -> str:

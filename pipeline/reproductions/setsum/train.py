@@ -14,9 +14,9 @@ from safetensors import safe_open
 from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor
 from torch.nn.functional import cross_entropy
-from tqdm import tqdm
 
 from ...storage import Storage
+from ...system.progress_bars import open_progress_bar
 from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
 from .digits import N_CLASSES, N_TILES, Digits, compute_set_sum
 from .model import build_network, normalise_composites
@@ -183,7 +183,7 @@ def _iterate_with_progress(n_steps: int, losses: list[float]) -> Iterator[int]:
 
     A terminal gets a progress bar. Otherwise a line is printed every `PROGRESS_INTERVAL_S`.
     """
-    bar = tqdm(range(n_steps), unit="step", dynamic_ncols=True, disable=not sys.stderr.isatty())
+    bar = open_progress_bar(range(n_steps), unit="step")
     last_print_time = time.monotonic()
     for step in bar:
         yield step
