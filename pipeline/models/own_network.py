@@ -3,6 +3,7 @@
 from contextlib import suppress
 from dataclasses import dataclass, field
 from inspect import signature
+from pathlib import Path
 from typing import Any
 
 import torch
@@ -76,9 +77,7 @@ class OwnNetwork:
             UsageError: If the class is not allowed, does not exist or does not return a module, or
                 if the weights do not fit.
         """
-        module = self._create_network(plugins)
-        if self.weights is not None:
-            module = self._load_weights(module, self.weights, plugins)
+        module = self.load_network(plugins)
         weights_hash = hash_weights(module)
         return prepare_model(
             module,
@@ -90,6 +89,35 @@ class OwnNetwork:
             cam_layer=self.cam_layer,
             output=self.output,
         )
+
+    def load_network(self, plugins: Plugins = ()) -> nn.Module:
+        """Build the network with its weights, without fused layers or wrappers.
+
+        Args:
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The module on the CPU.
+
+        Raises:
+            UsageError: If the network cannot be built, or if its weights do not fit.
+        """
+        module = self._create_network(plugins)
+        return module if self.weights is None else self._load_weights(module, self.weights, plugins)
+
+    def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
+        """Write a state dict for the network's `load_state_dict`.
+
+        Args:
+            network: A result of `load_network`, whose weights may have been changed.
+            directory: An empty directory.
+
+        Returns:
+            The name of the setting and its value, with which this loader loads the saved weights.
+        """
+        path = directory / "weights.pth"
+        torch.save(network.state_dict(), path)
+        return "weights", path
 
     def _load_weights(self, module: nn.Module, source: str, plugins: Plugins) -> nn.Module:
         """Return the network with a file's weights, rebuilt if the file has other classes."""

@@ -88,9 +88,7 @@ class TimmModel:
             UsageError: If the model is unknown, or if its weights are unavailable or do not fit.
         """
         name = find_release_name(self.name.removeprefix("timm/"), self.weights)
-        module = create_network(
-            name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
-        )
+        module = self.load_network(plugins)
         check_class_count(getattr(module, "num_classes", None), self.output)
         if name == self.name and "mean" not in self.preprocessing:
             _warn_if_normalisation_is_ambiguous(name, self.weights)
@@ -108,6 +106,43 @@ class TimmModel:
             has_imagenet_classes=self._has_imagenet_classes(module),
             is_trusted=type(module).__module__.startswith("timm."),
         )
+
+    def load_network(self, plugins: Plugins = ()) -> nn.Module:
+        """Build the network with its weights, without fused layers or wrappers.
+
+        Args:
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The module on the CPU.
+
+        Raises:
+            UsageError: If the network cannot be built, or if its weights do not fit.
+        """
+        name = find_release_name(self.name.removeprefix("timm/"), self.weights)
+        return create_network(
+            name, self.weights, match=self.match, kwargs=self.kwargs, plugins=plugins
+        )
+
+    def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
+        """Write a state dict, which `timm.create_model` takes as its `checkpoint_path`.
+
+        The file is named after the release that the weights come from, if there is one, because
+        `load` takes the classes and the preprocessing from that name.
+
+        Args:
+            network: A result of `load_network`, whose weights may have been changed.
+            directory: An empty directory.
+
+        Returns:
+            The name of the setting and its value, with which this loader loads the saved weights.
+        """
+        config = network.pretrained_cfg
+        is_release = config.get("tag") and self._has_imagenet_classes(network)
+        stem = f"{config['architecture']}.{config['tag']}" if is_release else "weights"
+        path = directory / f"{stem}.pth"
+        torch.save(network.state_dict(), path)
+        return "weights", path
 
     def _has_imagenet_classes(self, module: Any) -> bool:
         """Return whether the weights are those of an ImageNet release, or random ones in its place.

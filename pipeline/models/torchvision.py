@@ -101,15 +101,8 @@ class TorchvisionModel:
             UsageError: If the weights cannot be downloaded or do not fit.
         """
         releases: Any = get_model_weights(self.name)
-        if self.weights == "default":
-            release = releases.DEFAULT
-        else:
-            release = releases.__members__.get(self.weights)
+        release, file_release = self._find_releases()
         network, n_classes = self._create_network_with_weights(release, plugins)
-
-        # A release that was downloaded by hand is recognised by its file name.
-        file_name = Path(self.weights).name
-        file_release = next((item for item in releases if Path(item.url).name == file_name), None)
         if file_release and f"{self.name}.{file_release.name}" in ZERO_EPSILON_RELEASES:
             _zero_batch_norm_epsilons(network)
         closest_release = file_release or releases.DEFAULT
@@ -133,6 +126,49 @@ class TorchvisionModel:
                 and bool(release or file_release or self.weights == "random")
             ),
         )
+
+    def load_network(self, plugins: Plugins = ()) -> nn.Module:
+        """Build the network with its weights, without fused layers or wrappers.
+
+        Args:
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The module on the CPU.
+
+        Raises:
+            UsageError: If the network cannot be built, or if its weights do not fit.
+        """
+        release, _ = self._find_releases()
+        network, _ = self._create_network_with_weights(release, plugins)
+        return network
+
+    def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
+        """Write a state dict for the network's `load_state_dict`.
+
+        The file is named after the release that the weights come from, if there is one, because
+        `load` takes the classes and the preprocessing from that name.
+
+        Args:
+            network: A result of `load_network`, whose weights may have been changed.
+            directory: An empty directory.
+
+        Returns:
+            The name of the setting and its value, with which this loader loads the saved weights.
+        """
+        release = next(filter(None, self._find_releases()), None)
+        path = directory / (Path(release.url).name if release else "weights.pth")
+        torch.save(network.state_dict(), path)
+        return "weights", path
+
+    def _find_releases(self) -> tuple[Any, Any]:
+        """Return the release that `weights` names, and the release whose file it is, or None."""
+        releases: Any = get_model_weights(self.name)
+        is_default = self.weights == "default"
+        release = releases.DEFAULT if is_default else releases.__members__.get(self.weights)
+        # A release that was downloaded by hand is recognised by its file name.
+        file_name = Path(self.weights).name
+        return release, next((item for item in releases if Path(item.url).name == file_name), None)
 
     def _create_network_with_weights(
         self, release: WeightsEnum | None, plugins: Plugins

@@ -110,6 +110,43 @@ class TransformersModel:
             class_names=read_class_names(network.config),
         )
 
+    def load_network(self, plugins: Plugins = ()) -> torch.nn.Module:
+        """Build the network with its weights, without fused layers or wrappers.
+
+        Args:
+            plugins: The packages that may be imported, such as a package that contains weights.
+
+        Returns:
+            The module on the CPU.
+
+        Raises:
+            UsageError: If the network cannot be built, or if its weights do not fit.
+        """
+        lock = nullcontext() if self._is_directory else hold_process_lock()
+        with use_transformers(self.name) as transformers, lock:
+            _, network = self._load_network(transformers, plugins)
+        return network
+
+    def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
+        """Write the network and its image processor as a directory for `from_pretrained`.
+
+        Args:
+            network: A result of `load_network`, whose weights may have been changed.
+            directory: An empty directory.
+
+        Returns:
+            The name of the setting and its value, with which this loader loads the saved weights.
+        """
+        with use_transformers(self.name) as transformers:
+            network.save_pretrained(directory)
+            processor, _ = self._load_processor(transformers, network.config, CLASSIFICATION_TASK)
+            if processor is not None:
+                processor.save_pretrained(directory)
+        path = directory / "model.safetensors"
+        # An adapter as the name would be merged in place of the file. A large model has several.
+        is_file_enough = path.is_file() and not Adapter.find(self.name)
+        return ("weights", path) if is_file_enough else ("name", directory)
+
     def class_names(self) -> list[str]:
         """Read the class names from the model's configuration, without loading its weights.
 
