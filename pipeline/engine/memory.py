@@ -5,7 +5,6 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-import psutil
 import torch
 
 # The option numbers of `mallopt`, from glibc's malloc.h.
@@ -52,6 +51,8 @@ def _read_peak_resident_bytes() -> int:
             if line.startswith("VmHWM:"):
                 return 1024 * int(line.split()[1])
     if sys.platform == "win32":
+        import psutil
+
         return psutil.Process().memory_info().peak_wset
     import resource  # psutil knows the peak only on Windows, which lacks this module.
 
