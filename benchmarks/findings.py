@@ -69,8 +69,8 @@ def _count_passes(run: RunDir, manifest: Mapping[str, Any]) -> dict[str, int]:
 @contextmanager
 def _watch_processes() -> Iterator[dict[str, float]]:
     """Yield a dictionary that gets the time and peak memory of this process and its children."""
-    own = psutil.Process()
-    cpu_seconds_before = sum(own.cpu_times()[:2])
+    driver = psutil.Process()
+    cpu_seconds_before = sum(driver.cpu_times()[:2])
     cpu_seconds: dict[int, float] = {}
     total_bytes = [0]
     is_done = threading.Event()
@@ -79,9 +79,11 @@ def _watch_processes() -> Iterator[dict[str, float]]:
         """Sample all processes until the block ends."""
         while not is_done.wait(MEMORY_POLL_INTERVAL_S):
             with suppress(psutil.Error):  # A process may end while it is being measured.
-                processes = [own, *own.children(recursive=True)]
-                cpu_seconds.update({one.pid: sum(one.cpu_times()[:2]) for one in processes})
-                total_bytes.append(sum(one.memory_info().rss for one in processes))
+                processes = [driver, *driver.children(recursive=True)]
+                cpu_seconds.update(
+                    {process.pid: sum(process.cpu_times()[:2]) for process in processes}
+                )
+                total_bytes.append(sum(process.memory_info().rss for process in processes))
 
     cost: dict[str, float] = {}
     start = time.monotonic()

@@ -95,7 +95,11 @@ def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:
     if last:  # The findings are about the model of the last command.
         stored = [settings for settings in stored if _has_same_model(settings, last[-1])]
     candidates = [*stored, *last]
-    matching = [one for one in candidates if method is None or method in one.get("methods", ())]
+    matching = [
+        settings
+        for settings in candidates
+        if method is None or method in settings.get("methods", ())
+    ]
     if not matching:
         names = sorted({name for settings in candidates for name in settings.get("methods", ())})
         raise UsageError(

@@ -113,6 +113,6 @@ def _describe_concepts(manifest: Mapping[str, Any], concepts: Sequence[Concept])
         text += (
             f" For {n_unknown} concepts nothing says whether they are the object, so they cannot "
             "be findings. Look at their sheets in the report, and mark them with "
-            f"{EVIDENCE.job} 'context=[ID]' 'objects=[ID]'."
+            f"{EVIDENCE.job} out=<run> 'context=[ID]' 'objects=[ID]'."
         )
     return text

@@ -79,7 +79,10 @@ def build_section(
         classes=[
             (
                 stored.format_class(concepts[0].target),
-                [_build_concept_sheet(stored, one, has_images=has_images) for one in concepts],
+                [
+                    _build_concept_sheet(stored, concept, has_images=has_images)
+                    for concept in concepts
+                ],
             )
             for concepts in classes[:MAX_REPORTED_CLASSES]
         ],

@@ -265,8 +265,8 @@ def _update_marks(
             continue
         if unknown := [concept_id for concept_id in listed if concept_id not in ids]:
             raise UsageError(
-                f"{name}={unknown[0]}: No concept has this ID. Copy the ID from the report or from "
-                "concepts.parquet, which `pixel-quorum aggregate` writes."
+                f"{name}={unknown[0]}: No concept has this ID. Copy the ID from the report, which "
+                "`pixel-quorum aggregate` writes, and repeat the other settings of that search."
             )
         updated = {concept_id: mark for concept_id, mark in updated.items() if mark != role}
         updated |= dict.fromkeys(listed, role)

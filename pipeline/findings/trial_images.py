@@ -1,8 +1,9 @@
 """Load the images that a group's trials need, and fit cues and cue detectors to them."""
 
 import logging
+import threading
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
@@ -138,6 +139,7 @@ class TrialImageLoader:
 
     work: StepWork
     test_pool: Sequence[ImageRecord]
+    _pool_lock: threading.Lock = field(default_factory=threading.Lock)
 
     def load(self, group: Group) -> TrialImages:
         """Read the images of a group, and select its test images and unrelated images.
@@ -151,7 +153,8 @@ class TrialImageLoader:
         Raises:
             ValueError: If too few images can be read.
         """
-        pool, records = self._readable_pool
+        with self._pool_lock:  # Each reader thread would otherwise read its own copy.
+            pool, records = self._readable_pool
         other_indices = select_others(records, group["predicted"], MAX_IMAGES_OF_OTHER_CLASSES)
         if len(other_indices) < MIN_IMAGES_OF_OTHER_CLASSES:
             raise ValueError(
@@ -200,4 +203,4 @@ class TrialImageLoader:
                 "None of the images for this trial can be read. Check that the dataset's files "
                 "still exist."
             )
-        return ImageBatch(torch.stack(images), torch.stack(evidence)), readable
+        return ImageBatch.stack(images, evidence), readable

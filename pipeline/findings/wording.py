@@ -125,7 +125,9 @@ def describe_concept(concept: Concept, class_name: str) -> str:
         if not concept.effects:
             sentences.append("It is too rare to be tested.")
         elif not concept.is_relied_on:
-            sentences.append("No test shows that it changes predictions more than its control.")
+            sentences.append(
+                "Once the number of tests is allowed for, none proves that the model relies on it."
+            )
     if concept.is_class_of_blank and "alone" in concept.effects:
         sentences.append(
             f"A blank image is classified as {class_name} too, so a region counts only if it alone "

@@ -284,11 +284,12 @@ def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
         strongest[concept.target] = max(strongest[concept.target], measure_added(concept))
 
     def guess(concept: Concept) -> float:
-        """Return the suspicion. A region that does no more than a blank image has none."""
-        if not concept.beats_blank_image:
+        """Return the suspicion. It is 0 unless the region alone clearly gives the class."""
+        alone = concept.effects.get("alone")
+        if alone is None or not alone.changes_predictions or not concept.beats_blank_image:
             return 0.0
         weakness = 1 - measure_added(concept) / strongest[concept.target]
-        return max(0.0, concept.effects["alone"].change.value) * weakness
+        return alone.change.value * weakness
 
     return [
         replace(concept, suspicion=guess(concept)) if concept.role == "unknown" else concept

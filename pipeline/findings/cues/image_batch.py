@@ -1,5 +1,6 @@
 """A batch of images with cached estimates of where their objects are and how they look."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -19,6 +20,8 @@ GRAIN_RADIUS_FRACTION = 0.02
 """Images are blurred over this fraction of their side first, because noise has stronger edges than
 objects have."""
 MIN_OBJECT_SALIENCY = 0.2
+IMAGES_PER_PORTION = 8
+"""Large batches are analysed in portions, because edges take several times an image's memory."""
 _INHERITED_PROPERTIES = (
     "saliency_B1HW",
     "object_B1HW",
@@ -54,6 +57,33 @@ class ImageBatch:
         subset = ImageBatch(self.pixels_BCHW[index], self.evidence_Bcc[index])
         vars(subset).update({name: getattr(self, name)[index] for name in _INHERITED_PROPERTIES})
         return subset
+
+    @classmethod
+    def stack(cls, images: Sequence[Tensor], evidence: Sequence[Tensor]) -> "ImageBatch":
+        """Build a batch, and compute the properties that its subsets inherit portion by portion.
+
+        Args:
+            images: The normalised images (C, H, W).
+            evidence: The evidence (c, c) of each image.
+
+        Returns:
+            The batch.
+        """
+        batch = cls(torch.stack(list(images)), torch.stack(list(evidence)))
+        portions = zip(
+            batch.pixels_BCHW.split(IMAGES_PER_PORTION),
+            batch.evidence_Bcc.split(IMAGES_PER_PORTION),
+            strict=True,
+        )
+        analysed = [cls(*portion)[:] for portion in portions]
+        for name in _INHERITED_PROPERTIES:
+            vars(batch)[name] = torch.cat([vars(portion).pop(name) for portion in analysed])
+        return batch
+
+    def split(self) -> "list[ImageBatch]":
+        """Return views of consecutive portions of `IMAGES_PER_PORTION` images."""
+        starts = range(0, len(self), IMAGES_PER_PORTION)
+        return [self[start : start + IMAGES_PER_PORTION] for start in starts]
 
     @cached_property
     def background_BC11(self) -> Tensor:

@@ -55,7 +55,7 @@ class OverlaidPattern(Cue):
             usual_mean_CHW=usual_mean_CHW,
             offset_CHW=group.pixels_BCHW.mean(0) - usual_mean_CHW,
             std_ratio_CHW=(_compute_pixel_std(group) / _compute_pixel_std(others)).clamp(max=1),
-            edges_ICHW=_compute_saturated_edges(group).half(),
+            edges_ICHW=torch.cat([_compute_saturated_edges(part).half() for part in group.split()]),
         )
 
     def add_to(self, images: ImageBatch) -> Tensor:
@@ -72,9 +72,12 @@ class OverlaidPattern(Cue):
 
         With the median, an image does not score high merely because it is in the group.
         """
-        edges_BP = normalize(_compute_saturated_edges(images).flatten(1))
         group_edges_IP = normalize(self.edges_ICHW.float().flatten(1))
-        return (edges_BP @ group_edges_IP.T).median(1).values
+        similarities = [
+            normalize(_compute_saturated_edges(portion).flatten(1)) @ group_edges_IP.T
+            for portion in images.split()
+        ]
+        return torch.cat(similarities).median(1).values
 
     def locate(self, images: ImageBatch) -> Tensor:
         """Return the area in which the group's images share their edges, as views of one mask."""
