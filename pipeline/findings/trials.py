@@ -177,7 +177,9 @@ def run_trial(
         "alone": probe.encode_for_report(cue.render_alone(images.group))[0],
         "shown": probe.encode_for_report(with_cue_BCHW[examples]),
         "shown_before": probe.encode_for_report(test_images.pixels_BCHW[examples]),
-        "said_before": [images.test_records[index].prediction for index in indices_B[examples]],
+        "said_before": [
+            images.test_records[index].prediction for index in indices_B[examples].tolist()
+        ],
         "cells": pool_to_cells(region_HW),
         "share": float(region_HW.float().mean()),
     }

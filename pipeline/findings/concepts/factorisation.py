@@ -81,7 +81,7 @@ def _factorise(
         strength_nQ, components, _ = non_negative_factorization(
             cells_nD,
             H=components_QD,
-            n_components=rank,
+            n_components=rank,  # type: ignore[arg-type]
             init="nndsvda",
             update_H=components_QD is None,
             random_state=0,
