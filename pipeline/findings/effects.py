@@ -113,19 +113,27 @@ def estimate_effect(test: str, pairs: Sequence[Mapping[str, Any]], confidence: f
         control_rate=Interval(
             *estimate_proportion(int(control_hit_n.sum()), len(pairs), confidence)
         ),
-        change=_estimate_rate_difference(hit_n, control_hit_n, confidence),
+        change=estimate_rate_difference(hit_n, control_hit_n, confidence),
         log_odds_change=Interval(difference.mean, difference.low, difference.high),
         p_value=difference.compute_p_value(),
     )
 
 
-def _estimate_rate_difference(
+def estimate_rate_difference(
     hit_n: np.ndarray, control_hit_n: np.ndarray, confidence: float
 ) -> Interval:
-    """Return the difference of two paired rates, with the interval of Bonett and Price.
+    """Estimate the difference of two paired rates, with the interval of Bonett and Price.
 
     It is the Wald interval after one pair of each discordant kind is added (J. Educ. Behav. Stat.
     2012).
+
+    Args:
+        hit_n: Whether the first image of each pair is a hit.
+        control_hit_n: Whether the second image is a hit.
+        confidence: The confidence level.
+
+    Returns:
+        The first rate minus the second rate.
     """
     n = len(hit_n)
     n_gained = int((hit_n & ~control_hit_n).sum())

@@ -15,6 +15,7 @@ import torch
 from torch import Tensor
 
 from ..data import SampleRef
+from ..data.moving import relocate_dataset
 from ..engine import Engine
 from ..game.session import EngineCoroutine
 from ..models import Model
@@ -47,6 +48,7 @@ class FindingReplay:
         model: The model for which images are prepared and on which tests run. None loads the model
             of the run.
         plugins: Other packages whose classes the stored settings may name.
+        moved_shards: The new location of the run's images, or None if they have not moved.
 
     Attributes:
         finding: The finding or concept.
@@ -63,6 +65,7 @@ class FindingReplay:
         finding_id: str,
         model: Model | None = None,
         plugins: Sequence[str] = (),
+        moved_shards: Any = None,
     ):
         self.finding = stored.find(finding_id)
         self._run = run
@@ -70,6 +73,7 @@ class FindingReplay:
         provenance = index_by_fingerprint(run.read_all_metadata())
         config = provenance[self.finding.row["fingerprint"]]["config"]
         dataset = provenance[stored.manifest["evidence"]]["config"]["dataset"]
+        dataset = relocate_dataset(dataset, moved_shards)
         settings = config | {"out": run.out, "dataset": dataset, "plugins": list(plugins)}
         if "trials" in config:  # Up to version 5, this setting named the step and its file.
             settings |= {"step": "trials", "step_file": config["trials"]}
@@ -110,7 +114,7 @@ class FindingReplay:
             region_HW = yield from self.locate_region(view)
             return None if region_HW is None else (image_CHW, image_CHW * ~region_HW)
         batch = _build_batch(view)
-        detector = self._fitted_cue.detector
+        detector = self.fitted_cue.detector
         if detector.detect(batch):
             return image_CHW, self._clip(detector.cue.remove_from(batch)[0])
         return self._clip(detector.cue.add_to(batch)[0]), image_CHW
@@ -130,7 +134,7 @@ class FindingReplay:
         finding = self.finding
         if isinstance(finding, Finding):
             batch = _build_batch(view)
-            detector = self._fitted_cue.detector
+            detector = self.fitted_cue.detector
             return detector.cue.locate(batch)[0] if detector.detect(batch) else None
         cells = [0]
         if isinstance(self.work, ConceptWork):
@@ -154,7 +158,7 @@ class FindingReplay:
         """
         finding = self.finding
         if isinstance(finding, Finding):
-            detector, control = self._fitted_cue
+            detector, control = self.fitted_cue
             images = self._trial_images.test_images
             images = images[~detector.detect(images)]
             for pair in zip(detector.cue.add_to(images), control.add_to(images), strict=True):
@@ -206,7 +210,7 @@ class FindingReplay:
         return self.work.image_loader.load(self.finding.group)
 
     @cached_property
-    def _fitted_cue(self) -> FittedCue:
+    def fitted_cue(self) -> FittedCue:
         """The cue, fitted to the same images as in its trial. Raises ValueError if it is gone."""
         fitted = self._trial_images.fit_cue_with_control(self.finding.kind)
         if fitted is None:
