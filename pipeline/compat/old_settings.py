@@ -83,6 +83,28 @@ Settings are compared with those of stored rows, and they are hashed into the na
 studies and W&B runs. A class must therefore keep one spelling, wherever its source is.
 """
 
+LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
+    "dataset.all_images": [False],
+    "dataset.allow_pipe": [False, True],  # A permission changes no row.
+    "dataset.box_fit": [None],
+    "dataset.box_format": [None],
+    "dataset.box_units": [None],
+    "dataset.boxes": [None],
+    "dataset.cache_gb": [None],
+    "dataset.class_level": [None],
+    "dataset.image_root": [None],
+    "dataset.label_separator": [None],
+    "dataset.only_with_boxes": [False],
+    "dataset.path_column": [None],
+    "engine.ranking": [None, "auto"],
+    "pipeline.data.shards.Shards.labels": [None],
+    "rows": ["current"],
+}
+"""The settings that earlier releases lack, each with the values that continue their commands.
+
+A key is the path of the setting, or begins with a class path if only that class lacked the setting.
+"""
+
 REMOVED_SETTING = re.compile(r"methods\.\w+\.objective")
 """Matches the keys that commands still accept although no YAML file has them any more."""
 
@@ -145,8 +167,8 @@ def _get_stored_class_path(path: str) -> str:
     return current_path
 
 
-def omit_unchosen_ranking(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Leave out `engine.ranking` unless it names a precision, as earlier releases lack it.
+def omit_later_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Leave out the `LATER_DEFAULTS` that the user has not changed, as earlier releases lack them.
 
     The same command then keeps the names that are hashed from its settings, such as those of its
     Optuna study and its W&B run.
@@ -155,12 +177,19 @@ def omit_unchosen_ranking(settings: Mapping[str, Any]) -> dict[str, Any]:
         settings: The complete settings of a command.
 
     Returns:
-        A shallow copy of the settings.
+        A copy of the settings.
     """
-    engine = settings.get("engine")
-    if not isinstance(engine, Mapping) or engine.get("ranking") not in (None, "auto"):
-        return dict(settings)
-    return {**settings, "engine": {name: engine[name] for name in engine if name != "ranking"}}
+
+    def omit(node: Mapping[str, Any], prefix: str) -> dict[str, Any]:
+        """Filter one level of the settings, whose keys begin with `prefix`."""
+        return {
+            name: omit(value, f"{prefix}{name}.") if isinstance(value, Mapping) else value
+            for name, value in node.items()
+            if value not in LATER_DEFAULTS.get(f"{prefix}{name}", ())
+            if value not in LATER_DEFAULTS.get(f"{node.get('_target_')}.{name}", ())
+        }
+
+    return omit(settings, "")
 
 
 def uses_old_defaults(command_history: str) -> bool:

@@ -8,6 +8,7 @@ are found by their fingerprints, so nothing is computed twice.
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import numpy as np
@@ -15,13 +16,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..compat.old_members import serve_old_members
-from ..compat.old_settings import omit_unchosen_ranking
+from ..compat.old_settings import omit_later_defaults
 from ..components import compute_fingerprint
 from ..components.limits import at_least, check_limits, setting
 from ..errors import UsageError
 from ..storage import RunDir, Storage
 from ..studies import Study
 from .definition import Axis, format_options
+from .journal import repair_journal, translate_journal_errors
 
 if TYPE_CHECKING:
     import optuna
@@ -50,7 +52,7 @@ class Adaptive:
     adaptive: ClassVar[bool] = True
     # The total number of trials, including those of earlier commands.
     trials: int = setting(20, at_least(1))
-    seed: int = 0
+    seed: int = setting(0, at_least(0))  # Different seeds give independent searches.
     # The column of the rows to optimise. It is averaged over the images.
     measure: str = "auc_probability"
     # Use only the rows of this objective, or for masks of this trial number. null uses all rows.
@@ -136,23 +138,31 @@ class Adaptive:
 
         Raises:
             UsageError: If Optuna cannot be imported, or `out` is not a local directory.
+            RunError: If the journal cannot be written.
         """
-        study = self._open_study(out, axes, settings)
+        journal = _locate_journal(out)
+        with translate_journal_errors(journal):
+            study = self._open_study(journal, axes, settings)
         from optuna.samplers import TPESampler
         from optuna.trial import Trial, TrialState
 
-        interrupted = [trial._trial_id for trial in study.get_trials(states=(TrialState.RUNNING,))]
+        interrupted = study.get_trials(states=(TrialState.RUNNING,))
         while interrupted or len(study.trials) < self.trials:
             # With one seed per trial, a resumed search continues as if it had not been killed.
-            study.sampler = TPESampler(seed=self.seed + len(study.trials))
-            trial = Trial(study, interrupted.pop(0)) if interrupted else study.ask()
-            value = evaluate_cell({axis.option: _suggest_value(trial, axis) for axis in axes})
-            if value is None:
-                study.tell(trial, state=TrialState.FAIL)
-                yield f"trial {trial.number}: failed"
-            else:
-                study.tell(trial, value)
-                yield f"trial {trial.number}: {self.measure} {value:.4f}"
+            number = interrupted[0].number if interrupted else len(study.trials)
+            (seed,) = np.random.SeedSequence([self.seed, number]).generate_state(1)
+            study.sampler = TPESampler(seed=int(seed))
+            with translate_journal_errors(journal):
+                trial = Trial(study, interrupted.pop(0)._trial_id) if interrupted else study.ask()
+                options = {axis.option: _suggest_value(trial, axis) for axis in axes}
+            value = evaluate_cell(options)
+            # The sampler ranks a pruned trial last. It never sees a trial in the state FAIL, so a
+            # choice that always fails would look unexplored and be tried again and again.
+            state = TrialState.PRUNED if value is None else TrialState.COMPLETE
+            with translate_journal_errors(journal):
+                study.tell(trial, value, state)
+            result = "failed" if value is None else f"{self.measure} {value:.4f}"
+            yield f"trial {trial.number}: {result}"
         if completed := study.get_trials(states=(TrialState.COMPLETE,)):
             best = study.best_trial
             options = format_options({option: str(value) for option, value in best.params.items()})
@@ -186,11 +196,11 @@ class Adaptive:
         return None if np.isnan(mean) else mean
 
     def _open_study(
-        self, out: str, axes: Sequence[Axis], settings: Mapping[str, Any]
+        self, journal: Path, axes: Sequence[Axis], settings: Mapping[str, Any]
     ) -> "optuna.Study":
         """Load or create the Optuna study whose name is the fingerprint of this search.
 
-        `UsageError` is raised if Optuna cannot be imported, or if `out` is not a local directory.
+        `UsageError` is raised if Optuna cannot be imported.
         """
         try:
             import optuna
@@ -201,17 +211,11 @@ class Adaptive:
                 f"sweep=optuna: Optuna is not installed or cannot be imported ({error}). Run `pip "
                 "install 'pixel-quorum[sweep]'`."
             ) from None
-        storage = Storage(out)
-        if not storage.is_local:
-            raise UsageError(
-                f"out={out}: Optuna keeps its journal in a local file. Set out to a local "
-                "directory."
-            )
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         direction = self.direction or "minimize"
         row_settings = {
             name: value
-            for name, value in omit_unchosen_ranking(settings).items()
+            for name, value in omit_later_defaults(settings).items()
             if name not in IGNORED_SETTINGS
         }
         identity = {
@@ -219,15 +223,25 @@ class Adaptive:
             "settings": _remove_swept_settings(row_settings, {axis.option for axis in axes}),
             "worth": [self.measure, self.facet, self.method, direction, self.seed],
         }
-        journal = storage.path(JOURNAL_FILE)
+        repair_journal(journal)
         # Optuna's default lock is a symbolic link, which some file systems do not support.
-        lock = JournalFileOpenLock(journal)
+        lock = JournalFileOpenLock(str(journal))
         return optuna.create_study(
             study_name=compute_fingerprint(identity),
-            storage=JournalStorage(JournalFileBackend(journal, lock)),
+            storage=JournalStorage(JournalFileBackend(str(journal), lock)),
             direction=direction,
             load_if_exists=True,
         )
+
+
+def _locate_journal(out: str) -> Path:
+    """Return the path of the journal, or raise `UsageError` if `out` is not a local directory."""
+    storage = Storage(out)
+    if not storage.is_local:
+        raise UsageError(
+            f"out={out}: Optuna keeps its journal in a local file. Set out to a local directory."
+        )
+    return Path(storage.path(JOURNAL_FILE))
 
 
 def _remove_swept_settings(settings: Mapping[str, Any], options: set[str]) -> Any:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ..compat.old_settings import omit_unchosen_ranking
+from ..compat.old_settings import omit_later_defaults
 from ..components import compute_fingerprint
 from ..storage import Storage
 from ..studies import StudySummary
@@ -95,7 +95,7 @@ def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
         has the same ID.
     """
     location = resolve_location(settings["out"])
-    logged_settings = omit_unchosen_ranking(select_logged_settings(settings))
+    logged_settings = omit_later_defaults(select_logged_settings(settings))
     return compute_fingerprint({"out": location, "settings": logged_settings})
 
 
@@ -109,7 +109,7 @@ def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[Stud
     Returns:
         A fingerprint of the run directory, the settings and the summary rows.
     """
-    other_settings = {key: value for key, value in settings.items() if key != "out"}
+    other_settings = omit_later_defaults({key: settings[key] for key in settings if key != "out"})
     rows = [list(map(dict, summary.rows)) for summary in summaries]
     plain_rows = json.loads(json.dumps(rows, default=str))
     location = resolve_location(settings["out"])

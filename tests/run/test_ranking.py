@@ -6,7 +6,7 @@ import pytest
 
 from jobs import evaluate, run
 from pipeline import studies
-from pipeline.compat.old_settings import omit_unchosen_ranking
+from pipeline.compat.old_settings import omit_later_defaults
 from pipeline.evaluation.rows import CURVES
 from pipeline.fast_copies import Choice
 from pipeline.run import ranking
@@ -103,9 +103,9 @@ def test_only_a_fast_copy_changes_the_fingerprints(settings, work):
 
 def test_names_that_are_hashed_from_settings_stay_those_of_earlier_releases():
     old = {"out": "x", "engine": {"precision": "fp32"}}
-    assert omit_unchosen_ranking(with_engine(old, ranking=None)) == old
-    assert omit_unchosen_ranking(with_engine(old, ranking="auto")) == old
-    assert omit_unchosen_ranking(with_engine(old, ranking="int8")) != old
+    assert omit_later_defaults(with_engine(old, ranking=None)) == old
+    assert omit_later_defaults(with_engine(old, ranking="auto")) == old
+    assert omit_later_defaults(with_engine(old, ranking="int8")) != old
 
 
 @pytest.mark.thorough

@@ -427,6 +427,54 @@ def test_a_search_that_was_killed_goes_on_as_it_would_have(tmp_path):
     assert searched(tmp_path / "cut") == [] and len(searched(tmp_path / "cut", trials=14)) == 2
 
 
+def test_a_search_avoids_a_choice_that_always_fails(tmp_path):
+    chosen = []
+
+    def evaluate(options):
+        chosen.append(options["masking"])
+        return {"zero": 0.5, "blur": 0.4}.get(options["masking"])
+
+    axes = [Axis(option="masking", values=["unfit", "zero", "blur"]), AXES[1]]
+    lines = list(Adaptive(trials=40, seed=5).search(str(tmp_path), axes, {}, evaluate))
+    assert chosen[20:].count("unfit") < 20 / 3  # This is less than its share by chance.
+    assert sum(line.endswith(": failed") for line in lines) == chosen.count("unfit") > 0
+    assert "masking=blur" in lines[-1]
+
+
+def test_neighbouring_seeds_share_no_trial(tmp_path):
+    values = []
+    for seed in range(3):
+        search = Adaptive(trials=6, seed=seed).search
+        list(search(str(tmp_path), AXES, {}, lambda options: values.append(options["p"]) or 0.0))
+    assert len(set(values)) == 18
+
+
+@pytest.mark.parametrize("damage", ["line break", "last line", "earlier line", "everything"])
+def test_a_search_continues_after_damage_to_its_journal(tmp_path, damage):
+    whole = searched(tmp_path / "whole", trials=5)
+    searched(tmp_path, trials=3)
+    journal = tmp_path / "optuna.journal"
+    content = journal.read_bytes()
+    lines = content.splitlines(keepends=True)
+    damaged, n_kept = {
+        "line break": (content[:-1], 2),
+        "last line": (content[:-30], 2),
+        "earlier line": (b"".join([*lines[:7], lines[7][:9], *lines[8:]]), 1),
+        "everything": (b"\0" * 50, 0),
+    }[damage]
+    journal.write_bytes(damaged)
+    (tmp_path / "optuna.journal.lock").touch()
+    assert searched(tmp_path, trials=5)[1:] == whole[n_kept + 1 :]
+    assert searched(tmp_path, trials=5) == []
+    assert (tmp_path / "optuna.journal.damaged").exists() == (damage == "earlier line")
+
+
+def test_a_full_disk_names_the_journal(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space left")))
+    with pytest.raises(RunError, match=r"optuna\.journal: .*No space left"):
+        searched(tmp_path)
+
+
 def test_another_space_or_other_settings_are_another_search(tmp_path):
     assert len(searched(tmp_path, trials=2)) == 2
     assert searched(tmp_path, trials=2, cluster={"actors": 9}, masking="blur") == []
