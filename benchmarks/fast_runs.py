@@ -38,6 +38,7 @@ import torch
 
 from benchmarks.turns import describe_machine
 from pipeline.engine.memory import keep_freed_memory
+from pipeline.system.allocation import count_usable_cores
 
 ROOT = Path(__file__).parents[1]
 CASES = ("run", "greedy", "avx2", "unexportable")
@@ -135,7 +136,7 @@ def measure_case(case: str, side: str, options: argparse.Namespace) -> Measureme
     variables = {
         "PYTHONPATH": os.pathsep.join(map(str, (checkout, plugins))),
         "PIXEL_QUORUM_CACHE": str(options.out / "cache"),
-        "OMP_NUM_THREADS": str(os.cpu_count()),
+        "OMP_NUM_THREADS": str(count_usable_cores()),
     }
     job, settings = "run", ["model=timm", f"model.name={options.model}"]
     if case == "greedy":

@@ -20,6 +20,7 @@ import torch
 
 from pipeline.models import PRECISION_DTYPES
 from pipeline.run.settings import WORKER_ENVIRONMENT
+from pipeline.system.allocation import count_usable_cores
 
 
 class Timing(NamedTuple):
@@ -195,7 +196,7 @@ def describe_machine(device: torch.device) -> str:
     """
     description = (
         f"{_read_processor_name()} ({torch.backends.cpu.get_cpu_capability()}), "
-        f"{torch.get_num_threads()} threads on {os.cpu_count()} processors, "
+        f"{torch.get_num_threads()} threads on {count_usable_cores()} processors, "
         f"load {os.getloadavg()[0]:.1f}, torch {torch.__version__}"
     )
     if device.type == "cuda":

@@ -22,6 +22,7 @@ from omegaconf import DictConfig, OmegaConf
 from ..errors import RunError, UsageError
 from ..sweep import Sweep
 from ..sweep.grid import iterate_combinations
+from ..system.allocation import count_usable_cores
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.files import DISK_ERRNOS, ensure_writable_cache_dirs
 from ..system.pipe_permission import allow_pipes
@@ -207,7 +208,7 @@ def entry_point(
 
 
 def _prepare_process() -> None:
-    """Set up the encoding, output streams and import path of a command's own process.
+    """Set up the encoding, output streams, threads and import path of a command's own process.
 
     In an ASCII locale, the process is replaced by a new run of the same command in UTF-8 mode.
     """
@@ -215,6 +216,9 @@ def _prepare_process() -> None:
         # File names with other characters cannot be read in this locale, so restart in UTF-8 mode.
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONUTF8": "1"})
     guard_output()
+    if (n_cores := count_usable_cores()) < (os.cpu_count() or 1):
+        # PyTorch would otherwise ignore a CPU quota, and start a thread for each of the cores.
+        os.environ.setdefault("OMP_NUM_THREADS", str(n_cores))
     sys.path.append(os.getcwd())  # Plugins may be here. They must not shadow installed packages.
     atexit.register(_skip_final_garbage_collection)
 

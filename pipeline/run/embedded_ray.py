@@ -25,6 +25,7 @@ from ray._private import services, utils
 from ray._private.node import Node
 
 from ..errors import UsageError
+from ..system.allocation import count_usable_cores, read_memory_limit
 from ..system.files import is_writable
 from ..system.platforms import refuse_windows
 from .settings import WORKER_ENVIRONMENT
@@ -56,6 +57,8 @@ IDLE_AGENT_COMMANDS = dict.fromkeys(
     shlex.join([sys.executable, "-I", "-S", "-c", IDLE_SCRIPT]),
 )
 """The raylet's arguments that start its agents, each with the command that replaces the agent."""
+LIMITED_OBJECT_STORE_BYTES = 2**28
+"""The size of Ray's object store under a memory limit. Images and rows do not pass through it."""
 EXIT_TIMEOUT_S = 5.0
 """The longest wait for killed processes, which need time to free their memory on a busy machine."""
 
@@ -72,6 +75,10 @@ def prepare_embedded_ray() -> dict[str, Any]:
     refuse_windows("A run")
     os.environ.update(RAY_DEFAULT_ENVIRONMENT | os.environ | WORKER_ENVIRONMENT)
     options: dict[str, Any] = {"include_dashboard": False, "resources": {PREPARED_RESOURCE: 1}}
+    # Ray by itself sees only the limits of a whole container, and not those of a job or a process.
+    options["num_cpus"] = count_usable_cores()
+    if read_memory_limit() is not None:
+        options["object_store_memory"] = LIMITED_OBJECT_STORE_BYTES
     temp_dir = os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
     fits_sockets = len(temp_dir) <= MAX_TEMP_DIR_LENGTH and PLAIN_PATH_PATTERN.fullmatch(temp_dir)
     if not (fits_sockets and is_writable(temp_dir)):

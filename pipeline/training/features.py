@@ -13,6 +13,7 @@ from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
 from ..studies.work import read_image
+from ..system.allocation import count_usable_cores
 
 BATCH_SIZE = 64
 
@@ -51,7 +52,7 @@ def extract_labelled_features(
     read = partial(_read_labelled_image, model, data)
     features: list[Tensor] = []
     labels: list[int] = []
-    with ThreadPoolExecutor() as pool, torch.inference_mode():
+    with ThreadPoolExecutor(count_usable_cores()) as pool, torch.inference_mode():
         for start in range(0, len(refs), BATCH_SIZE):
             batch = list(filter(None, pool.map(read, refs[start : start + BATCH_SIZE])))
             if batch:
