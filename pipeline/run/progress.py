@@ -15,6 +15,7 @@ from ..storage import Storage
 from ..system.credentials import redact_secrets
 from ..system.failures import format_failure_reasons, group_failure_reasons
 from ..system.progress_bars import open_progress_bar
+from .progress_marker import mark_progress
 from .rate import RateEstimator
 from .status import Status
 
@@ -87,6 +88,8 @@ class Progress(AbstractContextManager["Progress"]):
         elif self._milestones and not self._has_printed_completion:
             self._print_line(now)
         self._write_file(now, _classify_end(self._status, error))
+        if self._status.done:
+            mark_progress()
 
     def _print_line(self, now: float) -> None:
         """Print the latest status as one line, unless it equals the previous line."""

@@ -58,7 +58,7 @@ class State:
 
     Attributes:
         phase: `pending`, `running`, `succeeded`, `failed`, `stopped`, or `scheduled` for a
-            recurring job.
+            recurring job whose latest run has not failed.
         code: The exit code of the job's process, if known. A negative code is a signal.
         message: Details from the backend.
     """

@@ -63,13 +63,9 @@ class CronJob:
         run_kubectl(self.namespace, "apply", "--filename=-", stdin=self.preview(job, id))
 
     def get_state(self, id: str) -> State | None:
-        """Return the phase `scheduled` with the time of any last success, or None if not found."""
+        """Return the state of the schedule and of its latest run, or None if it is not found."""
         cronjob = fetch_object(self.namespace, "cronjob", id)
-        if cronjob is None:
-            return None
-        last_success = cronjob.get("status", {}).get("lastSuccessfulTime")
-        message = f"The last successful run was at {last_success}." if last_success else ""
-        return State(phase="scheduled", message=message)
+        return None if cronjob is None else parse_cronjob_state(cronjob)
 
     def read_log(self, id: str) -> str:
         """Return the logs of all pods of the CronJob that Kubernetes still keeps."""
@@ -85,3 +81,30 @@ class CronJob:
                 "submit.namespace."
             )
         run_kubectl(self.namespace, "delete", "cronjob", id)
+
+
+def parse_cronjob_state(cronjob: Mapping[str, Any]) -> State:
+    """Derive the state of a schedule from a CronJob object.
+
+    Args:
+        cronjob: The object as the API server returns it.
+
+    Returns:
+        The phase `failed` if the latest run has ended without success, and otherwise `scheduled`.
+    """
+    status = cronjob.get("status") or {}
+    # Both times are in UTC and have the same format, so they can be compared as text.
+    last_start = status.get("lastScheduleTime") or ""
+    last_success = status.get("lastSuccessfulTime") or ""
+    phase = "scheduled"
+    sentences = []
+    if status.get("active"):
+        sentences.append("A run is in progress.")
+    elif last_start > last_success:
+        phase = "failed"
+        sentences.append(f"The run of {last_start} has failed. The schedule remains in place.")
+    if last_success:
+        sentences.append(f"The last successful run was at {last_success}.")
+    if (cronjob.get("spec") or {}).get("suspend"):
+        sentences.append("No run will start while the CronJob is suspended.")
+    return State(phase=phase, message=" ".join(sentences))

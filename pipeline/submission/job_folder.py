@@ -2,7 +2,8 @@
 
 <folder>/<id>/job.sh    The script that runs the job.
 <folder>/<id>/log       The job's output.
-<folder>/<id>/exit      The exit status, preceded by "stopped" if the job received SIGTERM.
+<folder>/<id>/exit      The exit status, preceded by "stopped" if SIGTERM cut the work short, or by
+                        "stalled" if Slurm's time limit did so repeatedly without any progress.
 """
 
 import os
@@ -84,7 +85,13 @@ class SubmissionFolder:
         content = self.read("exit")
         if content is None:
             return None
-        *stop_marker, code = content.split()
-        if stop_marker:
+        *ending, code = content.split()
+        if ending == ["stalled"]:
+            message = (
+                "The job has reached its time limit several times in a row without finishing an "
+                "image. Raise submit.time and submit it again."
+            )
+            return State(phase="failed", code=int(code), message=message)
+        if ending and code != "0":  # The scripts of earlier releases may write "stopped 0".
             return State(phase="stopped", code=int(code))
         return State(phase="succeeded" if code == "0" else "failed", code=int(code))

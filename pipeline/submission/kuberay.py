@@ -83,11 +83,15 @@ class KubeRay:
         if cluster["address"] is None:
             overrides.append("cluster.address=auto")
         if cluster["actors"] is None:
-            if self.gpus:
-                actors_per_pod = self.gpus / cluster["gpus_per_actor"]
-            else:
+            # No actor spans two pods, and a fraction of a GPU never spans two GPUs.
+            gpus_per_actor = cluster["gpus_per_actor"]
+            if not (self.gpus and gpus_per_actor):
                 actors_per_pod = self.cpus // cluster["threads"]
-            overrides.append(f"cluster.actors={max(1, int(actors_per_pod * self.max_workers))}")
+            elif gpus_per_actor < 1:
+                actors_per_pod = self.gpus * int(1 / gpus_per_actor + 1e-9)
+            else:
+                actors_per_pod = int(self.gpus / gpus_per_actor)
+            overrides.append(f"cluster.actors={max(1, actors_per_pod * self.max_workers)}")
         return overrides
 
     def preview(self, job: Job, id: str) -> str:

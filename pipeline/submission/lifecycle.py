@@ -119,8 +119,8 @@ def wait_for_job(
         state_if_deleted: The state to assume if the submission disappears, where that is expected.
 
     Returns:
-        The final state. A failed job does not raise an error. For a recurring job, the state
-        `scheduled` is returned at once.
+        The final state. A failed job does not raise an error. For a recurring job, the current
+        state is returned at once.
 
     Raises:
         RunError: If the submission disappears unexpectedly, or the backend stays unreachable.

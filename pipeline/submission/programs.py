@@ -2,7 +2,7 @@
 
 import re
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ..errors import RunError
 from ..system.error_messages import format_one_line
@@ -17,6 +17,7 @@ def run_command(
     *,
     stdin: str | None = None,
     retry_pattern: re.Pattern[str] | None = None,
+    environment: Mapping[str, str] | None = None,
 ) -> subprocess.CompletedProcess[str]:
     """Run a program and capture its output.
 
@@ -25,6 +26,7 @@ def run_command(
         stdin: Its entire input. It never gets the terminal, so it cannot wait for a password.
         retry_pattern: The program is run again if its error message matches this. Pass it only for
             queries, because a change may have been carried out although its response was lost.
+        environment: Its environment variables. By default, it inherits those of this process.
 
     Returns:
         The finished process, with its output as text.
@@ -37,7 +39,12 @@ def run_command(
     def run_once() -> subprocess.CompletedProcess[str]:
         """Run the program, and raise `RunError` if its exit status is not 0."""
         process = subprocess.run(
-            command, input=stdin or "", capture_output=True, encoding="utf-8", errors="replace"
+            command,
+            input=stdin or "",
+            env=environment,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
         )
         if process.returncode:
             raise RunError(format_one_line(process.stderr or process.stdout))

@@ -2,10 +2,13 @@
 
 Slurm sends SIGTERM `notice_s` before the time limit. The job then finishes its images in flight
 within `cluster.grace_s`, and the script requeues it, so that the same command computes the rest.
+The script gives up after `MAX_STALLED_ROUNDS` rounds in a row in which no image was finished.
+
 Slurm may also requeue a job by itself. A stored failure therefore does not count while the job is
 still pending or running in the queue.
 """
 
+import math
 import os
 import re
 import shlex
@@ -19,10 +22,12 @@ from typing import Any, ClassVar
 
 from ..compat.old_members import serve_old_members
 from ..errors import RunError, UsageError
+from ..run.progress_marker import PROGRESS_MARKER_VARIABLE
 from ..system.error_messages import end_sentence, format_one_line
-from .backend import Job, Log, State
+from .backend import Job, Log, State, get_cluster_settings
 from .job_folder import SubmissionFolder
 from .programs import run_command
+from .sbatch_options import choose_resources, find_option, parse_time_limit, split_options
 from .templates import render_template
 
 PENDING_STATES = """PENDING CONFIGURING POWER_UP_NODE REQUEUED REQUEUE_FED REQUEUE_HOLD
@@ -54,6 +59,13 @@ SBATCH_OUTPUT_PATTERN = re.compile(
 """Captures the job number and the optional cluster name, with or without `--parsable`."""
 REGISTRATION_DELAY_S = 60.0
 """For this long after its submission, a job may still be unknown to some parts of Slurm."""
+EARLY_SIGNAL_S = 60
+"""Slurm may send its signal this much earlier than it was asked to."""
+MIN_WORK_S = 60
+"""The least time before the signal in which a job can load its model and finish some images."""
+MAX_STALLED_ROUNDS = 3
+IGNORED_VARIABLE_PATTERN = re.compile(r"SQUEUE_.*|SCANCEL_.*|SBATCH_WAIT")
+"""Matches the user's variables that would hide a job from a command, or make the command wait."""
 
 
 @serve_old_members
@@ -82,44 +94,44 @@ class Slurm:
 
     def preview(self, job: Job, id: str) -> str:
         """Return the script for sbatch."""
-        folder = SubmissionFolder(self.folder, id).path
-        values = {
-            "job-name": id,
-            "nodes": 1,
-            "ntasks": 1,
-            "mem": 0,  # This requests all memory of the node.
-            "gres": f"gpu:{self.gpus}" if self.gpus else None,
-            "time": self.time,
-            "signal": f"B:TERM@{self.notice_s}",
-            "open-mode": "append",
-            "output": folder / "log",
-            "partition": self.partition,
-            "account": self.account,
-        }
-        directives = [f"--{name}={value}" for name, value in values.items() if value is not None]
         return render_template(
             "job.sh.j2",
             id=id,
-            directives=["--exclusive", "--requeue", *directives, *self.options],
+            directives=self._list_directives(job, id),
             setup=self.setup,
             requeue=True,
+            marker_variable=PROGRESS_MARKER_VARIABLE,
+            max_stalled_rounds=MAX_STALLED_ROUNDS,
             cwd=Path.cwd(),
             command=shlex.join(job.command(sys.executable)),
-            folder=folder,
+            folder=SubmissionFolder(self.folder, id).path,
         )
 
     def check(self, job: Job, log: Log) -> None:
-        """Verify that the job can stop within the notice period, and let Slurm test the script.
+        """Verify that the job has time to work and to stop, and let Slurm test the script.
 
         Raises:
-            UsageError: If `cluster.grace_s` is not shorter than `notice_s`.
+            UsageError: If `cluster.grace_s` is not shorter than `notice_s`, or `time` is too short.
+            RunError: If Slurm refuses the job.
         """
         if job.grace_s >= self.notice_s:
             raise UsageError(
                 f"cluster.grace_s={job.grace_s:g}: The job must finish its images in flight within "
                 f"submit.notice_s={self.notice_s}. Lower cluster.grace_s or raise submit.notice_s."
             )
-        if output := _slurm("sbatch", "--test-only", stdin=self.preview(job, job.id)):
+        self._check_time_limit()
+        options = split_options(self._list_directives(job, job.id))
+        try:
+            output = _slurm("sbatch", "--test-only", *options, stdin=self.preview(job, job.id))
+        except RunError as error:
+            if "node configuration is not available" not in str(error):
+                raise
+            raise RunError(
+                f"{error} --dry-run shows what the job requests. Change it with submit.gpus, "
+                "'submit.options=[--cpus-per-task=2,--mem=8G]' or, for a whole node, "
+                "'submit.options=[--exclusive]'."
+            ) from None
+        if output:
             log(output)
 
     def start(self, job: Job, id: str) -> None:
@@ -129,9 +141,10 @@ class Slurm:
             RunError: If sbatch fails or prints no job number.
         """
         folder = SubmissionFolder(self.folder, id)
+        options = split_options(self._list_directives(job, id))
         folder.create({"job.sh": self.preview(job, id)})
         try:
-            output = _slurm("sbatch", "--parsable", str(folder.path / "job.sh"))
+            output = _slurm("sbatch", "--parsable", *options, str(folder.path / "job.sh"))
         except RunError:
             if _find_job_number(folder) is not None:  # The job is queued. Only the reply was lost.
                 return
@@ -193,6 +206,56 @@ class Slurm:
         job_id, cluster_options = _split_job_number(number)
         _slurm("scancel", *cluster_options, *signal_options, job_id)
 
+    def _list_directives(self, job: Job, id: str) -> list[str]:
+        """Return the quoted options of sbatch. The user's options come last, so that they win.
+
+        They are written into the script and also passed on the command line, because only the
+        command line takes precedence over variables such as `SBATCH_PARTITION`.
+
+        Raises:
+            UsageError: If Slurm cannot write a log into `folder`, or an option is malformed.
+        """
+        log_path = str(SubmissionFolder(self.folder, id).path / "log")
+        if "\\" in log_path or "\n" in log_path:
+            raise UsageError(
+                f"submit.folder={self.folder}: Slurm cannot write to a path that contains a "
+                "backslash or a line break. Set submit.folder to another absolute path."
+            )
+        log_pattern = log_path.replace("%", "%%")  # Slurm would replace %a, %j and others.
+        values = {
+            "job-name": id,
+            "nodes": 1,
+            "ntasks": 1,
+            "time": self.time,
+            "signal": f"B:TERM@{self.notice_s}",
+            "open-mode": "append",
+            "output": log_pattern,
+            "error": log_pattern if "SBATCH_ERROR" in os.environ else None,
+            "partition": self.partition,
+            "account": self.account,
+        }
+        directives = [
+            f"--{name}={shlex.quote(str(value))}"
+            for name, value in values.items()
+            if value is not None
+        ]
+        cluster = get_cluster_settings(job.settings) or {}
+        extra_cores = cluster.get("cpu_actors", 0) * cluster.get("threads", 1)
+        resources = choose_resources(split_options(self.options), self.gpus, extra_cores)
+        return ["--requeue", *resources, *directives, *self.options]
+
+    def _check_time_limit(self) -> None:
+        """Raise `UsageError` if the signal could come before the job has done any work."""
+        option = find_option(split_options(self.options), "--time", "-t")
+        needed_s = self.notice_s + EARLY_SIGNAL_S + MIN_WORK_S
+        if parse_time_limit(option or str(self.time)) < needed_s:
+            setting = f"submit.options=[--time={option}]" if option else f"submit.time={self.time}"
+            raise UsageError(
+                f"{setting}: The job would have no time to work, because Slurm asks it to stop up "
+                f"to {self.notice_s + EARLY_SIGNAL_S} s before this limit (submit.notice_s="
+                f"{self.notice_s}). Raise the limit to at least {math.ceil(needed_s / 60)} minutes."
+            )
+
 
 def parse_slurm_state(output: str) -> State | None:
     """Derive the state of a submission from the output of squeue or sacct.
@@ -219,6 +282,8 @@ def _translate_state(name: str, reason: str) -> State:
     message = "" if reason == "None" else reason
     if name not in ("PENDING", "RUNNING", "COMPLETED"):
         message = end_sentence(f"Slurm reports {name} {message}".strip())
+    if name == "OUT_OF_MEMORY":
+        message += " Request more memory, for example with 'submit.options=[--mem=64G]'."
     if phase in ("failed", "stopped"):
         message += " The images in flight are lost. Run the same command again to compute the rest."
     return State(phase=phase, code=0 if phase == "succeeded" else None, message=message)
@@ -290,8 +355,15 @@ def _slurm(*command: str, stdin: str | None = None) -> str:
     program = command[0]
     is_query = program in ("squeue", "sacct")
     retry_pattern = TRANSIENT_ERROR_PATTERN if is_query else None
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if not IGNORED_VARIABLE_PATTERN.fullmatch(name)
+    }
     try:
-        process = run_command(command, stdin=stdin, retry_pattern=retry_pattern)
+        process = run_command(
+            command, stdin=stdin, retry_pattern=retry_pattern, environment=environment
+        )
     except FileNotFoundError:
         raise UsageError(
             f"submit=slurm: {program} is not installed on this machine, or is not on the PATH. "

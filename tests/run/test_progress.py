@@ -7,6 +7,7 @@ import pytest
 
 from pipeline.engine import Counters
 from pipeline.run.progress import Progress, format_duration_range
+from pipeline.run.progress_marker import PROGRESS_MARKER_VARIABLE
 from pipeline.run.rate import RateEstimator
 from pipeline.run.status import ActorStatus, Status
 from pipeline.system.failures import (
@@ -35,6 +36,15 @@ class Run:
 def status(done=0, forwards=0, **more):
     spent = Counters(forwards=forwards)
     return {"images": 8, "done": done, "in_flight": 2, "forwards": 800, "counters": spent} | more
+
+
+@pytest.mark.parametrize("done", [0, 1])
+def test_a_scheduler_is_told_whether_any_image_was_finished(tmp_path, monkeypatch, done):
+    monkeypatch.setenv(PROGRESS_MARKER_VARIABLE, str(tmp_path / "marker"))
+    run = Run()
+    with run.progress:
+        run.tell(**status(done=done, forwards=50))
+    assert (tmp_path / "marker").exists() == bool(done)
 
 
 def test_something_new_is_told_at_once_and_the_rest_every_ten_seconds():

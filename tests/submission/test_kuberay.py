@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from pipeline.errors import RunError, UsageError
 from pipeline.submission import State, lifecycle, programs
+from pipeline.submission.cronjob import parse_cronjob_state
 from pipeline.submission.kuberay import QUEUE_LABEL, build_entrypoint, parse_rayjob_state
 from pipeline.system import retry
 from tests.support.submissions import JOB, backend
@@ -257,6 +258,47 @@ def test_pods_are_told_to_end_only_when_the_job_has(tmp_path):
     (tmp_path / "7" / "cmdline").write_text("ray::Worker.exchange")
     with pytest.raises(subprocess.TimeoutExpired):
         subprocess.run(waits, timeout=0.3)
+
+
+def test_the_submitter_and_the_autoscaler_are_as_restricted_as_the_head():
+    place = backend("kuberay", "+submit.node_selector.pool=research")
+    spec = yaml.safe_load(place.preview(JOB, "x"))["spec"]
+    head = spec["rayClusterSpec"]["headGroupSpec"]["template"]["spec"]
+    submitter = spec["submitterPodTemplate"]["spec"]
+    assert submitter["securityContext"] == head["securityContext"]
+    assert submitter["nodeSelector"] == head["nodeSelector"] == {"pool": "research"}
+    assert submitter["restartPolicy"] == "Never" and "command" not in submitter["containers"][0]
+    restricted = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+    autoscaler = spec["rayClusterSpec"]["autoscalerOptions"]
+    for container in (*head["containers"], *submitter["containers"], autoscaler):
+        assert container["securityContext"] == restricted
+
+
+@pytest.mark.parametrize(
+    ("gpus", "gpus_per_actor", "actors"), [(1, 0.3, 12), (2, 0.4, 16), (3, 2.0, 4), (1, 0.0, 8)]
+)
+def test_only_workers_that_fit_on_four_pods_are_requested(gpus, gpus_per_actor, actors):
+    cluster = {"address": "auto", "actors": None, "threads": 2, "gpus_per_actor": gpus_per_actor}
+    overrides = backend("kuberay", f"submit.gpus={gpus}").get_extra_overrides({"cluster": cluster})
+    assert overrides == [f"cluster.actors={actors}"]
+
+
+MONDAY, TUESDAY = "2026-03-02T03:00:00Z", "2026-03-03T03:00:00Z"
+
+
+@pytest.mark.parametrize(
+    ("status", "phase"),
+    [
+        (None, "scheduled"),
+        ({"lastScheduleTime": MONDAY}, "failed"),
+        ({"lastScheduleTime": MONDAY, "active": [{"name": "x"}]}, "scheduled"),
+        ({"lastScheduleTime": MONDAY, "lastSuccessfulTime": TUESDAY}, "scheduled"),
+        ({"lastScheduleTime": TUESDAY, "lastSuccessfulTime": MONDAY}, "failed"),
+    ],
+)
+def test_a_schedule_whose_latest_run_failed_is_reported_as_failed(status, phase):
+    state = parse_cronjob_state({"status": status})
+    assert (state.phase, state.exit_status) == (phase, int(phase == "failed"))
 
 
 WORDS = st.text(st.sampled_from("ab \"'\\$`{},*&;()~#\n=é"), max_size=9)

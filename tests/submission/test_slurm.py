@@ -35,6 +35,7 @@ SlurmctldHost={host}(127.0.0.1)
 AuthType=auth/munge
 AuthInfo=socket={folder}/munge.sock,cred_expire=3
 SlurmUser=root
+CommunicationParameters=NoCtldInAddrAny,NoInAddrAny
 SlurmctldPort={ports[0]}
 SlurmdPort={ports[1]}
 SlurmctldPidFile={folder}/slurmctld.pid
@@ -50,8 +51,9 @@ SelectType=select/cons_tres
 SelectTypeParameters=CR_Core
 KillWait=20
 ReturnToService=2
-NodeName={host} NodeAddr=127.0.0.1 CPUs={cores} State=UNKNOWN
+NodeName={host} NodeAddr=127.0.0.1 CPUs={cores} RealMemory=1000 State=UNKNOWN
 PartitionName=all Nodes={host} Default=YES MaxTime=INFINITE State=UP
+PartitionName=other Nodes={host} MaxTime=INFINITE State=UP
 """
 
 
@@ -132,19 +134,51 @@ def ended(place, id: str) -> State:
 
 
 def test_a_job_of_ours_runs_and_is_found_again(slurm, tmp_path):
-    given = [f"submit.folder={tmp_path}", "submit=slurm", "submit.gpus=0", "poll_s=0.5"]
-    command = [*given, "--follow", "--", "python", "-m", "jobs.demo", f"out={tmp_path}/demo"]
+    project = tmp_path / "my project"
+    project.mkdir()
+    given = ["submit=slurm", "submit.gpus=0", "poll_s=0.5"]
+    command = [*given, "--follow", "--", "python", "-m", "jobs.demo", "out=demo"]
     for said in ("8 photographs into 2 demo shards", "has already succeeded"):
         done = subprocess.run(
             [sys.executable, "-m", "jobs.submit", *command],
-            cwd=ROOT,
+            cwd=project,
             env=os.environ | {"PYTHONPATH": str(ROOT)},
             capture_output=True,
             text=True,
             timeout=200,
         )
         assert done.returncode == 0 and said in done.stdout, done.stdout + done.stderr
-    assert len(list((tmp_path / "demo").glob("*.tar"))) == 2
+    assert len(list((project / "demo").glob("*.tar"))) == 2
+
+
+@pytest.mark.parametrize("name", ["top5%a", "100% of Ann's #2", 'a "b" $HOME'])
+def test_the_log_arrives_in_a_folder_with_any_name(submitted, tmp_path, monkeypatch, name):
+    (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / name)
+    place, id = submitted("print('hello')", "submit.folder=runs")
+    assert ended(place, id) == State(phase="succeeded", code=0)
+    assert place.read_log(id) == "hello\n"
+
+
+def test_settings_win_over_the_variables_of_slurm(submitted, tmp_path, monkeypatch):
+    variables = {"SBATCH_PARTITION": "all", "SQUEUE_PARTITION": "all", "SBATCH_WAIT": "1"}
+    for name, value in (variables | {"SBATCH_ERROR": str(tmp_path / "elsewhere")}).items():
+        monkeypatch.setenv(name, value)
+    code = "import os, sys; sys.exit(os.environ['SLURM_JOB_PARTITION'])"
+    place, id = submitted(code, "submit.partition=other")
+    assert ended(place, id).code == 1 and place.read_log(id) == "other\n"
+
+
+def test_a_part_of_a_node_can_be_requested(submitted):
+    code = "import os; print(os.environ['SLURM_CPUS_ON_NODE'], os.environ['SLURM_MEM_PER_CPU'])"
+    place, id = submitted(code, "submit.options=['--mem-per-cpu=100M','-c 1']")
+    assert ended(place, id).phase == "succeeded" and place.read_log(id) == "1 100\n"
+
+
+def test_a_limit_of_two_minutes_is_refused(submitted, tmp_path):
+    with pytest.raises(UsageError, match=r"submit\.time=2: .* at least 4 minutes"):
+        submitted("", "submit.time=2")
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_the_exit_status_arrives(submitted):
@@ -153,7 +187,11 @@ def test_the_exit_status_arrives(submitted):
 
 def test_time_is_up_so_the_job_drains_and_is_queued_anew(submitted, tmp_path):
     code = DRAINS.format(mark=str(tmp_path / "mark"))
-    place, id = submitted(code, "submit.time=00:01:00", "submit.notice_s=50")
+    place, id = submitted(code, "submit.time=00:03:00", "submit.notice_s=60")
+    while "begun" not in place.read_log(id):
+        time.sleep(0.2)
+    number = (tmp_path / id / "number").read_text()
+    subprocess.run(["scontrol", "update", f"JobId={number}", "TimeLimit=1"], check=True)  # sooner
     assert ended(place, id) == State(phase="succeeded", code=0)
     words = [line for line in place.read_log(id).splitlines() if not line.startswith("slurmstepd")]
     assert words == ["begun", "drained", "the rest is done"]
@@ -183,6 +221,8 @@ def test_what_slurm_queues_anew_by_itself_is_followed(submitted, tmp_path):
 def test_what_slurm_refuses_is_told_before_anything_is_queued(submitted, tmp_path):
     with pytest.raises(RunError, match=r"sbatch failed: .*invalid partition"):
         submitted("", "submit.partition=nowhere")
+    with pytest.raises(RunError, match="--dry-run shows what the job requests"):
+        submitted("", "submit.options=['--mem=9T']")
     assert list(tmp_path.iterdir()) == []
     place = backend("slurm", "submit.gpus=0")
     slow = Job(name="x", overrides=[], settings={"cluster": {"grace_s": 300.0}}, metadata={})

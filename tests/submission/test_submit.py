@@ -80,6 +80,7 @@ def test_manifests_are_what_kubernetes_takes(name, tmp_path):
     else:
         cluster = manifest["spec"]["rayClusterSpec"]
         groups = [cluster["headGroupSpec"], *cluster["workerGroupSpecs"]]
+        groups.append({"template": manifest["spec"]["submitterPodTemplate"]})
         documents = [
             {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "x"}} | group["template"]
             for group in groups
