@@ -6,7 +6,7 @@ defaults:
   - _self_
 
 out: ???  # The run directory of the re-evaluations. Use the same directory every night.
-baseline: ???  # A promoted name, or a run directory.
+baseline: ???  # A promoted name, or the directory of a run or an audit.
 baselines: baselines  # The directory of promoted names, as a path or an fsspec URL.
 promote: false  # With true, nothing is computed, and the name in baseline is pointed to the latest checkpoint in out.
 where: {}  # Selects rows if a directory has several configurations, such as +where.model=v1.
@@ -19,6 +19,7 @@ tolerance:  # How much worse each quantity may become, on average over the image
   orders: 0.2  # 1 minus Spearman's correlation of the orders.
   flips: 0.05  # The fraction of images whose prediction changed.
   moved: 0.05  # The fraction of the heatmap that has left the object's boxes, for samples with boxes.
+  shortcuts: 0.03  # For each finding of the baseline, the rise of the fraction of its edited images that get its class, beyond their controls.
 boxes:
   field: boxes  # The field of a sample's JSON that holds its boxes. null ignores boxes.
   form: xyxy  # xyxy (left, top, right, bottom) or xywh (left, top, width, height).

@@ -21,6 +21,7 @@ Main commands
   audit         Find the evidence for each prediction and the shortcuts, and write a report.
   run           Compare attribution methods on a model, with whole curves. Run it again to resume.
   findings      Look for shortcuts that the model relies on, and test each on other images.
+  repair        Remove shortcuts by refitting the last layer, and measure what that costs.
   recommend     Find the best attribution method for a model, using as few images as possible.
   compare       Compare two runs. reevaluate checks a new checkpoint against a baseline.
   show          Plot one image's results. export writes all heatmaps, and figures plots curves.

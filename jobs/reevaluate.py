@@ -7,7 +7,8 @@
 The last command is meant to run every night. It computes the missing rows in `out` with the
 baseline's settings, and compares them with the baseline image by image. The verdict is pass (exit
 status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true).
-See docs/comparing.md for details.
+The findings of a baseline are tested again, and a shortcut that returns or grows is a regression.
+The baseline may therefore also be the directory of an audit. See docs/comparing.md.
 """
 
 import dataclasses
@@ -23,12 +24,16 @@ from pixel_quorum.components.limits import above, at_least, between, inside, one
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
 from pixel_quorum.config.schema import WRITABLE_DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
+from pixel_quorum.errors import UsageError
 
 from .evaluate import EvaluateConfig, complete_study
 
 if TYPE_CHECKING:
     from pixel_quorum.reevaluation.baselines import Baseline
     from pixel_quorum.reevaluation.nightly import NightlyOptions
+    from pixel_quorum.reevaluation.result import NightlyResult
+    from pixel_quorum.reevaluation.shortcuts import ShortcutCheck
+    from pixel_quorum.repair.retests import Checkpoint, Reference
 
 EXIT_STATUS_BY_VERDICT = {"pass": 0, "regression": 3, "inconclusive": 0}
 STRICT_INCONCLUSIVE_EXIT_STATUS = 4
@@ -45,6 +50,7 @@ class ToleranceConfig:
     orders: float | None = setting(0.2, above(0))
     flips: float | None = setting(0.05, inside(0, 1))
     moved: float | None = setting(0.05, above(0))
+    shortcuts: float | None = setting(0.03, above(0))
 
 
 @dataclass
@@ -105,26 +111,17 @@ def main(settings: dict[str, Any]) -> None:
     if config.promote:
         promote_baseline(settings)
         return
-    from pixel_quorum.evaluation.report.image_figure import build_panels
     from pixel_quorum.evaluation.rows import CURVES
-    from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
     from pixel_quorum.reevaluation.baselines import load_baseline
-    from pixel_quorum.reevaluation.nightly import compare_with_baseline
 
     from pixel_quorum import tracking
 
     tracking.check_tracker_available(settings)
-    baseline = load_baseline(config.baselines, config.baseline, CURVES, config.where)
-    evaluation_settings = build_evaluation_settings(settings, baseline)
-    outcome = complete_study("curves", resolve_stored_orders(evaluation_settings))
-    result, is_new = compare_with_baseline(
-        _build_nightly_options(config),
-        baseline,
-        dict(outcome.fingerprints),
-        CURVES,
-        build_panels,
-        outcome.scope,
+    baseline = load_baseline(
+        config.baselines, config.baseline, CURVES, config.where, config.plugins
     )
+    compare = _compare_curves if baseline.fingerprints else _compare_findings
+    result, is_new = compare(settings, baseline)
     if is_new:
         tracking.log_verdict(settings, result.to_dict(), result.format_summary())
     print("\n".join([result.build_table().to_text(), *result.notes, *result.format_summary()]))
@@ -132,6 +129,85 @@ def main(settings: dict[str, Any]) -> None:
     if config.strict and result.verdict == "inconclusive":
         sys.exit(STRICT_INCONCLUSIVE_EXIT_STATUS)
     sys.exit(EXIT_STATUS_BY_VERDICT[result.verdict])
+
+
+def _compare_curves(settings: dict[str, Any], baseline: "Baseline") -> "tuple[NightlyResult, bool]":
+    """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
+    from pixel_quorum.evaluation.report.image_figure import build_panels
+    from pixel_quorum.evaluation.rows import CURVES
+    from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
+    from pixel_quorum.reevaluation.nightly import compare_with_baseline
+    from pixel_quorum.repair.retests import Reference
+
+    config = read_options(ReevaluateConfig, settings)
+    evaluation_settings = build_evaluation_settings(settings, baseline)
+    reference = None
+    if config.tolerance.shortcuts is not None:
+        reference = Reference.load(baseline.run, baseline.weights, config.plugins)
+    outcome = complete_study("curves", resolve_stored_orders(evaluation_settings))
+    shortcuts = None
+    if reference and reference.list_findings():
+        model = evaluation_settings["model"]
+        _, shortcuts = _retest_findings(settings, reference, model, with_predictions=False)
+    return compare_with_baseline(
+        _build_nightly_options(config),
+        baseline,
+        dict(outcome.fingerprints),
+        CURVES,
+        build_panels,
+        outcome.scope,
+        shortcuts,
+    )
+
+
+def _compare_findings(
+    settings: dict[str, Any], baseline: "Baseline"
+) -> "tuple[NightlyResult, bool]":
+    """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
+    from pixel_quorum.reevaluation.nightly import compare_with_findings_baseline
+    from pixel_quorum.repair.retests import Reference
+
+    config = read_options(ReevaluateConfig, settings)
+    reference = Reference.load(baseline.run, baseline.weights, config.plugins)
+    if reference is None:
+        raise UsageError(
+            f"baseline={baseline.name}: {baseline.run} no longer has the findings of "
+            f"{baseline.model}. Restore that directory, or promote another run."
+        )
+    model = _override_model(reference.checkpoint.settings, config.model)
+    checkpoint, shortcuts = _retest_findings(settings, reference, model, with_predictions=True)
+    options = _build_nightly_options(config)
+    return compare_with_findings_baseline(options, baseline, reference, checkpoint, shortcuts)
+
+
+def _retest_findings(
+    settings: dict[str, Any],
+    reference: "Reference",
+    model_settings: Mapping[str, Any],
+    *,
+    with_predictions: bool,
+) -> "tuple[Checkpoint, ShortcutCheck]":
+    """Let the workers repeat the tests of the baseline's findings, and compare their outcomes."""
+    from pixel_quorum.reevaluation.shortcuts import ShortcutCheck, check_shortcuts
+    from pixel_quorum.repair.retests import retest_checkpoint
+    from pixel_quorum.run.session import RunSession
+    from pixel_quorum.run.stopping import listen_for_stop
+
+    config = read_options(ReevaluateConfig, settings)
+    with (
+        listen_for_stop(settings) as stop,
+        RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
+    ):
+        checkpoint = retest_checkpoint(
+            reference, session, settings, model_settings, with_predictions=with_predictions
+        )
+    assert checkpoint is not None
+    tolerance = config.tolerance.shortcuts
+    if tolerance is None:
+        return checkpoint, ShortcutCheck()
+    return checkpoint, check_shortcuts(
+        config.out, reference, checkpoint, tolerance, config.confidence
+    )
 
 
 def promote_baseline(settings: dict[str, Any]) -> None:
@@ -150,10 +226,14 @@ def promote_baseline(settings: dict[str, Any]) -> None:
 
     config = read_options(ReevaluateConfig, settings)
     run = open_rows(config.out, CURVES)
-    where = config.where or nightly.select_latest_checkpoint(run)
-    baseline = baselines.build_baseline(run, where, config.baseline)
-    # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
-    baselines.load_baseline_settings(baseline, CURVES, config.plugins)
+    baseline = None
+    if not run.list_parts():
+        baseline = baselines.build_findings_baseline(config.out, config.baseline, config.plugins)
+    if baseline is None:
+        where = config.where or nightly.select_latest_checkpoint(run)
+        baseline = baselines.build_baseline(run, where, config.baseline)
+        # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
+        baselines.load_baseline_settings(baseline, CURVES, config.plugins)
     is_plain_path = run.is_local and "://" not in run.out
     run_location = str(Path(run.out).resolve()) if is_plain_path else run.out
     path = baselines.write_pointer(config.baselines, baseline, run_location)
@@ -178,6 +258,7 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
     Raises:
         UsageError: If the baseline cannot be reproduced, or a resulting setting is invalid.
     """
+    from pixel_quorum.data.moving import relocate_dataset
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.reevaluation import baselines
     from pixel_quorum.storage import Storage
@@ -191,10 +272,8 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
 
     run = Storage(config.out)
     run.write(run.path(IMAGE_LIST_FILE), baselines.format_image_list(baseline, CURVES).encode())
-    dataset = dict(evaluation["dataset"])
+    dataset = relocate_dataset(evaluation["dataset"], config.shards)
     dataset |= {"keys": f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}", "limit": None, "seed": None}
-    if config.shards:
-        dataset["path" if "path" in dataset else "shards"] = config.shards
     evaluation["dataset"] = dataset
     limits.check_limits(evaluation, schema=EvaluateConfig)
     return evaluation
@@ -229,10 +308,12 @@ def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
         seed=config.seed,
         power=config.power,
     )
+    tolerance = asdict(config.tolerance)
+    del tolerance["shortcuts"]  # It is applied by `check_shortcuts`.
     return NightlyOptions(
         out=config.out,
         history=config.history,
-        tolerance=asdict(config.tolerance),
+        tolerance=tolerance,
         rule=rule,
         strict=config.strict,
         top=config.top,

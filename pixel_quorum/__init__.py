@@ -19,7 +19,14 @@ from pixel_quorum.compat.imports import install_finder
 from pixel_quorum.errors import RunError, UsageError
 
 if TYPE_CHECKING:
-    from pipeline.api import evaluate_heatmaps, explain, judge, load_findings, value_function
+    from pipeline.api import (
+        evaluate_heatmaps,
+        explain,
+        judge,
+        load_findings,
+        load_repair,
+        value_function,
+    )
 
     __version__: str
 
@@ -30,6 +37,7 @@ __all__ = [
     "explain",
     "judge",
     "load_findings",
+    "load_repair",
     "value_function",
 ]
 

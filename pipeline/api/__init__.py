@@ -4,6 +4,7 @@
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
 - `load_findings` reads the shortcuts and concepts that a run has found.
+- `load_repair` reads the outcome of a repair.
 
 Example:
     >>> from pixel_quorum import explain, judge
@@ -17,6 +18,7 @@ from .curve import Curve
 from .explanation import evaluate_heatmaps, explain, judge
 from .findings import load_findings
 from .image_game import ValueFunction, value_function
+from .repairs import load_repair
 from .results import Explained
 
 __all__ = [
@@ -27,5 +29,6 @@ __all__ = [
     "explain",
     "judge",
     "load_findings",
+    "load_repair",
     "value_function",
 ]

@@ -20,6 +20,7 @@ from ..comparison.matching import filter_rows, format_first_values
 from ..components import check_targets
 from ..data.key_lists import format_key_list
 from ..errors import UsageError
+from ..repair.retests import Reference
 from ..storage import RowKind, RunDir, Storage
 from ..studies.work import SCHEMA_VERSION
 
@@ -39,7 +40,8 @@ class Baseline:
     Attributes:
         name: The promoted name, or the run directory if the baseline was not promoted.
         run: The path or URL of the run directory.
-        fingerprints: The fingerprint of the rows of each method.
+        fingerprints: The fingerprint of the rows of each method. It is empty for a baseline that
+            has only findings, such as an audit.
         model: The model's name in the rows.
         weights: The hash of the model's weights.
         images: The number of images.
@@ -55,7 +57,9 @@ class Baseline:
     promoted: str = ""
 
 
-def load_baseline(directory: str, name: str, kind: RowKind, where: Mapping[str, Any]) -> Baseline:
+def load_baseline(
+    directory: str, name: str, kind: RowKind, where: Mapping[str, Any], plugins: Sequence[str] = ()
+) -> Baseline:
     """Load a baseline by its promoted name or by its run directory.
 
     Args:
@@ -63,6 +67,7 @@ def load_baseline(directory: str, name: str, kind: RowKind, where: Mapping[str, 
         name: A promoted name, or the path or URL of a run directory.
         kind: The kind of rows to read.
         where: A filter that selects the baseline's rows. It is ignored for a promoted name.
+        plugins: Other packages whose classes the stored settings may name.
 
     Returns:
         The baseline, as its run directory contains it now.
@@ -77,6 +82,8 @@ def load_baseline(directory: str, name: str, kind: RowKind, where: Mapping[str, 
         return _follow_pointer(pointers, path, name, kind)
     run = RunDir(name, kind)
     if not run.list_parts():
+        if baseline := build_findings_baseline(name, name, plugins):
+            return baseline
         files = [file for file in pointers.list_names() if file.endswith(".json")]
         promoted_names = ", ".join(file.removesuffix(".json") for file in files) or "it has none"
         raise UsageError(
@@ -104,6 +111,8 @@ def _follow_pointer(pointers: Storage, path: str, name: str, kind: RowKind) -> B
             f"The file {path} is not a valid baseline ({error}). Promote the run again with "
             f"`pixel-quorum reevaluate promote=true baseline={name} out=<run directory>`."
         ) from None
+    if not pointer.fingerprints:
+        return pointer
     run = RunDir(pointer.run, kind)
     fingerprints = set(pointer.fingerprints.values())
     stored_fingerprints = set(run.read(["fingerprint"])["fingerprint"].unique().to_pylist())
@@ -149,6 +158,30 @@ def build_baseline(
         weights=str(configurations[0]["weights"]),
         images=len(rows.group_by(["shard", "key"]).aggregate([])),
         promoted=promoted,
+    )
+
+
+def build_findings_baseline(run: str, name: str, plugins: Sequence[str]) -> Baseline | None:
+    """Describe the latest checkpoint of a directory that has findings but no curves.
+
+    Args:
+        run: The directory of an audit, or of the re-evaluations against such a baseline.
+        name: The name of the baseline.
+        plugins: Other packages whose classes the stored settings may name.
+
+    Returns:
+        The baseline, or None if the directory has no search for shortcuts and no retests.
+    """
+    reference = Reference.load(run, None, plugins)
+    if reference is None:
+        return None
+    return Baseline(
+        name=name,
+        run=run,
+        fingerprints={},
+        model=reference.checkpoint.model,
+        weights=reference.checkpoint.weights,
+        images=len(reference.read_predictions()),
     )
 
 

@@ -14,10 +14,11 @@ from ..comparison.drift import compute_drift, find_most_drifted_images
 from ..comparison.matching import match_rows
 from ..comparison.page import build_comparison_section
 from ..errors import UsageError
+from ..repair.retests import Checkpoint, Reference
 from ..report import Section, page
 from ..report.gallery import DrawItems
 from ..report.templates import render_template
-from ..storage import RowKind, RowScope, RunDir
+from ..storage import RowKind, RowScope, RunDir, Storage
 from .baselines import Baseline, build_baseline
 from .box_overlap import add_box_overlap
 from .history import (
@@ -28,6 +29,7 @@ from .history import (
 )
 from .quantities import collect_quantities
 from .result import NightlyResult
+from .shortcuts import ShortcutCheck, build_flip_quantity
 from .verdicts import DecisionRule, decide_quantities
 
 MAX_LISTED_IMAGES = 10
@@ -72,6 +74,7 @@ def compare_with_baseline(
     kind: RowKind,
     draw: DrawItems,
     scope: RowScope | None = None,
+    shortcuts: ShortcutCheck | None = None,
 ) -> tuple[NightlyResult, bool]:
     """Test a checkpoint's rows against a baseline, and write all result files and the report.
 
@@ -83,6 +86,7 @@ def compare_with_baseline(
         draw: The function that draws orders, as `build_comparison_section` takes it.
         scope: The rows that the checkpoint's evaluation has requested. None uses all stored rows
             with these fingerprints.
+        shortcuts: The repeated tests of the baseline's findings, if it has any.
 
     Returns:
         The result, and whether the history did not contain this re-evaluation before.
@@ -106,31 +110,91 @@ def compare_with_baseline(
         )
     images = sorted(set(zip(drift["shard"].to_pylist(), drift["key"].to_pylist(), strict=True)))
     most_changed = find_most_drifted_images(drift, MAX_LISTED_IMAGES)
+    shortcuts = shortcuts or ShortcutCheck()
+    quantities = [*collect_quantities(drift, options.tolerance), *shortcuts.quantities]
     result = NightlyResult(
         baseline=baseline,
         checkpoint=build_baseline(run, checkpoint_filter, "checkpoint"),
-        verdicts=decide_quantities(collect_quantities(drift, options.tolerance), options.rule),
+        verdicts=decide_quantities(quantities, options.rule),
         images=len(images),
         strict=options.strict,
         changed=["/".join(image) for image, _ in most_changed],
-        notes=[*pairs.format_notes(RUN_NAMES), *box_notes],
+        notes=[*pairs.format_notes(RUN_NAMES), *box_notes, *shortcuts.notes],
     )
 
-    inputs = {
-        "sides": [checkpoint_filter, baseline_filter],
-        "images": images,
-        "tolerance": options.tolerance,
-        "rule": vars(options.rule),
-    }
-    now = datetime.now(UTC).isoformat(timespec="seconds")
-    record = build_history_record(inputs, result.to_dict(), now)
-    history, is_new = add_to_history(options.history, record)
-
+    inputs = {"sides": [checkpoint_filter, baseline_filter], "images": images}
+    history, is_new = _record_result(options, result, inputs, shortcuts)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
     save_comparison(run, drift, agreements)
     result.save(run)
     _write_report(options, runs, result, history, drift, agreements, draw)
     return result, is_new
+
+
+def compare_with_findings_baseline(
+    options: NightlyOptions,
+    baseline: Baseline,
+    reference: Reference,
+    checkpoint: Checkpoint,
+    shortcuts: ShortcutCheck,
+) -> tuple[NightlyResult, bool]:
+    """Do the same as `compare_with_baseline`, for a baseline that has findings but no curves.
+
+    Args:
+        options: The settings of the comparison.
+        baseline: The baseline.
+        reference: Its findings and predictions.
+        checkpoint: The checkpoint, which was retested with predictions.
+        shortcuts: The repeated tests of the findings.
+
+    Returns:
+        The result, and whether the history did not contain this re-evaluation before.
+
+    Raises:
+        UsageError: If the history directory contains a JSON file that is not a record.
+    """
+    tolerance = options.tolerance["flips"]
+    flips = build_flip_quantity(options.out, reference, checkpoint, tolerance or 0.0)
+    quantities = [*shortcuts.quantities, *([] if tolerance is None else [flips])]
+    n_images = len(flips.values_n)
+    result = NightlyResult(
+        baseline=baseline,
+        checkpoint=Baseline(
+            name="checkpoint",
+            run=options.out,
+            fingerprints={},
+            model=checkpoint.model,
+            weights=checkpoint.weights,
+            images=n_images,
+        ),
+        verdicts=decide_quantities(quantities, options.rule),
+        images=n_images,
+        strict=options.strict,
+        notes=shortcuts.notes,
+    )
+    inputs = {"sides": [checkpoint.predictions, baseline.weights], "images": n_images}
+    history, is_new = _record_result(options, result, inputs, shortcuts)
+    run = Storage(options.out)
+    result.save(run)
+    _write_page(options, result, [build_verdict_section(result, history)])
+    return result, is_new
+
+
+def _record_result(
+    options: NightlyOptions,
+    result: NightlyResult,
+    inputs: Mapping[str, Any],
+    shortcuts: ShortcutCheck,
+) -> tuple[list[HistoryRecord], bool]:
+    """Add a result to the history, as `add_to_history` does. `inputs` identify its rows."""
+    inputs = {**inputs, "tolerance": options.tolerance, "rule": vars(options.rule)}
+    if shortcuts.quantities:
+        inputs["shortcuts"] = [
+            [quantity.subject, quantity.tolerance, quantity.values_n.tolist()]
+            for quantity in shortcuts.quantities
+        ]
+    now = datetime.now(UTC).isoformat(timespec="seconds")
+    return add_to_history(options.history, build_history_record(inputs, result.to_dict(), now))
 
 
 def _write_report(
@@ -152,9 +216,14 @@ def _write_report(
         gallery=options.gallery,
         plugins=options.plugins,
     )
+    _write_page(options, result, [build_verdict_section(result, history), comparison_section])
+
+
+def _write_page(options: NightlyOptions, result: NightlyResult, sections: list[Section]) -> None:
+    """Write some sections as `report/reevaluation.html`."""
     page.write_report(
-        runs[0],
-        [build_verdict_section(result, history), comparison_section],
+        Storage(options.out),
+        sections,
         confidence=options.rule.confidence,
         title=f"Re-evaluation against {result.baseline.name}",
         name="reevaluation",

@@ -87,7 +87,8 @@ class NightlyResult:
         if n_needed is None:
             return (
                 "More images are unlikely to help, so review the tolerance of the inconclusive "
-                "quantities (tolerance.auc, tolerance.orders, tolerance.moved or tolerance.flips)."
+                "quantities (tolerance.auc, tolerance.orders, tolerance.moved, tolerance.flips or "
+                "tolerance.shortcuts)."
             )
         return (
             f"About {n_needed - self.images} more images are needed, so promote a baseline with "

@@ -20,6 +20,9 @@ that many images change.
 A re-evaluation tests many quantities, and a single regression raises an alarm. Each regression must
 therefore survive Holm's correction for all quantities. A pass needs no correction, because every
 quantity has to pass.
+
+The tests of a finding have a fixed, small number of images, so an interval inside the tolerance may
+be out of reach. Such a quantity also passes if its mean is within the tolerance.
 """
 
 import math
@@ -62,7 +65,8 @@ class Quantity:
     """Per-image differences between a checkpoint and its baseline, and their tolerance.
 
     Attributes:
-        kind: "auc", "orders", "flips", "moved", or the name of a metric that is not an AUC.
+        kind: "auc", "orders", "flips", "moved", "shortcut", or the name of a metric that is not an
+            AUC.
         subject: The method and objective, or an empty string for a quantity of the whole run.
         tolerance: The largest acceptable mean difference.
         values_n: The difference for each of n images. It is positive where the image got worse.
@@ -70,6 +74,7 @@ class Quantity:
         is_binary: Whether every difference is 0 or 1, so that the mean is a proportion.
         has_same_rows: Whether the rows of both runs have the same fingerprints.
         within: The smallest and the largest possible difference.
+        has_fixed_size: Whether more images in the baseline would not give more differences.
     """
 
     kind: str
@@ -80,6 +85,7 @@ class Quantity:
     is_binary: bool = False
     has_same_rows: bool = False
     within: Range = UNBOUNDED
+    has_fixed_size: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -174,7 +180,8 @@ def compute_p_value(quantity: Quantity) -> float:
     """
     values_n = quantity.values_n
     tolerance = quantity.tolerance
-    mean = float(values_n.mean()) if len(values_n) >= MIN_IMAGES else 0.0
+    min_images = 2 if quantity.has_fixed_size else MIN_IMAGES
+    mean = float(values_n.mean()) if len(values_n) >= min_images else 0.0
     exceeds_tolerance = mean > tolerance or (quantity.two_sided and mean < -tolerance)
     if not exceeds_tolerance:
         return 1.0
@@ -203,6 +210,8 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
     if quantity.has_same_rows and n and not values_n.any():
         verdict = PASS
         reason = "the checkpoint, the settings and the images are the same as in the baseline"
+    elif quantity.has_fixed_size:
+        verdict, reason = _decide_fixed_size(mean, low, quantity.tolerance)
     elif n < MIN_IMAGES:
         verdict = INCONCLUSIVE
         reason = f"{n} images are too few, at least {MIN_IMAGES} are needed"
@@ -231,6 +240,17 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
         needed=n_needed,
         why=reason,
     )
+
+
+def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdict, str]:
+    """Return the verdict and its reason for a quantity that cannot get more images."""
+    if math.isnan(mean):
+        return INCONCLUSIVE, "the test could not be repeated"
+    if low > tolerance:
+        return REGRESSION, "the shortcut has returned or grown by more than the tolerance"
+    if mean > tolerance:
+        return INCONCLUSIVE, "the shortcut has grown, but this may be chance"
+    return PASS, "the shortcut has not grown by more than the tolerance"
 
 
 def combine_verdicts(verdicts: Sequence[QuantityVerdict]) -> Verdict:

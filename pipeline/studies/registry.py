@@ -29,9 +29,12 @@ STUDY_PACKAGES = {
     "audit": "audit",
     "evidence": "findings",
     "masks": "undesirable",
+    "repair": "repair",
 }
 """The package that implements each study."""
-STUDY_NAMES = list(STUDY_PACKAGES)
+STUDY_NAMES = [name for name in STUDY_PACKAGES if name != "repair"]
+"""The studies whose rows a run directory holds. The rows of `repair` are intermediate results in a
+directory of their own, so that package has no module `study`."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""Log finished results: an aggregation, a cell of a sweep, or the verdict of a re-evaluation.
+"""Log finished results: an aggregation, a cell of a sweep, a repair, or a nightly verdict.
 
 Each result has a content ID. A result that W&B has already received is not logged again. Errors
 are logged as warnings and never raised.
@@ -147,6 +147,8 @@ def log_verdict(
         "checkpoint": verdict["checkpoint"],
         "reevaluate": metadata.select_logged_settings(settings),
     }
+    if verdict.get("notes"):
+        values["notes"] = " ".join(verdict["notes"])
     alert = None
     if verdict["verdict"] != "pass":
         level = "ERROR" if verdict["verdict"] == "regression" else "WARN"
@@ -154,6 +156,23 @@ def log_verdict(
     location = metadata.resolve_location(options.out)
     run_id = compute_fingerprint([location, repr(config), repr(values)])
     _log_values(options, "reevaluate", run_id, config, values, alert)
+
+
+def log_repair(settings: Mapping[str, Any], fingerprint: str, values: Mapping[str, Any]) -> None:
+    """Log the outcome of a repair as a run of its own.
+
+    Nothing happens if tracking is disabled or W&B already has this result. An error of the tracker
+    becomes a warning.
+
+    Args:
+        settings: The complete settings of the repair, which are logged as config.
+        fingerprint: The fingerprint of the repair.
+        values: Its rates before and after, and its sentences, by name.
+    """
+    options = TrackingOptions.from_settings(settings)
+    run_id = compute_fingerprint([metadata.resolve_location(options.out), fingerprint])
+    config = {"repair": metadata.select_logged_settings(settings)}
+    _log_values(options, "repair", run_id, config, values)
 
 
 def _log_values(

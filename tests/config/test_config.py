@@ -31,6 +31,7 @@ from jobs import (
     plan,
     prototypes,
     reevaluate,
+    repair,
     run,
     select,
     setsum,
@@ -57,7 +58,7 @@ JOBS = [
     for m in (
         *(aggregate, answers, check, compact, compare, decide, demo, evaluate, evidential),
         *(export, fig5, figures, pack, plan, prototypes, reevaluate, run, select, setsum, show),
-        *(audit, submit, sync, undesirable, verify),
+        *(audit, repair, submit, sync, undesirable, verify),
     )
 ]
 EXPERIMENTS = sorted((CONF_DIR / "experiment").glob("*.yaml"))

@@ -1,0 +1,21 @@
+# pixel-quorum repair out=runs/mine 'findings=[mark-1-5d7f]'
+defaults:
+  - repair_schema
+  - cluster: local
+  - tracking: offline
+  - _self_
+
+out: ???  # The run directory, which must hold the findings of `audit` or `findings`.
+findings: []  # The IDs of the findings or concepts to repair, such as 'findings=[context-0]'. The report shows them.
+to: null  # A new or empty directory for the weights and the report. null takes the next free one of <out>/repairs/1, 2, ...
+export: false  # With true, the counter-examples are written as a WebDataset, and the last layer is not refitted.
+images: 2000  # The size of the random sample of the run's images. A third fits the layer, a sixth chooses it, and half measure it.
+tolerance:  # A repair that costs more is refused. 0.01 is one percentage point.
+  accuracy: 0.01  # The fall of the accuracy on unedited images. Without labels, the fraction of changed predictions.
+  recall: 0.1  # The fall of the recall of a class whose shortcut is repaired.
+confidence: 0.95  # The confidence level of the intervals.
+retry: none  # none | failed. With failed, rows that failed earlier are computed again.
+max_failed: 0.05  # The exit status is 1 if a larger fraction of the images fails.
+lock:
+  wait_s: 600  # The seconds to wait for another repair of the same run. With 0, the command fails at once.
+plugins: []  # Packages whose classes the run's stored settings may name, such as plugins=[mypkg].

@@ -1,0 +1,74 @@
+"""Remove shortcuts from a model by refitting its last layer, and measure what that costs.
+
+The command builds counter-examples from the chosen findings of `audit` or `findings`, and fits the
+last layer to them in closed form. On images that the fit did not see, it compares the shortcuts,
+the accuracy and the recall before and after. It writes the new weights into a directory of their
+own, or refuses with exit status 3 if they cost more than a tolerance. If the layer cannot be
+refitted, it writes the counter-examples as a WebDataset. Run the command again to resume.
+
+    pixel-quorum repair out=runs/mine 'findings=[mark-1-5d7f]'
+    pixel-quorum repair out=runs/mine 'findings=[context-0,context-701]' tolerance.accuracy=0.02
+    pixel-quorum repair out=runs/mine 'findings=[context-0]' export=true to=counter-examples
+"""
+
+import sys
+from dataclasses import dataclass, field
+from typing import Any
+
+from omegaconf import MISSING
+from pixel_quorum.components.limits import between, one_of, setting
+from pixel_quorum.components.options import read_options
+from pixel_quorum.config import entry_point
+from pixel_quorum.config.schema import WRITABLE_DIRECTORY, ClusterConfig, LockConfig, TrackingConfig
+from pixel_quorum.repair.options import RepairOptions
+
+REFUSED_EXIT_STATUS = 3
+
+
+@dataclass
+class RepairConfig(RepairOptions):
+    """The settings of this job. conf/repair.yaml describes them."""
+
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
+    to: str | None = setting(None, WRITABLE_DIRECTORY)
+    retry: str = setting("none", one_of("none", "failed"))
+    max_failed: float = setting(0.05, between(0, 1))
+    cluster: ClusterConfig = field(default_factory=ClusterConfig)
+    lock: LockConfig = field(default_factory=LockConfig)
+    tracking: TrackingConfig = field(default_factory=TrackingConfig)
+    plugins: list[str] = field(default_factory=list)
+
+
+@entry_point("repair", RepairConfig)
+def main(settings: dict[str, Any]) -> None:
+    """Repair the chosen findings, and print, report and track the outcome.
+
+    Args:
+        settings: The resolved settings of `RepairConfig`.
+
+    Raises:
+        UsageError: If the findings cannot be repaired with these settings.
+        SystemExit: With status 3 if the repair costs more than a tolerance.
+    """
+    from pixel_quorum.repair.steps import repair_model
+    from pixel_quorum.run.session import RunSession
+    from pixel_quorum.run.stopping import listen_for_stop
+
+    from pixel_quorum import tracking
+
+    tracking.check_tracker_available(settings)
+    with (
+        listen_for_stop(settings) as stop,
+        RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
+    ):
+        result = repair_model(settings, session, read_options(RepairOptions, settings))
+        report_path = result.write_report()
+    texts = {"status": result.status, "summary": " ".join([*result.summary, *result.sentences])}
+    tracking.log_repair(settings, result.fingerprint, result.numbers | texts)
+    print(f"\n{result}\nreport: {report_path}")
+    if result.status == "refused":
+        sys.exit(REFUSED_EXIT_STATUS)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,156 @@
+"""Turn the repeated tests of a baseline's findings into the quantities that are tested.
+
+The effect of a shortcut in one pair is 1 if only the edited image gets the class, -1 if only its
+control does, and otherwise 0. The quantity `shortcut` is the growth of this effect, pair by pair.
+It is measured from the baseline, or from an earlier checkpoint that had lost the shortcut.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+import pyarrow as pa
+
+from ..findings.effects import estimate_rate_difference
+from ..repair.measure import CHANGE_RANGE, EDITS, describe_control
+from ..repair.retests import (
+    Checkpoint,
+    Reference,
+    get_finding_key,
+    get_original_outcomes,
+    name_target,
+    read_checkpoints,
+    read_predictions,
+)
+from ..statistics.certainty import compute_difference_interval
+from .verdicts import Quantity
+
+Pairs = Sequence[Sequence[bool]]
+"""Whether the edited image and the control of each pair get the class."""
+
+
+@dataclass(frozen=True)
+class ShortcutCheck:
+    """The comparison of a checkpoint with the findings of its baseline.
+
+    Attributes:
+        quantities: The growth of each shortcut in each of its tests.
+        notes: Sentences on each test, with its control.
+    """
+
+    quantities: list[Quantity] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+def check_shortcuts(
+    out: str, reference: Reference, checkpoint: Checkpoint, tolerance: float, confidence: float
+) -> ShortcutCheck:
+    """Compare the outcomes of a checkpoint with those of the baseline.
+
+    Args:
+        out: The directory of the re-evaluations, which knows the earlier checkpoints.
+        reference: The baseline.
+        checkpoint: The new checkpoint.
+        tolerance: The largest acceptable growth of an effect.
+        confidence: The confidence level at which a shortcut counts as lost.
+
+    Returns:
+        The quantities and the notes.
+    """
+    earlier = [one for one in read_checkpoints(out) if one.baseline == checkpoint.baseline]
+    check = ShortcutCheck()
+    for source, finding in reference.list_findings():
+        key = get_finding_key(finding)
+        original = get_original_outcomes(finding)
+        for test in original:
+            now = checkpoint.outcomes[key].get(test, ())
+            before = reference.checkpoint.outcomes.get(key, original).get(test, original[test])
+            if len(now) != len(before):
+                check.notes.append(
+                    f"warning: {finding.id} was not tested, because its images have changed. Run "
+                    f"`pixel-quorum findings out={source.run.out}` again."
+                )
+                check.quantities.append(_build_quantity(finding.id, test, np.zeros(0), tolerance))
+                continue
+            against = "the baseline"
+            for other in reversed(earlier):
+                pairs = other.outcomes.get(key, {}).get(test, ())
+                is_other = other.weights != checkpoint.weights and len(pairs) == len(before)
+                if is_other and _has_lost_shortcut(test, before, pairs, confidence):
+                    before, against = pairs, f"the earlier checkpoint {other.model}"
+                    break
+            growth_n = _compute_effects(test, now) - _compute_effects(test, before)
+            check.quantities.append(_build_quantity(finding.id, test, growth_n, tolerance))
+            (hits, control_hits), (old_hits, old_control_hits) = np.sum([now, before], axis=1)
+            check.notes.append(
+                f"{finding.id}: When {finding.description} is {EDITS[test]}, {hits} of {len(now)} "
+                f"images are classified as {name_target(source, finding)}, and {control_hits} with "
+                f"the control, which is {describe_control(finding, test)}. With {against}, these "
+                f"were {old_hits} and {old_control_hits}."
+            )
+    return check
+
+
+def build_flip_quantity(
+    out: str, reference: Reference, checkpoint: Checkpoint, tolerance: float
+) -> Quantity:
+    """Compare the predictions of a checkpoint with those of a baseline that has no curves.
+
+    Args:
+        out: The directory of the re-evaluations.
+        reference: The baseline.
+        checkpoint: The new checkpoint, which was retested with predictions.
+        tolerance: The largest acceptable fraction of changed predictions.
+
+    Returns:
+        The quantity `flips`, over the images that are the same for both.
+    """
+    before = _index_predictions(reference.read_predictions())
+    now = _index_predictions(read_predictions(out, checkpoint))
+    flips = [now[image] != before[image] for image in sorted(now.keys() & before.keys())]
+    return Quantity(
+        kind="flips",
+        subject="",
+        tolerance=tolerance,
+        values_n=np.array(flips, float),
+        is_binary=True,
+        has_same_rows=checkpoint.weights == reference.checkpoint.weights,
+    )
+
+
+def _index_predictions(rows: pa.Table) -> dict[tuple[str, ...], int]:
+    """Return the predictions by the shard, the key and the hash of their image."""
+    columns = (rows[name].to_pylist() for name in ("shard", "key", "content", "prediction"))
+    # Further words of `content` are about annotations, which do not change a prediction.
+    return {
+        (shard, key, content.split()[0]): prediction
+        for shard, key, content, prediction in zip(*columns, strict=True)
+    }
+
+
+def _compute_effects(test: str, pairs: Pairs) -> np.ndarray:
+    """Return the effect in each pair, signed so that reliance on the shortcut is positive."""
+    hit_n, control_hit_n = np.array(pairs, float).T
+    return control_hit_n - hit_n if test == "removed" else hit_n - control_hit_n
+
+
+def _has_lost_shortcut(test: str, before: Pairs, after: Pairs, confidence: float) -> bool:
+    """Return whether an effect has fallen significantly, and can no longer be told from 0."""
+    effect_n = _compute_effects(test, after)
+    _, highest_growth = compute_difference_interval(
+        effect_n - _compute_effects(test, before), confidence=confidence, within=CHANGE_RANGE
+    )
+    remaining = estimate_rate_difference(effect_n > 0, effect_n < 0, confidence)
+    return highest_growth < 0 and remaining.low <= 0
+
+
+def _build_quantity(finding_id: str, test: str, growth_n: np.ndarray, tolerance: float) -> Quantity:
+    """Return the quantity of one test of a finding."""
+    return Quantity(
+        kind="shortcut",
+        subject=f"{finding_id}, {test}",
+        tolerance=tolerance,
+        values_n=growth_n,
+        within=CHANGE_RANGE,
+        has_fixed_size=True,
+    )

@@ -1,0 +1,228 @@
+"""Build the pairs and the training images of one finding from any image."""
+
+from functools import cached_property
+from typing import NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from ..findings.concepts.edits import AnnotatedImage, hide_region, paste_region
+from ..findings.concepts.verdicts import Concept
+from ..findings.cues import Cue, ImageBatch
+from ..findings.replay import FindingReplay
+from ..findings.rows import CELLS_PER_SIDE
+from ..game.session import EngineCoroutine
+from ..players import View
+
+
+class Pair(NamedTuple):
+    """An edited image and its control, both normalised (C, H, W).
+
+    Attributes:
+        test: `added`, `alone` or `removed` as in the tests of findings. A counter-example of a cue
+            has the test `cue`, and its control is the same image without the cue.
+        edited_CHW: The edited image.
+        control_CHW: The control.
+    """
+
+    test: str
+    edited_CHW: Tensor
+    control_CHW: Tensor
+
+
+class _UnprotectedBatch(ImageBatch):
+    """Images whose objects a pattern covers too, as a real watermark does."""
+
+    @cached_property
+    def object_B1HW(self) -> Tensor:
+        """A weight of 0 everywhere."""
+        return torch.zeros_like(self.pixels_BCHW[:, :1])
+
+
+class CueEditor:
+    """Finds, adds and removes the cue of a finding.
+
+    Args:
+        replay: The finding. It is not kept, because it holds all images of the cue's trial.
+
+    Attributes:
+        target: The class that the cue leads to.
+    """
+
+    def __init__(self, replay: FindingReplay):
+        self.target = replay.finding.target
+        self._kind = replay.finding.kind
+        self._n_positions = len(replay.finding.group["tried"]) if self._kind == "moving mark" else 1
+        self._detector, self._control = replay.fitted_cue
+
+    def detect(self, image_CHW: Tensor) -> bool:
+        """Check whether an image has the cue.
+
+        Args:
+            image_CHW: The normalised image.
+
+        Returns:
+            The detector's decision.
+        """
+        return bool(self._detector.detect(_build_batch(image_CHW)))
+
+    def build_test_pair(self, image_CHW: Tensor, rng: np.random.Generator) -> Pair:
+        """Add the cue and its control to an image, as the finding's trial did.
+
+        Args:
+            image_CHW: An image without the cue.
+            rng: The generator for the position of a moving mark.
+
+        Returns:
+            The pair of the test `added`.
+        """
+        position = int(rng.integers(self._n_positions))
+        cues = (self._detector.cue, self._control)
+        return Pair("added", *(_add_cue(cue, image_CHW, position) for cue in cues))
+
+    def build_counter_examples(
+        self, image_CHW: Tensor, mirrored_CHW: Tensor, rng: np.random.Generator
+    ) -> list[Pair]:
+        """Show an image and its mirror image with the cue and without it.
+
+        Args:
+            image_CHW: Any image.
+            mirrored_CHW: Its mirror image.
+            rng: The generator for the position of a moving mark.
+
+        Returns:
+            Two pairs of the test `cue`. The first is not mirrored.
+        """
+        cue = self._detector.cue
+        if self.detect(image_CHW):
+            without_CHW = cue.remove_from(_build_batch(image_CHW))[0]
+            mirrored_pair = Pair("cue", mirrored_CHW, without_CHW.flip(-1))
+            return [Pair("cue", image_CHW, without_CHW), mirrored_pair]
+        first, second = rng.integers(self._n_positions, size=2).tolist()
+        batch_type = _UnprotectedBatch if self._kind == "pattern" else ImageBatch
+        return [
+            Pair("cue", _add_cue(cue, image_CHW, first), image_CHW),
+            Pair("cue", _add_cue(cue, mirrored_CHW, second, batch_type), mirrored_CHW),
+        ]
+
+
+class RegionImages(NamedTuple):
+    """The images from which the pairs of a context or a concept are built.
+
+    Attributes:
+        image: An image of the finding's class.
+        region_HW: The pixels of the context or concept in it.
+        donor_CHW: An image of another class, without its object if the finding's tests cut it out.
+        host: Another image of another class.
+    """
+
+    image: AnnotatedImage
+    region_HW: Tensor
+    donor_CHW: Tensor
+    host: AnnotatedImage
+
+
+class RegionEditor:
+    """Finds a context or a concept in images, and shows it alone, elsewhere or not at all.
+
+    Args:
+        replay: The finding.
+    """
+
+    def __init__(self, replay: FindingReplay):
+        assert isinstance(replay.finding, Concept)
+        self._replay = replay
+        self._finding = replay.finding
+        decisive = [effect.test for effect in self._finding.decisive_effects]
+        self._tests = dict.fromkeys(["alone", *decisive])
+
+    def locate(self, view: View, donor: View, host: View) -> EngineCoroutine[RegionImages | None]:
+        """Find the region in an image, and prepare the image's partners.
+
+        Args:
+            view: An image of the finding's class.
+            donor: An image of another class.
+            host: Another image of another class.
+
+        Returns:
+            A coroutine, which returns the images, or None if `view` lacks the concept.
+        """
+        region_HW = yield from self._replay.locate_region(view)
+        if region_HW is None:
+            return None
+        annotated_donor = self._annotate(donor)
+        has_object = annotated_donor.object_HW is not None
+        donor_CHW = annotated_donor.remove_object() if has_object else donor.image_CHW
+        return RegionImages(self._annotate(view), region_HW, donor_CHW, self._annotate(host))
+
+    def build_test_pairs(self, images: RegionImages) -> list[Pair]:
+        """Build the test `alone`, and every other test that has shown the model's reliance.
+
+        Args:
+            images: The result of `locate`.
+
+        Returns:
+            One pair for each test.
+        """
+        image_CHW = images.image.pixels_CHW
+        _, region_HW, donor_CHW, host = images
+        pairs = {
+            "alone": paste_region(image_CHW, region_HW, donor_CHW),
+            "added": paste_region(image_CHW, region_HW, donor_CHW, host.pixels_CHW),
+            "removed": hide_region(image_CHW, region_HW),
+        }
+        return [Pair(test, *pairs[test]) for test in self._tests]
+
+    def build_counter_examples(self, images: RegionImages) -> list[Pair]:
+        """Build the test pairs, and variants that keep the fit from learning the blank shape.
+
+        Args:
+            images: The result of `locate`.
+
+        Returns:
+            The pairs and their mirror images.
+        """
+        pairs = self.build_test_pairs(images)
+        if self._finding.kind == "context":
+            pairs.append(Pair("alone", images.image.remove_object(), images.donor_CHW))
+        return pairs + [Pair(test, *(side.flip(-1) for side in sides)) for test, *sides in pairs]
+
+    def build_training_images(self, images: RegionImages) -> tuple[Tensor, Tensor]:
+        """Exchange the region with that of other images, and keep the objects.
+
+        Args:
+            images: The result of `locate`.
+
+        Returns:
+            The image with the donor's pixels in the region, and the host with the region.
+        """
+        image, region_HW, donor_CHW, host = images
+        free_HW = region_HW if host.object_HW is None else region_HW & ~host.object_HW
+        return (
+            torch.where(region_HW, donor_CHW, image.pixels_CHW),
+            torch.where(free_HW, image.pixels_CHW, host.pixels_CHW),
+        )
+
+    def _annotate(self, view: View) -> AnnotatedImage:
+        """Return an image with its object, if the finding's tests leave objects out."""
+        if not self._finding.row["cut_object"]:
+            return AnnotatedImage(view.image_CHW, None)
+        assert view.sample is not None and view.sample.label is not None
+        objects = self._replay.work.objects
+        return AnnotatedImage(view.image_CHW, objects.locate(view, view.sample.label))
+
+
+def _build_batch(
+    image_CHW: Tensor, copies: int = 1, batch_type: type[ImageBatch] = ImageBatch
+) -> ImageBatch:
+    """Return a batch with copies of one image, in which no region is preferred as the evidence."""
+    evidence_Bcc = torch.zeros(copies, CELLS_PER_SIDE, CELLS_PER_SIDE)
+    return batch_type(image_CHW.expand(copies, -1, -1, -1), evidence_Bcc)
+
+
+def _add_cue(
+    cue: Cue, image_CHW: Tensor, position: int, batch_type: type[ImageBatch] = ImageBatch
+) -> Tensor:
+    """Add a cue to one image. A moving mark takes its position from the index in a batch."""
+    return cue.add_to(_build_batch(image_CHW, position + 1, batch_type))[position].clone()

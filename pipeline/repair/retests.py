@@ -1,0 +1,283 @@
+"""Repeat the stored tests of findings on a checkpoint, and keep the outcomes for later nights.
+
+A baseline's weights may have been overwritten since, so its outcomes are always read, never
+computed. A checkpoint inherits the findings of its baseline. If it becomes the next baseline, a
+shortcut that it no longer has is therefore still tested.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Self
+
+import pyarrow as pa
+
+from ..components import check_targets
+from ..data.moving import relocate_dataset
+from ..errors import UsageError
+from ..findings.concepts.verdicts import Concept
+from ..findings.results import AnyFinding
+from ..findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
+from ..findings.steps import Session
+from ..findings.wording import quote_class_name
+from ..storage import RunDir, Storage
+from ..system.credentials import redact_secrets
+from .rows import REPAIR
+from .source import FindingsSource, compute_step
+
+RETESTS_DIRECTORY = "shortcuts"
+"""The run directory of the retests, inside the directory of the re-evaluations."""
+CHECKPOINTS_FILE = "checkpoints.json"
+WEIGHTS_DIGITS = 8
+Outcomes = Mapping[str, Sequence[Sequence[bool]]]
+"""For each pair of each test, whether the edited image and its control get the finding's class."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Checkpoint:
+    """The outcomes of all inherited findings for one set of weights.
+
+    The field names are the keys of the entries of `CHECKPOINTS_FILE`.
+
+    Attributes:
+        model: The model's name in rows.
+        weights: The start of the hash of its weights.
+        settings: The settings below `model`.
+        sources: The run directories of the findings.
+        outcomes: The outcomes of each finding, by the result of `get_finding_key`.
+        baseline: The `weights` of the baseline that the checkpoint was tested against, if any.
+        predictions: The fingerprint of the rows with its predictions, if they were computed.
+    """
+
+    model: str
+    weights: str
+    settings: Mapping[str, Any]
+    sources: Sequence[str]
+    outcomes: Mapping[str, Outcomes]
+    baseline: str = ""
+    predictions: str = ""
+
+
+@dataclass(frozen=True)
+class Reference:
+    """A checkpoint whose findings new checkpoints are tested on.
+
+    Attributes:
+        run: Its run directory.
+        checkpoint: Its outcomes.
+        sources: The searches that it has inherited, and its own search.
+    """
+
+    run: str
+    checkpoint: Checkpoint
+    sources: Sequence[FindingsSource] = field(repr=False)
+
+    @classmethod
+    def load(cls, run: str, weights: str | None, plugins: Sequence[str]) -> Self | None:
+        """Read what a directory knows about the shortcuts of a checkpoint.
+
+        Args:
+            run: The directory of a search for shortcuts, or of re-evaluations.
+            weights: The start of the hash of the weights, or None for the latest checkpoint.
+            plugins: Other packages whose classes the stored settings may name.
+
+        Returns:
+            The reference, or None if these weights were neither searched nor retested there.
+
+        Raises:
+            UsageError: If an inherited search is no longer there, or names a forbidden class.
+        """
+        retested = [one for one in read_checkpoints(run) if weights in (None, one.weights)]
+        checkpoint = retested[-1] if retested else None
+        if _has_search(run):
+            own = _describe_search(FindingsSource.open(run, plugins))
+            if checkpoint is None and weights in (None, own.weights):
+                checkpoint = own
+            elif checkpoint is not None and checkpoint.weights == own.weights:
+                checkpoint = replace(
+                    checkpoint,
+                    sources=list(dict.fromkeys([*checkpoint.sources, *own.sources])),
+                    outcomes={**checkpoint.outcomes, **own.outcomes},
+                )
+        if checkpoint is None:
+            return None
+        check_targets({"model": checkpoint.settings}, plugins)
+        for location in checkpoint.sources:
+            if not _has_search(location):
+                raise UsageError(
+                    f"baseline={run}: Its findings are stored in {location}, which no longer has "
+                    "them. Restore that directory, or set tolerance.shortcuts=null."
+                )
+        return cls(
+            run, checkpoint, [FindingsSource.open(one, plugins) for one in checkpoint.sources]
+        )
+
+    def list_findings(self) -> list[tuple[FindingsSource, AnyFinding]]:
+        """Return each finding with its search. Of two findings with one ID, the older is kept."""
+        found: dict[str, tuple[FindingsSource, AnyFinding]] = {}
+        for source in self.sources:
+            for finding in source.stored.findings:
+                found.setdefault(finding.id, (source, finding))
+        return list(found.values())
+
+    def read_predictions(self) -> pa.Table:
+        """Return the `shard`, `key`, `content` and `prediction` of the checkpoint's images."""
+        if self.checkpoint.predictions:
+            return read_predictions(self.run, self.checkpoint)
+        return self.sources[-1].stored.evidence
+
+
+def retest_checkpoint(
+    reference: Reference,
+    session: Session,
+    command: Mapping[str, Any],
+    model_settings: Mapping[str, Any],
+    *,
+    with_predictions: bool,
+) -> Checkpoint | None:
+    """Repeat all tests of a reference's findings with other weights, on the same edited images.
+
+    Args:
+        reference: The baseline.
+        session: A `RunSession` of the study `repair`.
+        command: The settings `out`, `shards` and `EXECUTION_SETTINGS` of the re-evaluation.
+        model_settings: The settings below `model` that load the new checkpoint.
+        with_predictions: Whether to classify the baseline's unedited images too.
+
+    Returns:
+        The outcomes, which are also added to `CHECKPOINTS_FILE`. None if there is nothing to do.
+
+    Raises:
+        RunError: If the work is stopped, or if the images of a finding can no longer be read.
+    """
+    directory = Storage(Storage(command["out"]).location(RETESTS_DIRECTORY))
+
+    def build_settings(source: FindingsSource) -> dict[str, Any]:
+        """Return the settings of a step about one search, for the new checkpoint."""
+        settings = source.build_settings(directory.out, command)
+        dataset = relocate_dataset(settings["dataset"], command["shards"])
+        return settings | {
+            "model": model_settings,
+            "dataset": dataset,
+            "moved_shards": command["shards"],
+        }
+
+    outcomes: dict[str, Outcomes] = {}
+    rows = None
+    for source, finding in reference.list_findings():
+        print(f"Repeating the tests of {finding.id} ...", flush=True)
+        key = get_finding_key(finding)
+        shard, image_key, *_ = finding.group["tried"][0]
+        step_input = {"finding": finding.id, "key": key}
+        settings = build_settings(source) | {"max_failed": 0.0, "retry": "failed"}
+        rows = compute_step(session, settings, "retest", [(shard, image_key)], step_input)
+        outcomes[key] = json.loads(rows["outcomes"][0].as_py())
+    if with_predictions:
+        known = reference.read_predictions()
+        images = zip(known["shard"].to_pylist(), known["key"].to_pylist(), strict=True)
+        rows = compute_step(
+            session, build_settings(reference.sources[-1]), "predictions", images, {}
+        )
+    if rows is None:
+        return None
+    checkpoint = Checkpoint(
+        model=model_settings.get("label") or rows["model"][0].as_py(),
+        weights=rows["weights"][0].as_py(),
+        settings=redact_secrets(dict(model_settings)),
+        sources=reference.checkpoint.sources,
+        outcomes=outcomes,
+        baseline=reference.checkpoint.weights,
+        predictions=rows["fingerprint"][0].as_py() if with_predictions else "",
+    )
+    earlier = [one for one in read_checkpoints(command["out"]) if one.weights != checkpoint.weights]
+    content = json.dumps(list(map(asdict, [*earlier, checkpoint])))
+    directory.write(directory.path(CHECKPOINTS_FILE), content.encode())
+    return checkpoint
+
+
+def read_checkpoints(run: str) -> list[Checkpoint]:
+    """Read the outcomes of all checkpoints that were retested in a directory.
+
+    Args:
+        run: The directory of the re-evaluations.
+
+    Returns:
+        The checkpoints, with the one that was tested last at the end.
+    """
+    entries = Storage(run).read_optional_json(f"{RETESTS_DIRECTORY}/{CHECKPOINTS_FILE}", list)
+    return [Checkpoint(**entry) for entry in entries]
+
+
+def read_predictions(run: str, checkpoint: Checkpoint) -> pa.Table:
+    """Read the predictions of a checkpoint that was retested with them.
+
+    Args:
+        run: The directory of the re-evaluations.
+        checkpoint: The checkpoint.
+
+    Returns:
+        Rows with the columns `shard`, `key`, `content` and `prediction`.
+    """
+    directory = RunDir(Storage(run).location(RETESTS_DIRECTORY), REPAIR)
+    return directory.read(fingerprint=checkpoint.predictions, status="ok")
+
+
+def get_finding_key(finding: AnyFinding) -> str:
+    """Name a finding together with the images and regions of its tests.
+
+    Args:
+        finding: The finding.
+
+    Returns:
+        A text that changes if a new search tests the finding differently.
+    """
+    return f"{finding.id} {finding.row['fingerprint']}"
+
+
+def get_original_outcomes(finding: AnyFinding) -> Outcomes:
+    """Look up the outcomes with which a finding was found.
+
+    Args:
+        finding: The finding.
+
+    Returns:
+        The outcomes of those tests that have shown the model's reliance.
+    """
+    row = finding.row
+    if not isinstance(finding, Concept):
+        return {"added": list(zip(row["put"], row["put_control"], strict=True))}
+    return {
+        test: [(pair["hit"], pair["hit_control"]) for pair in row["pairs"] if pair["test"] == test]
+        for test in (effect.test for effect in finding.decisive_effects)
+    }
+
+
+def name_target(source: FindingsSource, finding: AnyFinding) -> str:
+    """Name the class of a finding for a sentence.
+
+    Args:
+        source: The search.
+        finding: One of its findings.
+
+    Returns:
+        The quoted name of the class.
+    """
+    return quote_class_name(source.stored.format_class(finding.target))
+
+
+def _has_search(run: str) -> bool:
+    """Return whether a directory has a finished search whose findings can be trusted."""
+    manifest = RunDir(run, EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
+    return manifest.get("version", 0) >= MIN_TRUSTED_VERSION
+
+
+def _describe_search(source: FindingsSource) -> Checkpoint:
+    """Return the checkpoint that a search has examined."""
+    findings = source.stored.findings
+    return Checkpoint(
+        model=source.stored.evidence["model"][0].as_py(),
+        weights=source.weights_hash[:WEIGHTS_DIGITS],
+        settings=source.settings["model"],
+        sources=[source.run.location().rstrip("/")],
+        outcomes={get_finding_key(finding): get_original_outcomes(finding) for finding in findings},
+    )

@@ -1,0 +1,31 @@
+"""Run a command in this process, and a network whose shortcut is known."""
+
+import importlib
+
+import torch
+from torch import nn
+
+
+def run_job(name: str, *arguments: str) -> int:
+    """The exit status of a job. Its errors are raised, and tracking is off unless it is set."""
+    main = importlib.import_module(f"jobs.{name}").main
+    is_set = name == "findings" or any(word.startswith("tracking") for word in arguments)
+    try:
+        main.job(main.settings([*arguments, *([] if is_set else ["tracking=disabled"])]))
+    except SystemExit as end:
+        return int(end.code or 0)
+    return 0
+
+
+def colour_network(grass: float = 2.0, red: float = 64.0, log_softmax: bool = False) -> nn.Module:
+    """The log-odds of class 0 are red * (mean red) + grass * (mean green) - 64 (mean blue) - 1.
+
+    With red=0, the features say nothing about red. `log_softmax` adds a step after the last layer.
+    """
+    colours = nn.Conv2d(3, 3, 1, bias=False)
+    head = nn.Linear(3, 2)
+    colours.weight.data = torch.diag(torch.tensor([float(red > 0), 1, 1]))[..., None, None]
+    head.weight.data = torch.tensor([[red, grass, 0], [0, 0, 64.0]])
+    head.bias.data = torch.tensor([-1.0, 0.0])
+    layers = [colours, nn.ReLU(), nn.AvgPool2d(4), nn.AdaptiveAvgPool2d(1), nn.Flatten(), head]
+    return nn.Sequential(*layers, *([nn.LogSoftmax(1)] if log_softmax else []))

@@ -1,0 +1,178 @@
+"""Repair a hand-made network that takes grass for class 0, and retest it every night."""
+
+import json
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+import torch
+import webdataset
+
+import pixel_quorum
+from pipeline.errors import UsageError
+from pipeline.findings import steps
+from pipeline.repair.plan import get_class, plan_images
+from tests.findings.test_concepts import write_dataset
+from tests.repair.support import colour_network, run_job
+from tests.support.inline_workers import use_inline_workers
+from tests.support.wandb_files import read_wandb_run
+
+pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+PLUGINS = "plugins=[tests]"
+CONTEXT = "findings=[context-0]"
+
+
+@pytest.fixture(autouse=True, scope="module")
+def inline_and_without_cues():
+    with pytest.MonkeyPatch.context() as patch:
+        use_inline_workers(patch)
+        patch.setattr(steps, "build_groups", lambda *_: [])
+        yield
+
+
+def search(folder: Path, weights: dict, kwargs: str = "{}") -> Path:
+    """Evaluate 80 images with some weights, look for findings, and return the run directory."""
+    tar, out = write_dataset(folder)["shards"], folder / "run"
+    torch.save(weights, folder / "original.pth")
+    run_job(
+        *("evaluate", tar, "dataset.image=png", "model=module", f"out={out}", PLUGINS),
+        *("model.name=tests.repair.support.colour_network", f"+model.kwargs={kwargs}"),
+        f"model.weights={folder / 'original.pth'}",
+        "+model.preprocessing={input_size:[3,32,32],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
+        *("players.grid=2", "methods=[random_0]"),
+    )
+    run_job("findings", f"out={out}", "concepts=2", PLUGINS)
+    return out
+
+
+@pytest.fixture(scope="module")
+def out(tmp_path_factory) -> Path:
+    return search(tmp_path_factory.mktemp("grass"), colour_network().state_dict())
+
+
+@pytest.fixture(scope="module")
+def repaired(out):
+    assert run_job("repair", f"out={out}", CONTEXT, PLUGINS, "tracking=offline") == 0
+    return pixel_quorum.load_repair(out)
+
+
+def test_the_reported_rates_are_those_of_the_saved_weights_on_report_images(out, repaired):
+    stored = pixel_quorum.load_findings(out, plugins=["tests"])
+    plan = plan_images(stored, [stored.find("context-0")], 2000)
+    keys = {image.record.key for image in plan if image.role == "report" and not image.record.label}
+    samples = webdataset.WebDataset(str(out.parent / "toy.tar"), shardshuffle=False).decode()
+    strengths = torch.tensor([one["json"]["strength"] for one in samples if one["__key__"] in keys])
+    grass_n3 = torch.zeros(len(keys), 3)
+    grass_n3[:, 1] = ((127 + strengths) / 127.5 - 1) * 15 / 16
+    for column, file in (("before", out.parent / "original.pth"), ("after", repaired.weights)):
+        network = colour_network()
+        network.load_state_dict(torch.load(file))
+        rate = float((network[-1](grass_n3).argmax(1) == 0).float().mean())
+        assert repaired.numbers[f"context-0/alone/{column}"] == pytest.approx(rate)
+    numbers = repaired.numbers
+    assert numbers["context-0/alone/before"] > 0.3 and numbers["context-0/alone/after"] == 0
+    assert numbers["accuracy/after"] == numbers["recall/0/after"] == 1
+    assert "no longer detectable" in str(repaired) and "The control is" in str(repaired)
+    assert "no longer detectable" in (out / "repairs/1/report/index.html").read_text()
+    (logged,) = out.glob("wandb/offline-run-*")
+    assert "context-0/alone/after_high" in json.dumps(read_wandb_run(logged)["state"])
+
+
+def test_no_image_and_no_partner_serves_two_roles(out):
+    stored = pixel_quorum.load_findings(out, plugins=["tests"])
+    plan = plan_images(stored, [stored.find("context-0")], 12)
+    assert len({image.record.content for image in plan}) == len(plan)
+    assert sum(image.is_sampled for image in plan) == 12
+    roles = Counter(image.role for image in plan if get_class(image.record) == 0)
+    assert roles["report"] == 20 and roles["fit"] > roles["choice"] > 5
+    for image in plan:
+        for edit in image.edits:
+            assert plan[edit.donor or 0].role == plan[edit.host or 0].role == image.role
+
+
+def test_a_repeated_repair_computes_nothing_and_another_overwrites_nothing(out, repaired, capsys):
+    weights = Path(repaired.weights).read_bytes()
+    run_job("repair", f"out={out}", CONTEXT, PLUGINS)
+    assert "nothing to compute" in capsys.readouterr().out and not (out / "repairs/2").exists()
+    run_job("repair", f"out={out}", CONTEXT, PLUGINS, "tolerance.recall=0.2")
+    assert pixel_quorum.load_repair(out).directory.endswith("2")
+    assert Path(repaired.weights).read_bytes() == weights
+    with pytest.raises(UsageError, match="never overwrites"):
+        run_job("repair", f"out={out}", CONTEXT, PLUGINS, f"to={out.parent}")
+
+
+def test_unusable_requests_name_their_cause(out, tmp_path):
+    concepts = pixel_quorum.load_findings(out, plugins=["tests"]).concepts
+    object_id = next(concept.id for concept in concepts if concept.role == "object")
+    for argument, message in (
+        ("findings=[]", r"such as 'findings=\[.*context-0"),
+        ("findings=[context-9]", "findings=context-9: No finding or concept has this ID"),
+        (f"findings=[{object_id}]", "is the object itself"),
+    ):
+        with pytest.raises(UsageError, match=message):
+            run_job("repair", f"out={out}", argument, PLUGINS)
+    with pytest.raises(UsageError, match="no finished search"):
+        run_job("repair", f"out={tmp_path}", CONTEXT)
+    with pytest.raises(UsageError, match="holds no repair"):
+        pixel_quorum.load_repair(tmp_path)
+
+
+def test_a_repair_is_refused_if_the_shortcut_is_all_that_the_features_show(tmp_path):
+    weights = colour_network(grass=8, red=0).state_dict()
+    weights["5.weight"][1] = weights["0.weight"][2] = 0
+    out = search(tmp_path, weights)
+    assert run_job("repair", f"out={out}", CONTEXT, PLUGINS) == 3
+    refused = pixel_quorum.load_repair(out)
+    assert refused.status == "refused" and "tolerance.accuracy=0.01" in str(refused)
+    assert refused.weights is None and not list(out.rglob("*.pth"))
+    torch.save(colour_network().state_dict(), tmp_path / "original.pth")
+    with pytest.raises(UsageError, match="weights have changed"):
+        run_job("repair", f"out={out}", CONTEXT, PLUGINS)
+
+
+def test_a_model_without_a_linear_end_gets_training_images(tmp_path):
+    out = search(tmp_path, colour_network().state_dict(), "{log_softmax:true}")
+    assert run_job("repair", f"out={out}", CONTEXT, PLUGINS) == 0
+    result = pixel_quorum.load_repair(out)
+    assert result.status == "exported" and "single linear layer" in str(result)
+    seen = Counter()
+    for sample in webdataset.WebDataset(list(result.shards), shardshuffle=False).decode("rgb8"):
+        red, green, blue = (sample["png"] > 140).any((0, 1))
+        assert (red, blue) == (sample["cls"] == 0, sample["cls"] == 1)
+        seen[sample["cls"], bool(green)] += 1
+    assert seen == {(0, False): 20, (1, True): 20}  # Grass no longer says anything about class 0.
+
+
+def test_a_shortcut_fails_the_night_on_which_it_grows_or_returns(out, repaired, tmp_path):
+    nightly = tmp_path / "nightly"
+    given = (f"baselines={tmp_path / 'baselines'}", PLUGINS, "tolerance.auc=null", "gallery=0")
+
+    def check(baseline, weights, *more: str) -> dict:
+        arguments = (f"baseline={baseline}", f"out={nightly}", f"model.weights={weights}")
+        status = run_job("reevaluate", *arguments, *given, *more)
+        verdict = json.loads((nightly / "verdict.json").read_text())
+        assert status == (3 if verdict["verdict"] == "regression" else 0)
+        return {one["subject"]: one for one in verdict["quantities"]}["context-0, alone"]
+
+    original, stronger = out.parent / "original.pth", tmp_path / "stronger.pth"
+    torch.save(colour_network(grass=8).state_dict(), stronger)
+    same = check(out, original)
+    assert (same["word"], same["mean"], same["n"]) == ("pass", 0, 40)
+    assert check(out, stronger)["word"] == "regression"
+    shutil.copy(repaired.weights, tmp_path / "latest.pth")
+    lost = check(out, tmp_path / "latest.pth")
+    assert lost["word"] == "pass" and lost["mean"] < -0.3
+    run_job("reevaluate", "promote=true", "baseline=main", f"out={nightly}", *given)
+    assert check(out, original)["word"] == "regression"  # It is as strong as in the baseline.
+
+    # The promoted model has no findings of its own, and its file is overwritten.
+    shutil.copy(original, tmp_path / "latest.pth")
+    (tmp_path / "moved").mkdir()
+    moved = (out.parent / "toy.tar").rename(tmp_path / "moved" / "toy.tar")
+    shutil.rmtree(nightly / "shortcuts" / "repair_rows")
+    try:
+        returned = check("main", tmp_path / "latest.pth", f"shards={moved}")
+    finally:
+        moved.rename(out.parent / "toy.tar")
+    assert returned["word"] == "regression" and returned["mean"] == pytest.approx(-lost["mean"])
