@@ -47,6 +47,11 @@ JUNK_NAMES = frozenset(
 )
 """The lower-case names of files and directories that operating systems and network drives leave
 beside images. Other such names start with a dot."""
+ANNOTATION_SUFFIXES = (
+    *(".csv", ".tsv", ".json", ".jsonl", ".xml", ".yaml", ".yml"),
+    *(".txt", ".names", ".labels"),
+)
+"""The suffixes of the text files that may hold labels, boxes or class names."""
 CHECKPOINT_TAR_SUFFIXES = (".pth.tar", ".pt.tar", ".ckpt.tar")
 """The suffixes of PyTorch checkpoints that look like tars but hold no images."""
 _TOOL_DIRECTORIES = frozenset(

@@ -22,6 +22,7 @@ from .file_types import (
     is_junk,
     is_run_directory,
 )
+from .label_hints import parse_class_in_name
 from .labels import index_class_directories, interpret_label_column, list_class_names
 from .path_conventions import (
     Directory,
@@ -89,6 +90,7 @@ class FolderLayout:
         class_level: Which of several nested directories is the class, counted from 1. Splits and
             directories such as `images` do not count. 0 gives no labels, and None the outermost.
         all_images: Whether masks and thumbnails count as images too.
+        class_in_name: Whether the file names give the classes, instead of the directories.
         skips_directories: Whether hidden directories and the output of programs still have to be
             removed from `paths`.
         settings_group: The group under which messages name the settings.
@@ -98,6 +100,7 @@ class FolderLayout:
     labels: str | None = None
     class_level: int | None = None
     all_images: bool = False
+    class_in_name: bool = False
     skips_directories: bool = True
     settings_group: str = "dataset"
 
@@ -107,7 +110,10 @@ class FolderLayout:
         images = []
         for path in self._image_paths:
             directory = _get_directory(path)
-            label = self._label_by_name.get(self._class_by_directory[directory])
+            if self.class_in_name:
+                label = self._label_by_name.get(self._class_by_file[path])
+            else:
+                label = self._label_by_name.get(self._class_by_directory[directory])
             split = self._roles[directory].split
             images.append(LayoutImage(path, derive_key(path), _get_extension(path), split, label))
         return images
@@ -120,6 +126,8 @@ class FolderLayout:
     @cached_property
     def class_levels(self) -> list[ClassLevel]:
         """The levels of directories that could be the classes, outermost first."""
+        if self.class_in_name:
+            return []
         roles = {directory: role for directory, role in self._roles.items() if role.classes}
         counts = [self._image_counts[directory] for directory in roles]
         chains = [role.classes for role in roles.values()]
@@ -134,7 +142,8 @@ class FolderLayout:
 
     def describe(self) -> SourceDescription:
         """Return the origin of the classes, the files that were left out, and remarks."""
-        class_source = "the folder names" if self._label_by_name else ""
+        class_source = "the file names" if self.class_in_name else "the folder names"
+        class_source = class_source if self._label_by_name else ""
         if class_source and len(self.class_levels) > 1:
             class_source += f" at level {self.class_level or 1}"
         return SourceDescription(
@@ -148,6 +157,19 @@ class FolderLayout:
         group = self.settings_group
         if self._companions:
             yield f"{group}.all_images=true reads masks and thumbnails as images too."
+        if copy := self._find_repeated_directory():
+            yield (
+                f"{copy[0]} and {copy[1]} hold files of the same names, and both are read. If one "
+                "is a copy, remove it or give a narrower path."
+            )
+        if self.class_in_name:
+            return
+        if group == "dataset" and not self._label_by_name and self._has_classes_in_names():
+            names = sorted(set(self._class_by_file.values()) - {""})
+            yield (
+                f"{group}.class_in_name=true takes the classes from the file names "
+                f"({len(names):,} names: {join_examples(names)})."
+            )
         if self._label_by_name:
             for level in self.class_levels:
                 if level.number != (self.class_level or 1) and level.is_complete:
@@ -164,11 +186,12 @@ class FolderLayout:
             yield f"The images in {join_examples(unlabelled)} have no class folder, and no label."
         elif any(role.has_lost_class for role in self._roles.values()):
             yield "The folders are not taken as classes, because many images lie outside of them."
-        if copy := self._find_repeated_directory():
-            yield (
-                f"{copy[0]} and {copy[1]} hold files of the same names, and both are read. If one "
-                "is a copy, remove it or give a narrower path."
-            )
+
+    def _has_classes_in_names(self) -> bool:
+        """Return whether most file names start with a class, and several classes are repeated."""
+        counts = Counter(filter(None, self._class_by_file.values()))
+        n_repeated = sum(count > 1 for count in counts.values())
+        return n_repeated > 1 and 2 * counts.total() > len(self._image_paths)
 
     def _find_repeated_directory(self) -> tuple[str, str] | None:
         """Find two directories with the same files, of which one lies a level deeper."""
@@ -249,12 +272,26 @@ class FolderLayout:
         }
 
     @cached_property
+    def _class_by_file(self) -> dict[str, str]:
+        """The class that the name of each image starts with, or "" if it has none."""
+        return {path: parse_class_in_name(path) for path in self._image_paths}
+
+    @cached_property
     def _label_by_name(self) -> dict[str, int]:
         """The class index for the name of each class directory.
 
         The mapping is empty if there is only one directory and no split, unless that directory is
         named `label=<value>`. Such a directory is left out if its value means "no label".
         """
+        if self.class_in_name:
+            names = sorted(set(self._class_by_file.values()) - {""})
+            if not names:
+                raise UsageError(
+                    f"{self.settings_group}.class_in_name=true: No file is named by a class and a "
+                    "number, as in beagle_12.jpg. Remove this setting, and give the labels as a "
+                    "list."
+                )
+            return {name: label for label, name in enumerate(names)}
         names = set(self._class_by_directory.values()) - {""}
         if any(parse_label_directory(name) for directory in self._roles for name in directory):
             # The values in `label=<value>` come from a table's column, so they are read like one.

@@ -29,8 +29,7 @@ class PathMatcher:
         self._paths = paths
         self._by_ending: dict[str, list[int]] = defaultdict(list)
         self._by_whole_path: dict[str, list[int]] = defaultdict(list)
-        parts_by_path = [_split_path(path) for path in paths]
-        for number, parts in enumerate(parts_by_path):
+        for number, parts in enumerate(map(_split_path, paths)):
             self._by_whole_path["/".join(parts)].append(number)
             for start in range(len(parts)):
                 self._by_ending["/".join(parts[start:])].append(number)

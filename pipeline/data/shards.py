@@ -23,6 +23,7 @@ from . import selection
 from .annotations.attachment import AttachedBoxes, attach_named_boxes
 from .annotations.sources import read_box_sources
 from .archive_names import expand_pipe, is_pipe, name_archive
+from .archives.archived_boxes import attach_archived_boxes
 from .archives.archived_folder import ArchivedFolder, find_archived_folder
 from .archives.cache import ArchiveCache
 from .arrays import check_window
@@ -40,7 +41,7 @@ from .class_names import (
     read_class_names,
 )
 from .description import SourceDescription
-from .file_types import IMAGE_EXTENSIONS
+from .file_types import ANNOTATION_SUFFIXES, IMAGE_EXTENSIONS
 from .folder_layout import ClassLevel, FolderLayout
 from .images import describe_decoding
 from .key_lists import KeyList
@@ -136,6 +137,8 @@ class Shards:
     labels: str | None = setting(None, later=True)
     # Which of several nested directories is the class, counted from 1. 0 gives no labels.
     class_level: int | None = setting(None, at_least(0), later=True)
+    # Take the classes of a folder or archive from file names such as beagle_12.jpg or cat.7.jpg.
+    class_in_name: bool = setting(False, later=True)
     all_images: bool = setting(False, later=True)  # Read masks and thumbnails as images too.
     # The most GB that archives may take in the cache after unpacking. null allows 100 GB, but no
     # archive may then grow beyond both 1 GB and 100 times its size.
@@ -143,8 +146,8 @@ class Shards:
     # Run the pipe:<command> in dataset.shards. Both count only if typed on the command line.
     allow_pipe: bool = setting(False, later=True)
     # Bounding boxes: a COCO JSON file, a directory of VOC or YOLO files, a data.yaml, a CSV file
-    # with one row per box, or a list of these. null looks for them beside a directory of images,
-    # and none does not.
+    # with one row per box, or a list of these. null looks for them beside a directory of images
+    # or inside an archive, and none does not.
     boxes: str | list[str] | None = setting(None, later=True)
     # xyxy, xywh, cxcywh or yxyx. null decides by the kind of file and by the numbers.
     box_format: str | None = setting(None, later=True)
@@ -174,7 +177,10 @@ class Shards:
         _ = self._box_convention  # Building it checks the settings.
         names_member = self.label == "cls" or str(self.label).startswith("json.")
         if not (names_member or self._has_columns):
-            raise UsageError(f"dataset.label={self.label!r}: Use 'cls' or 'json.<field>'.")
+            raise UsageError(
+                f"dataset.label={self.label!r}: Use 'cls' or 'json.<field>'. For a column of a "
+                "list inside an archive, unpack the archive and give that list as the dataset."
+            )
 
     def urls(self) -> list[str]:
         """Return the path or URL of every shard, with all patterns expanded in their order."""
@@ -435,7 +441,7 @@ class Shards:
             UsageError: If an archive cannot be read.
         """
         if self._archived_folder is not None:
-            description = self._archived_folder.describe()
+            description = self._archived_folder.describe(has_boxes=self._attached_boxes is not None)
         notes = [*description.notes, *self._archive_cache.describe_copies()]
         return replace(description, notes=notes)
 
@@ -453,6 +459,10 @@ class Shards:
         """
         if self._attached_boxes is None:
             return description
+        if self._attached_boxes.image_by_sample and self.get_folder_layout():
+            files = description.left_out
+            unread = [file for file in files if not file.name.endswith(ANNOTATION_SUFFIXES)]
+            description = replace(description, left_out=unread)
         return self._attached_boxes.extend_description(description)
 
     @property
@@ -467,8 +477,14 @@ class Shards:
 
     @cached_property
     def _attached_boxes(self) -> AttachedBoxes | None:
-        """The annotations that the setting `boxes` names, by sample, or None without any."""
-        return self._attach_named_boxes()
+        """The annotations that the setting `boxes` names, or else those inside the archives."""
+        if self.boxes is not None or self._archived_folder is None:
+            return self._attach_named_boxes()
+        return attach_archived_boxes(
+            self._archived_folder,
+            lambda: self._load_indexes(self._list_shards()),
+            self._box_convention,
+        )
 
     def _attach_named_boxes(self, encoding: str | None = None) -> AttachedBoxes | None:
         """Read the setting `boxes`. All shards are indexed, as two may hold the same file name."""
@@ -576,7 +592,8 @@ class Shards:
         if first_path and not os.path.exists(first_path):  # It is reported if it is needed.
             return None
         sources = {shard.name: shard.url for shard in shards}
-        settings = {name: getattr(self, name) for name in ("labels", "class_level", "all_images")}
+        names = ("labels", "class_level", "class_in_name", "all_images")
+        settings = {name: getattr(self, name) for name in names}
         return find_archived_folder(sources, self._archive_cache, settings)
 
     @property

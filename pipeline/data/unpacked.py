@@ -19,6 +19,7 @@ from .description import SourceDescription, describe_reader
 from .folder_form import find_tables, list_unread_files
 from .folder_layout import FolderLayout
 from .image_tables import ImageTables
+from .label_hints import suggest_label_list
 from .label_sets import encode_label_members
 from .locations import to_local_path
 from .members import WholeFile
@@ -36,7 +37,6 @@ from .shard_index import ShardIndex, build_index_from_locations
 from .shard_listing import derive_shard_names
 from .shards import ShardLocation, Shards
 
-_BOX_FILE_SUFFIXES = (".xml", ".txt", ".json", ".yaml", ".csv")
 _OWN_JSON_LABELS = ("json.label", "json.class_name", "json.split", "json.identity")
 """The fields that a reader writes into a sample's JSON. Any other field names a column."""
 
@@ -93,11 +93,11 @@ class Images(Shards):
             source = replace(source, form="a folder" if directory else "separate files")
             if stray_reason := self._folder_lists[1]:
                 notes.append(stray_reason)
-            if self._attached_boxes:
-                left_out = [file for file in left_out if not file.name.endswith(_BOX_FILE_SUFFIXES)]
-            lists = [name for name, _ in left_out if name.lower().endswith((".csv", ".tsv"))]
-            if lists and not stray_reason and (indexes[0].labels < 0).any():
-                notes.append(f"If {lists[0]} has the labels, give that file as the dataset.")
+            names = (file.name for file in left_out)
+            is_unlabelled = not self._attached_boxes and bool((indexes[0].labels < 0).any())
+            label_list = suggest_label_list(names, has_unlabelled_images=is_unlabelled)
+            if label_list and not stray_reason:
+                notes.append(f"If {label_list} has the labels, give that file as the dataset.")
         elif directory:
             left_out += list_unlisted_images(directory, entries)
         return replace(source, form=source.form or "several lists", left_out=left_out, notes=notes)
@@ -255,6 +255,7 @@ class Images(Shards):
             labels=self.labels,
             class_level=self.class_level,
             all_images=self.all_images,
+            class_in_name=self.class_in_name,
         )
 
     def _build_list_reader(self, root: str, name: str) -> CsvFile:

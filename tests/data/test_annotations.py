@@ -15,6 +15,8 @@ import torch
 from PIL import Image, ImageOps
 
 from pipeline.answers.box import Box
+from pipeline.data.annotations.sources import read_box_sources
+from pipeline.data.packers.boxes.coordinates import BoxConvention
 from pipeline.data.shards import Shards
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
@@ -317,3 +319,13 @@ def test_the_objects_column_of_hugging_face(tmp_path, as_rows):
     rows = ({"file_name": path, "objects": own} for path, own in zip(BOXES, objects, strict=True))
     write_text(folder / "metadata.jsonl", "\n".join(map(json.dumps, rows)))
     assert read_boxes(open_images(folder))["a/1"] == [(0, 0, 0, 30, 20), (1, 30, 20, 60, 40)]
+
+
+def test_the_stated_image_size_is_read_like_the_coordinates(tmp_path):
+    file = tmp_path / "boxes.csv"
+    header = "path;width;height;xmin;ymin;xmax;ymax\n"
+    file.write_text(f"{header}a.jpg;640,0;480,0;1,5;2;30;40\n")
+    assert read_box_sources([file], BoxConvention()).images[0].size == (640, 480)
+    file.write_text(f"{header}a.jpg;about 640;480;1;2;30;40\n")
+    with pytest.raises(UsageError, match=r"boxes\.csv:2: Expected the image's width and height"):
+        read_box_sources([file], BoxConvention())

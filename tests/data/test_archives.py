@@ -5,6 +5,7 @@ import errno
 import functools
 import gzip
 import io
+import json
 import shutil
 import tarfile
 import threading
@@ -23,11 +24,13 @@ from PIL import Image
 from pipeline.config.pipe_arguments import find_typed_pipes
 from pipeline.config.shorthands import derive_dataset_name, resolve_shorthand
 from pipeline.data import build_dataset, byte_ranges
+from pipeline.data.annotations.frames import fit_boxes_to_image
 from pipeline.data.archives import cache as archive_cache
 from pipeline.data.archives import streams
 from pipeline.data.archives.archived_folder import find_archived_root
 from pipeline.data.description import SourceDescription
 from pipeline.data.shards import Shards
+from pipeline.data.summary import summarize_dataset
 from pipeline.data.unpacked import Images
 from pipeline.errors import RunError, UsageError
 from pipeline.system.pipe_permission import allow_pipes
@@ -162,6 +165,81 @@ def test_webdataset_keys_keep_their_directories(tmp_path):
     assert read_labels(write_gzip(tmp_path / "a.tgz", labelled)) == {"set/x/a": 7, "set/y/b": None}
     unlabelled = write_tar(tmp_path / "b.tar", {"set/a.jpg": draw(1), "set/b.jpg": draw(2)})
     assert read_labels(unlabelled) == {"set/a": None, "set/b": None}
+
+
+@pytest.mark.parametrize("top", ["photos/", "./"])
+@pytest.mark.parametrize(
+    ("names", "keys"),
+    [
+        (["b.jpg", "a.jpg"], ["b", "a"]),
+        (["b.jpg", "a.jpg", "README.md", "labels.csv"], ["b", "a"]),
+        (["b.jpg", "a.1.jpg"], ["b", "a_1"]),
+        (["train/b.jpg", "val/a.jpg"], ["train/b", "val/a"]),
+        (["images/b.jpg", "images/a.jpg", "masks/b.png", "masks/a.png"], ["images/b", "images/a"]),
+    ],
+)
+def test_archives_without_classes_keep_the_keys_and_order_of_a_tar(tmp_path, top, names, keys):
+    members = {top + name: draw(number) for number, name in enumerate(names)}
+    plain = write_tar(tmp_path / "x.tar", members)
+    samples = read_source(plain)
+    assert [key for key, *_ in samples] == [top.removeprefix("./") + key for key in keys]
+    others = write_gzip(tmp_path / "x.tgz", members), write_zip(tmp_path / "x.zip", members)
+    for source in (*others, f"pipe:cat {plain}"):
+        assert read_source(source) == samples
+
+
+def test_a_label_map_beside_its_image_stays_a_member(tmp_path):
+    members = {"cat/1.jpg": draw(1), "cat/1.png": b"map", "dog/1.jpg": draw(2), "dog/1.png": b"map"}
+    data = Shards(name="x", shards=str(write_tar(tmp_path / "x.tar", members)))
+    samples = [data.read(ref, ["png"]) for ref in data.index()]
+    assert [(s.label, s.members) for s in samples] == [(0, {"png": b"map"}), (1, {"png": b"map"})]
+
+
+COCO = {
+    "images": [{"id": 1, "file_name": "a.rf.1.jpg"}],
+    "annotations": [{"image_id": 1, "category_id": 5, "bbox": [8, 8, 16, 16]}],
+    "categories": [{"id": 5, "name": "owl"}],
+}
+ANNOTATED = {
+    "coco": {
+        "valid/a.rf.1.jpg": draw(1),
+        "valid/_annotations.coco.json": json.dumps(COCO).encode(),
+    },
+    "yolo": {
+        "data.yaml": b"names: [owl]",
+        "valid/images/a.jpg": draw(1),
+        "valid/labels/a.txt": b"0 0.5 0.5 0.5 0.5",
+    },
+    "list": {"a.jpg": draw(1), "boxes.csv": b"path,class,x1,y1,x2,y2\na.jpg,owl,8,8,24,24"},
+    "voc": {
+        "a.jpg": draw(1),
+        "a.xml": b"<annotation><filename>a.jpg</filename><object><name>owl</name><bndbox><xmin>9"
+        b"</xmin><ymin>9</ymin><xmax>24</xmax><ymax>24</ymax></bndbox></object></annotation>",
+    },
+}
+
+
+@pytest.mark.parametrize("form", ANNOTATED)
+@pytest.mark.parametrize(("write", "top"), [(write_zip, ""), (write_tar, "birds/")])
+def test_boxes_are_found_inside_an_archive(tmp_path, form, write, top):
+    archive = str(write(tmp_path / "x.archive", {top + k: v for k, v in ANNOTATED[form].items()}))
+    data = Shards(name="x", shards=archive)
+    (sample,) = (data.read(ref, ["json"]) for ref in data.index())
+    record = json.loads(sample.members["json"])
+    assert fit_boxes_to_image(record["boxes"], record["box_frame"], sample) == [[8, 8, 24, 24]]
+    assert (sample.label, data.names()) == (0, ["owl"])
+    summary = summarize_dataset(data)
+    assert "boxes: 1 on 1 image" in summary and "left out" not in summary
+    assert set(read_labels(archive, boxes="none").values()) == {None}
+
+
+def test_faulty_boxes_and_lists_inside_an_archive_are_explained(tmp_path):
+    faulty = ANNOTATED["yolo"] | {"valid/labels/a.txt": b"7 0.5 0.5 0.5 0.5"}
+    summary = summarize_dataset(Shards(name="x", shards=str(write_zip(tmp_path / "a.zip", faulty))))
+    assert " archive/valid/labels/a.txt:1" in summary and "Unpack the annotations" in summary
+    kaggle = {"train_images/a.jpg": draw(1), "sample_submission.csv": b"id", "train.csv": b"id"}
+    summary = summarize_dataset(Shards(name="x", shards=str(write_zip(tmp_path / "b.zip", kaggle))))
+    assert "1 image in" in summary and "If train.csv has the labels, unpack" in summary
 
 
 def test_classes_are_numbered_across_archives(tmp_path):

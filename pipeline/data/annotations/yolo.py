@@ -17,6 +17,7 @@ from ..packers.boxes.records import BoxSet, ImageBoxes
 from ..packers.directories import find_images_below
 from ..packers.lines import build_line_error, read_annotation_text, read_numbered_lines
 from ..path_matching import find_split_in_path
+from ..strings import flatten_whitespace
 
 CONFIG_NAMES = ("data.yaml", "data.yml", "dataset.yaml", "dataset.yml")
 NAME_FILES = ("classes.txt", "obj.names", "classes.names", "_darknet.labels")
@@ -82,14 +83,14 @@ def read_yolo_config(path: Path) -> YoloConfig:
     Raises:
         UsageError: If the file is not YAML, or has no class names.
     """
-    fix = "It needs `names`, as a list or as a mapping from class indices to names."
+    fix = "It must be valid YAML with `names`: a list, or a mapping from class indices to names."
     with translate_errors(f"{path} is not the data.yaml of a YOLO dataset", fix):
         # This loader keeps every value as text, so a class `no` does not become False.
         content = yaml.load(read_annotation_text(path), Loader=yaml.BaseLoader)
         listed = content["names"]
         pairs = enumerate(listed) if isinstance(listed, list) else listed.items()
         n_keypoints, n_dimensions = content.get("kpt_shape") or (0, 0)
-        names = {int(index): str(name) for index, name in pairs}
+        names = {int(index): flatten_whitespace(str(name)) for index, name in pairs}
         return YoloConfig(path, names, int(n_keypoints) * int(n_dimensions), content)
 
 

@@ -13,8 +13,9 @@ import numpy as np
 from ...errors import UsageError
 from ..archive_names import name_archive, remove_archive_suffix
 from ..description import LeftOutFile, SourceDescription, join_examples
-from ..file_types import IMAGE_EXTENSIONS, is_junk
+from ..file_types import ANNOTATION_SUFFIXES, IMAGE_EXTENSIONS, is_junk
 from ..folder_layout import FolderLayout
+from ..label_hints import suggest_label_list
 from ..packers.entries import Entry
 from ..packers.inspection import PlannedSample, inspect_entries
 from ..path_conventions import is_layout_directory
@@ -28,12 +29,15 @@ PEEKED_MEMBERS = 8
 _IMAGE_EXTENSIONS = frozenset(IMAGE_EXTENSIONS)
 _FOLDER_EXTENSIONS = _IMAGE_EXTENSIONS | {"txt", "xml"}
 """The types of files that also share an image's name in ordinary folders."""
-_ANNOTATION_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".parquet", ".xml", ".yaml")
+_DOCUMENT_SUFFIXES = (*ANNOTATION_SUFFIXES, ".md", ".html", ".pdf", ".xlsx", ".parquet")
 
 
 @dataclass(frozen=True, kw_only=True)
 class ArchivedFolder:
     """One or more archives, read as if they had been unpacked into one directory.
+
+    Without classes, the images keep their whole paths as keys and their order in the archive. They
+    have these as WebDataset samples too, and runs have stored their rows under these keys.
 
     Attributes:
         listings: For each shard name, an index in which each file is a sample.
@@ -46,7 +50,7 @@ class ArchivedFolder:
     @cached_property
     def layout(self) -> FolderLayout:
         """The images among the files of all archives, with their splits and classes."""
-        paths = {path for files in self._files.values() for path in files}
+        paths = {path for files in self.files.values() for path in files}
         return FolderLayout(paths=paths, **self.layout_settings)
 
     def build_index(self, shard: str) -> ShardIndex:
@@ -62,7 +66,7 @@ class ArchivedFolder:
         Raises:
             UsageError: If the name of an image cannot be a key.
         """
-        listing, files = self.listings[shard], self._files[shard]
+        listing, files = self.listings[shard], self.files[shard]
         reader = _ListedImages(self.layout, files)
         inspected = inspect_entries(reader, reader.class_names(), in_place=True)
         samples = [item for item in inspected if isinstance(item, PlannedSample)]
@@ -71,6 +75,7 @@ class ArchivedFolder:
         for sample in samples:
             digest.update(sample.entry.key.encode() + sample.json)
         errors = (files[str(entry.image)].error for entry in entries)
+        companions = _find_companions(files, {image.path for image in self.layout.images})
         labels = [-1 if entry.label is None else entry.label for entry in entries]
         index = build_index_from_locations(
             shard=shard,
@@ -79,20 +84,28 @@ class ArchivedFolder:
             keys=[entry.key for entry in entries],
             labels=np.array(labels, dtype=np.int64),
             extensions=[entry.extension for entry in entries],
-            get_members=lambda position: _locate_members(samples[position], files),
+            get_members=lambda position: _locate_members(samples[position], files, companions),
             errors={position: error for position, error in enumerate(errors) if error},
         )
         return replace(index, problems=listing.problems, source=listing.source)
 
-    def describe(self) -> SourceDescription:
-        """Return the origin of the classes, the files that were left out, and remarks."""
+    def describe(self, *, has_boxes: bool) -> SourceDescription:
+        """Say how the archives are read.
+
+        Args:
+            has_boxes: Whether boxes are attached. They provide missing labels.
+
+        Returns:
+            The origin of the classes, the files that were left out, and remarks.
+        """
         description = self.layout.describe()
         notes = list(description.notes)
-        names = [file.name for file in description.left_out]
-        if annotations := [name for name in names if name.lower().endswith(_ANNOTATION_SUFFIXES)]:
+        is_unlabelled = not has_boxes and any(image.label is None for image in self.layout.images)
+        names = (file.name for file in description.left_out)
+        if label_list := suggest_label_list(names, has_unlabelled_images=is_unlabelled):
             notes.append(
-                f"Labels and boxes are not read from files inside an archive "
-                f"({join_examples(annotations)}). To use them, unpack it and give the folder."
+                f"Lists of labels are not read inside an archive. If {label_list} has the labels, "
+                "unpack the archive and give that file as the dataset."
             )
         outside = [
             LeftOutFile(name, "a path that leads out of the archive")
@@ -110,8 +123,27 @@ class ArchivedFolder:
             notes=notes,
         )
 
+    def differs_from_samples(self) -> bool:
+        """Return whether the files mean more as a folder than as WebDataset samples.
+
+        They do if directories give classes or splits, or if there are VOC files, or masks and
+        documents that would otherwise become samples of their own.
+        """
+        images = self.layout.images
+        if self.layout.class_names or any(image.split for image in images):
+            return True
+        keys = {split_member_name(image.path)[0] for image in images}
+        return bool(images) and any(
+            name.lower().endswith(".xml")
+            or (
+                split_member_name(name)[0] not in keys
+                and (_is_image(name) or name.lower().endswith(_DOCUMENT_SUFFIXES))
+            )
+            for name, _ in self.layout.describe().left_out
+        )
+
     @cached_property
-    def _files(self) -> dict[str, dict[str, SampleRef]]:
+    def files(self) -> dict[str, dict[str, SampleRef]]:
         """The files of each archive by their paths below the root, without empty images."""
         return {
             shard: {path: ref for path, ref in files.items() if not _is_empty_image(ref)}
@@ -158,17 +190,23 @@ class _ListedImages:
     files: Mapping[str, SampleRef]
 
     def entries(self) -> Iterator[Entry]:
-        """Yield the images sorted by path, each with its path inside the archive."""
-        for image in self.layout.images:
-            if image.path in self.files:
-                yield Entry(
-                    key=image.key,
-                    image=image.path,
-                    extension=image.extension,
-                    label=image.label,
-                    split=image.split,
-                    stat=(_get_span(self.files[image.path])[1], ""),
-                )
+        """Yield the images, each with its path below the root of the archive."""
+        images = [image for image in self.layout.images if image.path in self.files]
+        keeps_tar_keys = not self.layout.class_names
+        if keeps_tar_keys:
+            positions = {path: position for position, path in enumerate(self.files)}
+            images.sort(key=lambda image: positions[image.path])
+        for image in images:
+            file = self.files[image.path]
+            root = file.key.removesuffix(image.path).lstrip("/") if keeps_tar_keys else ""
+            yield Entry(
+                key=root + image.key,
+                image=image.path,
+                extension=image.extension,
+                label=image.label,
+                split=image.split,
+                stat=(get_span(file)[1], ""),
+            )
 
     def class_names(self) -> list[str]:
         """Return the names of the class directories of all archives."""
@@ -181,9 +219,8 @@ def find_archived_folder(
     """Decide whether archives hold a folder of images rather than WebDataset samples.
 
     Images with a `.cls` or `.json` member are WebDataset samples. Other images are a folder if that
-    gives them classes, or keeps apart names such as `cat.0.jpg` and `cat.1.jpg`. Directories in a
-    streamed archive are a folder in any case. In a plain tar they otherwise remain part of the
-    keys, under which runs have stored their rows.
+    keeps apart names such as `cat.0.jpg` and `cat.1.jpg`, or if `differs_from_samples` holds. Only
+    the names of the files decide, so all formats of an archive are read alike.
 
     Args:
         sources: The path, URL or command of each archive, by its name in result rows.
@@ -219,8 +256,7 @@ def find_archived_folder(
         return None
     folder = ArchivedFolder(listings=listings, layout_settings=layout_settings)
     has_dotted_names = any(map(_IMAGE_EXTENSIONS.isdisjoint, groups.values()))
-    has_streamed_directories = bool(listings[first].source) and any("/" in key for key in groups)
-    if not (has_dotted_names or has_streamed_directories or folder.layout.class_names):
+    if not (has_dotted_names or folder.differs_from_samples()):
         return None
     if not others:
         return folder
@@ -281,26 +317,48 @@ def _has_samples(groups: Mapping[str, set[str]], min_count: int = 1) -> bool:
     return has_labels or (n_annotated >= min_count and 2 * n_annotated > len(groups))
 
 
-def _locate_members(sample: PlannedSample, files: Mapping[str, SampleRef]) -> dict[str, Any]:
-    """Return the members of an image: itself, its label, its JSON, and any caption."""
+def _find_companions(
+    files: Mapping[str, SampleRef], image_paths: Collection[str]
+) -> dict[str, dict[str, tuple[int, int]]]:
+    """Return the spans of files such as captions and label maps, by stem and then by extension."""
+    companions: dict[str, dict[str, tuple[int, int]]] = defaultdict(dict)
+    for path, file in files.items():
+        if path not in image_paths:
+            stem, _, extension = path.rpartition(".")
+            companions[stem][extension.lower()] = get_span(file)
+    return companions
+
+
+def _locate_members(
+    sample: PlannedSample,
+    files: Mapping[str, SampleRef],
+    companions: Mapping[str, Mapping[str, tuple[int, int]]],
+) -> dict[str, Any]:
+    """Return the members of an image: itself, its label, its JSON, and the files of its stem."""
     path = str(sample.entry.image)
-    members: dict[str, Any] = {sample.entry.extension: _get_span(files[path])}
+    members: dict[str, Any] = {sample.entry.extension: get_span(files[path])}
     if sample.cls:
         members["cls"] = sample.cls
     members["json"] = sample.json
-    if caption := files.get(f"{path.rpartition('.')[0]}.txt"):
-        members["txt"] = _get_span(caption)
-    return members
+    others = companions.get(path.rpartition(".")[0], {})
+    return members | {name: span for name, span in others.items() if name not in members}
 
 
-def _get_span(file: SampleRef) -> tuple[int, int]:
-    """Return the offset and size of a file in its tar. A broken link has no bytes."""
+def get_span(file: SampleRef) -> tuple[int, int]:
+    """Locate a file of an archived folder.
+
+    Args:
+        file: A value of `ArchivedFolder.files`.
+
+    Returns:
+        The offset and size of the file in its tar. A broken link has no bytes.
+    """
     return next(iter(file.members.values()), (0, 0))
 
 
 def _is_empty_image(file: SampleRef) -> bool:
     """Return whether an intact file has an image's extension but no content."""
-    return not file.error and _get_span(file)[1] == 0 and _is_image(file.key)
+    return not file.error and get_span(file)[1] == 0 and _is_image(file.key)
 
 
 def _is_image(path: str) -> bool:

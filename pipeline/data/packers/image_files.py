@@ -47,12 +47,14 @@ class ImageFiles:
         labels: How to interpret directory names that are numbers. See `index_class_directories`.
         class_level: Which of several nested directories is the class. See `FolderLayout`.
         all_images: Whether masks and thumbnails count as images too.
+        class_in_name: Whether the file names give the classes.
     """
 
     patterns: Sequence[str]
     labels: str | None = None
     class_level: int | None = None
     all_images: bool = False
+    class_in_name: bool = False
 
     def entries(self) -> Iterator[Entry]:
         """Yield the images sorted by path. A pattern without any image raises UsageError."""
@@ -91,6 +93,7 @@ class ImageFiles:
             labels=self.labels,
             class_level=self.class_level,
             all_images=self.all_images,
+            class_in_name=self.class_in_name,
             skips_directories=False,  # A pattern may name a hidden directory on purpose.
         )
 

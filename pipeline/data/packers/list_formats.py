@@ -20,6 +20,11 @@ LIST_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".txt", ".lst")
 _PATH_AND_LABEL = re.compile(
     rf'"?(?P<path>[^,;|\t]*?\.(?:{"|".join(IMAGE_EXTENSIONS)}))"?(?:[\s,;|]+(?P<label>.*))?', re.I
 )
+_SYNSET_AND_BOX = re.compile(
+    r"(?P<label>n\d{8})\s+(?P<left>\d+)\s+(?P<top>\d+)\s+(?P<right>\d+)\s+(?P<bottom>\d+)"
+)
+"""Matches what follows the path in Tiny ImageNet's `val_annotations.txt`."""
+_NAME_AND_BOX = re.compile(r"(?P<label>[^\W\d_].*?) (?P<bbox>(?:[0-9.]+ ){3}[0-9.]+)")
 
 
 def read_as_csv_text(path: Path, encoding: str | None, option: str) -> str:
@@ -66,11 +71,19 @@ def _convert_json_list(path: Path, text: str) -> str:
 
 
 def _convert_path_lines(text: str) -> str:
-    """Convert lines of a path and an optional label to CSV. Any other text is returned as it is."""
+    """Convert lines of a path, an optional label and an optional box to CSV. Keep other text."""
     matches = [_PATH_AND_LABEL.fullmatch(line.strip()) for line in text.split("\n") if line.strip()]
     if not matches or not all(matches):
         return text
-    return _format_as_csv(match.groupdict() for match in matches if match)
+    records = [match.groupdict() for match in matches if match]
+    for pattern in (_SYNSET_AND_BOX, _NAME_AND_BOX):
+        boxes = [
+            pattern.fullmatch((record["label"] or "").replace("\t", " ")) for record in records
+        ]
+        if all(boxes):
+            pairs = zip(records, filter(None, boxes), strict=True)
+            return _format_as_csv(record | box.groupdict() for record, box in pairs)
+    return _format_as_csv(records)
 
 
 def _parse_json(path: Path, line_number: int, text: str, required_type: type, expected: str) -> Any:

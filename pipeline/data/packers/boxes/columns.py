@@ -76,7 +76,7 @@ class BoxColumns:
         for line_number, fields in table:
             path = fields[table.known_columns["path"]]
             if path not in image_by_path:
-                size = parse_image_size(*(fields[i] for i in self.size)) if self.size else None
+                size = self._parse_size(line_number, fields, mark)
                 image_by_path[path] = ImageBoxes(names=(path,), split=split, size=size)
             image = image_by_path[path]
             cells = [fields[column] for column in self.coordinates]
@@ -99,6 +99,22 @@ class BoxColumns:
         box_set.images = list(image_by_path.values())
         return box_set
 
+    def _parse_size(
+        self, line_number: int, fields: list[str], mark: str
+    ) -> tuple[float, float] | None:
+        """Return the image size that a row states, or None if a cell is empty or a placeholder.
+
+        A malformed size raises UsageError, because the boxes could not be scaled without it.
+        """
+        cells = [fields[column] for column in self.size]
+        if not cells or any(map(is_missing_value, cells)):
+            return None
+        try:
+            return parse_image_size(*(parse_number(cell, mark) for cell in cells))
+        except ValueError:
+            text, expected = self.table.separator.join(cells), "the image's width and height"
+            raise build_line_error(self.table.path, line_number, text, expected) from None
+
     def _pair_with_classes(self, boxes: object, fields: list[str]) -> object:
         """Give a plain list of boxes the row's labels as classes, if it has one label per box."""
         column = self.table.known_columns.get("label")
@@ -110,9 +126,9 @@ class BoxColumns:
 
     def _detect_decimal_mark(self) -> str:
         """Return the character before the decimals, or raise UsageError if it is ambiguous."""
-        table, columns = self.table, self.coordinates
-        if len(columns) == 1:
+        if len(self.coordinates) == 1:
             return "."
+        table, columns = self.table, [*self.coordinates, *self.size]
         cells = (fields[column] for _, fields in table for column in columns)
         try:
             return detect_decimal_mark(cells, points=table.separator == ",")

@@ -93,7 +93,8 @@ def convert_to_corners(
     has_area_N = _has_area(corners_N4)
     if 2 * has_area_N.sum() < numbers_N4.any(axis=1).sum():
         raise _build_format_error(box_set.source, [], list(BOX_FORMATS), convention.group)
-    rows = zip(corners_N4.tolist(), has_area_N.tolist(), strict=True)
+    # Four long lists, because a list per box would make the garbage collector scan all of them.
+    rows = zip(zip(*corners_N4.T.tolist(), strict=True), has_area_N.tolist(), strict=True)
     for image in box_set.images:
         classes, image.boxes, image.classes = image.classes, [], []
         image.are_fractions = units != "pixels"

@@ -1,5 +1,6 @@
 """The form in which every annotation format delivers its boxes."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -101,4 +102,4 @@ def parse_image_size(width: Any, height: Any) -> tuple[float, float] | None:
         size = float(width), float(height)
     except (TypeError, ValueError):
         return None
-    return size if size[0] > 1 and size[1] > 1 else None
+    return size if all(1 < side < math.inf for side in size) else None

@@ -1,0 +1,41 @@
+"""Recognise labels that lie in file names, or in a list that has not been named as the dataset."""
+
+import re
+from collections.abc import Iterable
+
+_CLASS_AND_NUMBER = re.compile(r"(?P<name>.*[^\W\d_])[ ._-]+\(?\d+\)?")
+_TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl")
+_LABEL_WORDS = re.compile("annotation|label|truth|metadata|train")
+
+
+def parse_class_in_name(path: str) -> str:
+    """Read the class from a file name that consists of a class and a number.
+
+    Args:
+        path: A path such as `images/great_pyrenees_12.jpg` or `train/cat.7.jpg`.
+
+    Returns:
+        The text before the number, or an empty string for any other name.
+    """
+    match = _CLASS_AND_NUMBER.fullmatch(path.rpartition("/")[2].rpartition(".")[0])
+    return match["name"] if match else ""
+
+
+def suggest_label_list(paths: Iterable[str], *, has_unlabelled_images: bool) -> str:
+    """Pick the unread file that most likely lists the labels.
+
+    Args:
+        paths: The paths of the files that are not images.
+        has_unlabelled_images: Whether labels are missing. If not, only `metadata.*` is a candidate.
+
+    Returns:
+        One of the paths, or an empty string if none is likely.
+    """
+    ranked = []
+    for path in paths:
+        name = path.rpartition("/")[2].lower()
+        is_table = name.endswith(_TABLE_SUFFIXES) and "submission" not in name
+        is_text_list = name.endswith(("annotations.txt", "labels.txt"))
+        if (is_table or is_text_list) and (has_unlabelled_images or name.startswith("metadata.")):
+            ranked.append((not _LABEL_WORDS.search(name), not is_table, path))
+    return min(ranked)[-1] if ranked else ""
