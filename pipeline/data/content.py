@@ -16,7 +16,11 @@ PLAYERS_INPUT = ":players"
 """The name of a file outside the dataset from which an image's players are read."""
 CLASSES_INPUT = ":classes"
 """The name of the class names by which a metric chooses among a sample's annotations."""
-ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT)
+METRIC_BOXES_INPUT = ":boxes"
+"""The name of the way in which a metric reads boxes that are more than plain pixels."""
+ANSWER_BOXES_INPUT = ":answer"
+"""The same for the labelled box that is explained."""
+ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT, ANSWER_BOXES_INPUT)
 """The inputs on which an order depends. All other inputs matter only to the metric."""
 
 

@@ -30,7 +30,8 @@ from torch import Tensor
 
 from ..answers import attach_question, request_question
 from ..data import Sample, SampleRef
-from ..data.content import PLAYERS_INPUT, add_inputs
+from ..data.annotations.frames import has_interpreted_boxes
+from ..data.content import ANSWER_BOXES_INPUT, METRIC_BOXES_INPUT, PLAYERS_INPUT, add_inputs
 from ..engine import Engine, Task
 from ..game import Game, Objective
 from ..game.session import EngineCoroutine, ImageSession
@@ -248,6 +249,14 @@ class CurvesWork(Explainer, Work):
         # The metric's files are passed separately because an order does not depend on them. A
         # corrected bounding box thus does not make a stored order invalid.
         sample = super().read_sample(ref, order_members, _get_members(self.judge))
+        box_readers = {
+            METRIC_BOXES_INPUT: self.judge,
+            ANSWER_BOXES_INPUT: self.answer if self.target == "label" else None,
+        }
+        for name, component in box_readers.items():
+            box_field = getattr(component, "field", None)
+            if box_field and has_interpreted_boxes(sample, box_field):
+                sample = add_inputs(sample, {name: self._class_names_hash.encode()})
         read_external_file = getattr(self.players, "read_external_file", None)
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:

@@ -23,8 +23,10 @@ from ..components import compute_fingerprint
 from ..data import Sample
 from ..data.class_matching import remap_sample_label
 from ..data.content import (
+    ANSWER_BOXES_INPUT,
     CLASSES_INPUT,
     IMAGE_INPUT,
+    METRIC_BOXES_INPUT,
     ORDER_INPUTS,
     add_inputs,
     have_different_inputs,
@@ -244,7 +246,10 @@ class _Comparison:
         if have_different_inputs(row.content, sample.content, names):
             return "annotations"
         unmatched = split_content(row.content).keys() ^ split_content(sample.content).keys()
-        if any(names is None or name in names for name in unmatched):
+        unmatched = {name for name in unmatched if names is None or name in names}
+        if unmatched & {METRIC_BOXES_INPUT, ANSWER_BOXES_INPUT}:
+            return "annotations"  # The row has read these boxes as plain pixels.
+        if unmatched:
             # Earlier releases recorded fewer inputs. Their rows are trusted until a stamp changes.
             has_stamp = self.stamps.get_row_stamp(row.fingerprint, row.shard) is not None
             return "" if has_stamp or row.shard in self.changed_shards else None
@@ -300,7 +305,9 @@ def _read_without_bytes(read: Callable[[], Sample], members: Iterable[str] = ())
 def _list_members(row: _StoredRow) -> list[str]:
     """Return the extensions of the sample's members that a row's metric has read."""
     names = split_content(row.content)
-    return [name for name in names if name not in (*ORDER_INPUTS, CLASSES_INPUT)]
+    return [
+        name for name in names if name not in (*ORDER_INPUTS, CLASSES_INPUT, METRIC_BOXES_INPUT)
+    ]
 
 
 def _has_label(row: _StoredRow, sample: Sample) -> bool:

@@ -1,5 +1,6 @@
 """Fit boxes to the image that was read, which may be resized or rotated since it was annotated."""
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -36,7 +37,7 @@ def fit_boxes_to_image(
     """
     corners_N22 = np.array(boxes, dtype=float).reshape(-1, 2, 2)
     if frame is None:
-        if np.abs(corners_N22).max() > 1:
+        if not _are_fractions(corners_N22):
             return [list(box) for box in boxes]
         frame = {"units": "fractions"}
     orientation = _read_orientation(sample)
@@ -61,6 +62,32 @@ def fit_boxes_to_image(
     return (
         (corners_N22 * (upright_2 if wants_upright else stored_2)).reshape(-1, 4).round(2).tolist()
     )
+
+
+def has_interpreted_boxes(sample: Sample, field: str) -> bool:
+    """Check whether a sample's boxes are more than pixels of its image without classes.
+
+    Earlier releases read all boxes in that plain way, so only their rows of other boxes are wrong.
+
+    Args:
+        sample: A sample that was read together with its `json` member.
+        field: The JSON field that holds the boxes.
+
+    Returns:
+        True for boxes in fractions, with classes or with a frame. False without valid boxes.
+    """
+    try:
+        record = json.loads(sample.members["json"])
+        numbers = np.array(record[field], dtype=float)
+        is_described = field == "boxes" and (record.get("box_frame") or record.get("box_classes"))
+        return bool(is_described) or _are_fractions(numbers)
+    except (KeyError, TypeError, ValueError, AttributeError, RecursionError):
+        return False
+
+
+def _are_fractions(numbers: np.ndarray) -> bool:
+    """Return whether no coordinate exceeds 1."""
+    return bool(np.abs(numbers).max() <= 1)
 
 
 def _read_orientation(sample: Sample) -> int:
