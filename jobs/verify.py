@@ -13,6 +13,8 @@ failed      A row has an error instead of a result. Fix the cause and run with r
 foreign     No stored settings request this row or its sample, or a file is not a result file.
 unreadable  A result file is damaged. Remove it and run the evaluation again.
 staged      A file waits to be merged into the results. This is no error. Run the evaluation again.
+stale       A row's image has been removed or has changed. This is no error. Summaries leave it out
+            once a run has seen the change.
 """
 
 from dataclasses import dataclass, field

@@ -74,14 +74,12 @@ class ShardRowStatus:
         order_part_nW: For a missing row, the index in `parts` of a part with a row whose order can
             be reused. Otherwise -1.
         parts: The parts that hold rows of the shard.
-        n_unexpected_rows: The number of stored rows that belong to none of the n samples.
     """
 
     row_counts_nW: np.ndarray
     failed_nW: np.ndarray
     order_part_nW: np.ndarray
     parts: Sequence[PartRef]
-    n_unexpected_rows: int
 
 
 @dataclass(frozen=True)
@@ -190,11 +188,9 @@ class CommittedIndex:
         n_ok_nW = np.zeros(shape, np.int32)
         n_failed_nW = np.zeros(shape, np.int32)
         order_part_nW = np.full(shape, no_part, np.int32)
-        n_unexpected_rows = 0
         for chunk in chunks:
             sample_K = np.asarray(pc.fill_null(pc.index_in(chunk.keys, value_set=key_array), -1))
             sample_R = sample_K[chunk.key_R]
-            n_unexpected_rows += int(((sample_R < 0) & (chunk.wanted_R >= 0)).sum())
             _add_row_counts(chunk, sample_R, n_ok_nW, n_failed_nW)
             has_order_R = (sample_R >= 0) & (chunk.order_for_R >= 0)
             cells = (sample_R[has_order_R], chunk.order_for_R[has_order_R])
@@ -202,7 +198,7 @@ class CommittedIndex:
         row_counts_nW = n_ok_nW + n_failed_nW
         order_part_nW[(row_counts_nW > 0) | (order_part_nW == no_part)] = -1
         failed_nW = (row_counts_nW > 0) & (n_ok_nW == 0)
-        return ShardRowStatus(row_counts_nW, failed_nW, order_part_nW, part_refs, n_unexpected_rows)
+        return ShardRowStatus(row_counts_nW, failed_nW, order_part_nW, part_refs)
 
 
 class _PairLookup:

@@ -224,7 +224,7 @@ def open_rows(out: str, kind: RowKind, rows: str = "current") -> RunView:
     """
     if rows == "all":
         return RunView(out, kind, RowScope(), is_restricted=False)
-    last_scope = _load_last_scope(Storage(out), kind)
+    last_scope = load_last_scope(Storage(out), kind)
     if rows == "current":
         outdated = OutdatedRows(RunDir(out, kind))
         return RunView(out, kind, last_scope or RowScope(), is_restricted=False, outdated=outdated)
@@ -238,8 +238,16 @@ def open_rows(out: str, kind: RowKind, rows: str = "current") -> RunView:
     return last_scope.open(out, kind)
 
 
-def _load_last_scope(directory: Storage, kind: RowKind) -> RowScope | None:
-    """Return the rows of one kind that the last command requested, or None without a record."""
+def load_last_scope(directory: Storage, kind: RowKind) -> RowScope | None:
+    """Read which rows the last command requested.
+
+    Args:
+        directory: The run directory.
+        kind: The kind of rows.
+
+    Returns:
+        The scope, which is empty if that command was about another kind. None without a record.
+    """
     record = directory.read_optional_json(LAST_SCOPE_FILE, dict)
     if "study" not in record:
         return None

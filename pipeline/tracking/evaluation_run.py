@@ -6,7 +6,8 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from ..storage import Storage
+from ..storage import RowScope, Storage
+from ..studies import get_study_name, load_row_kind
 from . import metadata, records
 from .options import TrackingOptions
 from .progress import ProgressWatcher
@@ -81,7 +82,7 @@ class EvaluationTracker:
             close_without_raising(self._tracker, failed=error is not None)
 
     def log_outcome(self, outcome: "Outcome") -> None:
-        """Log the totals of the evaluation, and its result files as an artifact.
+        """Log the totals of the evaluation, and the files with its rows as an artifact.
 
         Args:
             outcome: The outcome of the evaluation. If no image was computed, nothing is logged.
@@ -98,8 +99,19 @@ class EvaluationTracker:
         }
         self._try_logging(lambda tracker: tracker.numbers(totals))
         self._try_logging(
-            lambda tracker: tracker.log_artifact(self._artifact_name, "rows", ROW_DIRECTORIES, [])
+            lambda tracker: tracker.log_artifact(
+                self._artifact_name, "rows", self._list_row_files(outcome.scope), []
+            )
         )
+
+    def _list_row_files(self, scope: RowScope) -> list[str]:
+        """Return the files that hold rows of a scope, or all directories for an empty scope."""
+        if not scope.entries:
+            return ROW_DIRECTORIES
+        kind = load_row_kind(get_study_name(self._settings))
+        view = scope.open(self._options.out, kind)
+        counts = view.map_part_tables(["status"], lambda name, table: (name, len(table)))
+        return [f"{kind.folder}/{name}" for name, n_rows in counts if n_rows]
 
     def _log_progress(self, progress: Mapping[str, Any]) -> None:
         """Forward new content of `progress.json`. This runs in the watcher's thread."""

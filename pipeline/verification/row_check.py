@@ -1,6 +1,7 @@
 """Compare the rows of a run with the expected rows, and count each kind of problem.
 
-The shape suffix n stands for the samples of a shard, and W for the requested row keys.
+The shape suffix n stands for the samples of a shard, W for the requested row keys, and R for the
+rows of a file.
 """
 
 from collections import Counter, defaultdict
@@ -13,8 +14,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ..data import build_dataset
-from ..storage import CommittedIndex, RunDir
+from ..storage import CommittedIndex, OutdatedRows, RunDir
 from ..storage.committed import ShardRowStatus
+from ..storage.scope import load_last_scope
 from .expectations import (
     DatasetRequest,
     Settings,
@@ -63,6 +65,7 @@ class RowCheck:
         foreign: Rows that no settings request, and files that are not result files.
         unreadable: Damaged result files.
         staged: Files that are not yet merged into result files. They are not a problem.
+        stale: Rows of images that have since been removed or changed. They are not a problem.
     """
 
     kind: str
@@ -73,6 +76,7 @@ class RowCheck:
     foreign: Tally = field(default_factory=Tally)
     unreadable: Tally = field(default_factory=Tally)
     staged: Tally = field(default_factory=Tally)
+    stale: Tally = field(default_factory=Tally)
 
     def get_problems(self) -> dict[str, Tally]:
         """Return, by name, the tallies that must all be zero for the run to pass the check."""
@@ -80,8 +84,8 @@ class RowCheck:
         return {name: getattr(self, name) for name in names}
 
     def get_tallies(self) -> dict[str, Tally]:
-        """Return all tallies by name, including the staged files."""
-        return self.get_problems() | {"staged": self.staged}
+        """Return all tallies by name, including the staged files and the stale rows."""
+        return self.get_problems() | {"staged": self.staged, "stale": self.stale}
 
 
 def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
@@ -106,14 +110,12 @@ def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     committed = CommittedIndex.read(run, list(method_names), part_names=readable_parts)
 
     check = RowCheck(run.kind.folder)
-    unexpected_shards = committed.shards
+    keys_by_shard = {}
     for shard, keys, requested_nW in _iter_shard_requests(requests, list(method_names), plugins):
         status = committed.get_shard_status(shard, keys)
         _check_shard(check, shard, keys, requested_nW, status, method_names)
-        unexpected_shards.discard(shard)
-    for shard in sorted(unexpected_shards):
-        n_rows = committed.get_shard_status(shard, []).n_unexpected_rows
-        check.foreign.add(n_rows, f"{shard}: {n_rows} rows of a shard that is not in the dataset")
+        keys_by_shard[shard] = keys
+    _check_unknown_samples(check, run, readable_parts, keys_by_shard, method_names)
     _check_surveys(check, surveys, method_names)
     _check_other_files(check, run)
     return check
@@ -154,7 +156,7 @@ def _check_shard(
     status: ShardRowStatus,
     method_names: Mapping[RowKey, str],
 ) -> None:
-    """Add the expected, missing, duplicate, failed and foreign rows of one shard to `check`."""
+    """Add the expected, missing, duplicate and failed rows of one shard to `check`."""
     check.expected += int(requested_nW.sum())
     row_names = [f"{method} {variant}" for (_, variant), method in method_names.items()]
     for tally, counts_nW in (
@@ -166,8 +168,59 @@ def _check_shard(
         n_new_examples = MAX_EXAMPLES - len(tally.examples)
         for sample_index, row_index in np.argwhere(counts_nW)[:n_new_examples].tolist():
             tally.examples.append(f"{shard} {keys[sample_index]} {row_names[row_index]}")
-    n_rows = status.n_unexpected_rows
-    check.foreign.add(n_rows, f"{shard}: {n_rows} rows of samples that are not in the dataset")
+
+
+def _check_unknown_samples(
+    check: RowCheck,
+    run: RunDir,
+    part_names: Sequence[str],
+    keys_by_shard: Mapping[str, pa.Array],
+    method_names: Mapping[RowKey, str],
+) -> None:
+    """Add to `check` the stale rows, and the foreign rows of samples that are in no dataset.
+
+    The row of such a sample is stale if a run has noticed its removal, or if the last command still
+    had the sample.
+    """
+    outdated = OutdatedRows(run)
+    last_scope = load_last_scope(run, run.kind)
+    last_keys = [entry.keys_by_shard for entry in last_scope.entries] if last_scope else []
+    columns = ["dataset", *run.kind.identity_columns]
+
+    def mark_samples(table: pa.Table, keys: Mapping[str, pa.Array]) -> np.ndarray:
+        """Return a mask of the rows whose key is among those of their shard."""
+        is_known_R = np.zeros(len(table), bool)
+        for shard in keys.keys() & set(pc.unique(table["shard"]).to_pylist()):
+            is_in_shard_R = np.asarray(pc.is_in(table["shard"], value_set=pa.array([shard])))
+            is_known_R |= is_in_shard_R & np.asarray(pc.is_in(table["key"], value_set=keys[shard]))
+        return is_known_R
+
+    def count_rows(_: str, table: pa.Table) -> Counter[tuple[str, bool]]:
+        """Count the stale and the foreign rows of one file, by shard and by being stale."""
+        is_current_R = mark_samples(table, keys_by_shard)
+        counts: Counter[tuple[str, bool]] = Counter()
+        if is_current_R.all() and not outdated:
+            return counts
+        was_current_R = np.zeros(len(table), bool)
+        for keys in last_keys:
+            was_current_R |= mark_samples(table, keys)
+        rows = zip(*(table[name].to_pylist() for name in columns), strict=True)
+        for position, (dataset, shard, key, fingerprint, variant) in enumerate(rows):
+            if (fingerprint, variant) not in method_names:
+                continue
+            if outdated.includes(dataset, shard, key, fingerprint):
+                counts[shard, True] += 1
+            elif not is_current_R[position]:
+                counts[shard, bool(was_current_R[position])] += 1
+        return counts
+
+    counts = sum(run.map_part_tables(columns, count_rows, part_names), Counter())
+    for (shard, is_stale), n_rows in sorted(counts.items(), key=str):
+        if is_stale:
+            check.stale.add(n_rows, f"{shard}: {n_rows} rows of removed or changed images")
+        else:
+            subject = "samples that are" if shard in keys_by_shard else "a shard that is"
+            check.foreign.add(n_rows, f"{shard}: {n_rows} rows of {subject} not in the dataset")
 
 
 def _check_surveys(

@@ -22,6 +22,7 @@ from pipeline.storage import RunDir, Storage, open_rows
 from pipeline.system.csv_text import parse_csv
 from pipeline.tracking.metadata import compute_evaluation_id
 from pipeline.tracking.records import RunRecord, write_record
+from pipeline.verification import verify_run
 from tests.support.files import encode, write_tar
 from tests.support.inline_workers import use_inline_workers
 
@@ -58,6 +59,7 @@ class Photo:
     split: str = "val"
     box_left: int = 0
     mask_column: int = 16
+    box_scale: float = 1
 
     def encode_image(self) -> bytes:
         noise_HWC = np.random.default_rng(self.pixels).integers(0, 256, (4, 4, 3), np.uint8)
@@ -101,7 +103,7 @@ class Collection:
             if self.form == "tars":
                 members = tars.setdefault(f"data/{int(name[1:]) % 3}.tar", {})
                 members[f"{key}.png"] = photo.encode_image()
-                record["boxes"] = [list(photo.box.values())]
+                record["boxes"] = [[side * photo.box_scale for side in photo.box.values()]]
                 members[f"{key}.json"] = json.dumps(record).encode()
             else:
                 files[f"data/{key}.png"] = photo.encode_image()
@@ -247,6 +249,61 @@ def test_a_changed_annotation_costs_only_its_image(form, overrides, change, caps
     assert {old["key"] for old, new in pairs if old["value"] != new["value"]} == {"p1"}
 
 
+def test_released_rows_are_computed_again_only_if_they_misread_their_boxes(monkeypatch, capsys):
+    data = Collection("tars")
+    data.change("p1", box_scale=1 / SIDE, box_left=20)
+    with monkeypatch.context() as release:  # It read all boxes as pixels, and did not record them.
+        release.setattr("pipeline.data.annotations.frames._are_fractions", lambda numbers: False)
+        release.setattr("pipeline.studies.work.base.add_inputs", lambda sample, inputs: sample)
+        compute(data, "judge=energy", "max_failed=1")
+    before = read_rows("kept")
+    shutil.rmtree("kept/scope")
+    Path("kept/finished.json").unlink(missing_ok=True)
+    capsys.readouterr()
+    compute(data, "judge=energy", "max_failed=1")
+    assert "\n1 images in" in capsys.readouterr().out
+    compute(data, "judge=energy", "max_failed=1", out="new")
+    values = [[row["value"] for row in rows] for rows in (before, *map(read_rows, ("kept", "new")))]
+    assert values[0] != values[1] == values[2]
+
+
+def test_a_corrected_annotation_file_changes_the_answer():
+    data = Collection("tars")
+    means = []
+    for right in (8, 32):
+        rows = "".join(f"{name}.png,0,0,{right},32\n" for name in data.photos)
+        Path("boxes.csv").write_text(f"path,x1,y1,x2,y2\n{rows}")
+        compute(data, "judge=energy", "dataset.boxes=boxes.csv")
+        means.append(np.mean([row["value"] for row in read_rows("kept", "all")]))
+    assert means[0] < 0.5 and means[1] == pytest.approx(1)
+
+
+def test_rows_of_removed_images_do_not_fail_a_verification():
+    data = Collection("tars")
+    compute(data)
+    del data.photos["p2"]  # It is the only photo of its tar.
+    del data.photos["p3"]
+    data.write()
+    for _ in range(2):  # Before and after a run has seen the change.
+        check = verify_run(RunDir("kept", CURVES))
+        counts = {name: tally.count for name, tally in check.get_tallies().items() if tally.count}
+        assert counts == {"stale": 8}
+        compute(data)
+
+
+def test_the_rows_artifact_lacks_the_files_of_other_commands(monkeypatch):
+    data = Collection("list")
+    compute(data, "model.kwargs.num_classes=5")
+    earlier = set(RunDir("kept", CURVES).list_parts())
+    tracker = MagicMock()
+    monkeypatch.setattr("pipeline.tracking.evaluation_run.open_tracker", lambda *_: tracker)
+    monkeypatch.setattr("pipeline.tracking.evaluation_run.check_tracker_available", lambda _: None)
+    settings = json.loads(compose(evaluate, *data.overrides, *SMALL))
+    compute(data, tracking=settings["tracking"] | {"mode": "offline"})
+    own = set(RunDir("kept", CURVES).list_parts()) - earlier
+    assert own and set(tracker.log_artifact.call_args.args[2]) == {f"results/{n}" for n in own}
+
+
 @pytest.mark.parametrize("form", ["folders", "tars"])
 def test_class_names_that_are_given_later_renumber_the_labels(form):
     data = Collection(form)
@@ -325,6 +382,7 @@ def test_the_rows_of_findings_do_not_change_the_answer(capsys):
     compute(data, *words, command=run)
     first = read_answer(capsys), read_summary("kept"), read_rows("kept")
     give(findings, "out=kept")
+    assert capsys.readouterr().out.count("Dataset pets:") == 1
     assert len(read_rows("kept", "all")) == 2 * len(read_rows("kept"))
     capsys.readouterr()
     compute(data, *words, command=run)

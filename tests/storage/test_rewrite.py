@@ -178,7 +178,6 @@ def test_committed_rows_are_found_by_shard(tmp_path):
     found = committed.get_shard_status("s.tar", ["d", "x", "c", "a"])
     assert found.row_counts_nW.tolist() == [[1, 0, 0], [0, 0, 0], [2, 0, 0], [1, 1, 1]]
     assert found.failed_nW.tolist() == [[True, False, False]] + [[False] * 3] * 3
-    assert found.n_unexpected_rows == 2  # b
     assert committed.shards == {"s.tar"}
     assert not committed.get_shard_status("other.tar", ["a"]).row_counts_nW.any()
 
