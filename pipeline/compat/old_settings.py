@@ -91,6 +91,7 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "dataset.box_units": [None],
     "dataset.boxes": [None],
     "dataset.cache_gb": [None],
+    "dataset.class_in_name": [False],
     "dataset.class_level": [None],
     "dataset.image_root": [None],
     "dataset.label_separator": [None],

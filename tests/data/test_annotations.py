@@ -6,6 +6,7 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -139,8 +140,8 @@ def test_a_flat_archive_is_labelled_by_its_boxes_like_its_folder(tmp_path):
 def test_a_detector_gets_its_own_index_for_the_class_of_a_box(tmp_path):
     images = write_images(tmp_path / "images")
     sample = read_samples(open_images(images, boxes=write_coco(tmp_path, BOXES, SIZE)))["a/1"]
-    model = SimpleNamespace(preprocessing=SQUASH, class_names=["N/A", "dog", "ox", "cat"])
-    source = SimpleNamespace(sample=sample)
+    model: Any = SimpleNamespace(preprocessing=SQUASH, class_names=["N/A", "dog", "ox", "cat"])
+    source: Any = SimpleNamespace(sample=sample)
     box, label = Box(rank=1)._select_labelled_box(model, source)
     assert (box.tolist(), label) == ([10, 10, 20, 20], 1)
     with pytest.raises(ValueError, match="labelled 'cat', which is not the name"):
@@ -260,7 +261,9 @@ def test_boxes_stay_on_their_object_in_rotated_images(tmp_path, orientation, exi
     Image.fromarray(pixels).save(tmp_path / "images/1.png", exif=tag)
     with Image.open(tmp_path / "images/1.png") as stored:
         upright = ImageOps.exif_transpose(stored)
-    on_upright, on_stored = [("cat", *upright.getbbox())], [("cat", 6, 4, 30, 10)]
+    corners = upright.getbbox()
+    assert corners is not None
+    on_upright, on_stored = [("cat", *corners)], [("cat", 6, 4, 30, 10)]
     files = [write_yolo(tmp_path, {"1.png": on_upright}, upright.size)]
     if orientation > 4:  # The stated size shows which of the two images was annotated.
         files.append(write_coco(tmp_path, {"1.png": on_upright}, upright.size))

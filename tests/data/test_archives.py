@@ -515,5 +515,6 @@ def test_only_typed_commands_are_allowed():
     ],
 )
 def test_an_archive_is_a_shorthand(source):
-    assert resolve_shorthand("dataset", source).choice == "webdataset"
+    shorthand = resolve_shorthand("dataset", source)
+    assert shorthand is not None and shorthand.choice == "webdataset"
     assert derive_dataset_name(source) == "pets"

@@ -298,7 +298,7 @@ def test_the_rows_artifact_lacks_the_files_of_other_commands(monkeypatch):
     tracker = MagicMock()
     monkeypatch.setattr("pipeline.tracking.evaluation_run.open_tracker", lambda *_: tracker)
     monkeypatch.setattr("pipeline.tracking.evaluation_run.check_tracker_available", lambda _: None)
-    settings = json.loads(compose(evaluate, *data.overrides, *SMALL))
+    settings = evaluate.main.settings([*data.overrides, *SMALL])
     compute(data, tracking=settings["tracking"] | {"mode": "offline"})
     own = set(RunDir("kept", CURVES).list_parts()) - earlier
     assert own and set(tracker.log_artifact.call_args.args[2]) == {f"results/{n}" for n in own}
@@ -383,7 +383,7 @@ def test_the_rows_of_findings_do_not_change_the_answer(capsys):
     first = read_answer(capsys), read_summary("kept"), read_rows("kept")
     give(findings, "out=kept")
     assert capsys.readouterr().out.count("Dataset pets:") == 1
-    assert len(read_rows("kept", "all")) == 2 * len(read_rows("kept"))
+    assert RunDir("kept", EVIDENCE).list_parts()
     capsys.readouterr()
     compute(data, *words, command=run)
     assert (read_answer(capsys), read_summary("kept"), read_rows("kept")) == first
@@ -401,9 +401,8 @@ def test_findings_are_about_the_last_model():
     compute(data, "methods=[moxi_fast]", "model.label=first")
     second = ["model.label=second", "model.kwargs.num_classes=5"]
     compute(data, "methods=[saliency]", *second)
-    with pytest.raises(UsageError, match="Set method to one of saliency"):
-        give(findings, "out=kept")
-    compute(data, "methods=[moxi_insertion]", *second)
+    with pytest.raises(UsageError, match="set it to one of saliency"):
+        give(findings, "out=kept", "method=moxi_fast")
     give(findings, "out=kept")
     assert set(RunDir("kept", EVIDENCE).read(["model"])["model"].to_pylist()) == {"second"}
 

@@ -124,10 +124,11 @@ class ArchivedFolder:
         )
 
     def differs_from_samples(self) -> bool:
-        """Return whether the files mean more as a folder than as WebDataset samples.
+        """Check whether the files mean more as a folder than as WebDataset samples.
 
-        They do if directories give classes or splits, or if there are VOC files, or masks and
-        documents that would otherwise become samples of their own.
+        Returns:
+            True if there are classes, splits or VOC files, or masks and documents that would
+            otherwise become samples of their own.
         """
         images = self.layout.images
         if self.layout.class_names or any(image.split for image in images):
