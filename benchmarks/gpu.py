@@ -2,6 +2,11 @@
 
     python -m benchmarks.gpu                       # Needs only torch, timm and numpy.
     python -m benchmarks.gpu --device cpu --short  # A one-minute test with two tiny models.
+    python -m benchmarks.gpu --budget 8 --in-flight 16  # A first look at a GPU.
+
+By default, every search runs to its end for each number of images in flight. With 196 players, that
+is about 13 million forward passes for each model and schedule. `--budget` limits the steps of a
+search, and `--in-flight` limits the numbers of images.
 
 The models are ViT-T/16 and ViT-B/16 (token dropping, 196 players), and ResNet-18 and
 EfficientNet-Lite0 (zero masking, 7 x 7 and 14 x 14 players). Their weights are random. The weights

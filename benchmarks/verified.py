@@ -26,6 +26,7 @@ from pipeline.methods import Attribution, Method
 from pipeline.models import Model
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
+from pipeline.system.torch_state import set_float32_precision
 
 
 def search_image(
@@ -72,6 +73,7 @@ def main() -> None:
         "--ranking", default="bf16", choices=FAST_PRECISIONS, help="The precision of the copy."
     )
     options = parser.parse_args()
+    set_float32_precision(torch.device(options.device).type)
     component = read_model_component(options.model)
     exact_model = component.load(options.device, "fp32")
     masking = build_preset("masking", options.masking)

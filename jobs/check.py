@@ -38,16 +38,16 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings, with the fields of `CheckConfig`.
     """
-    import torch
     from pixel_quorum.answers import check_answer_fits_model
     from pixel_quorum.components import build_from_settings
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.preflight import check_model_and_data
     from pixel_quorum.studies.work import build_methods, fit_class_level, load_configured_model
+    from pixel_quorum.system.devices import choose_device
 
     config = read_options(CheckConfig, settings)
-    device = "cuda" if torch.cuda.is_available() else "cpu"
+    device = choose_device()
     model = load_configured_model(settings, device)
     data = build_dataset(settings)
     if not config.answer:

@@ -57,11 +57,12 @@ def main(settings: dict[str, Any]) -> None:
     Raises:
         UsageError: If `out` is not the path of a .safetensors file.
     """
-    import torch
     from pixel_quorum.components import build_from_settings
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.storage import Storage
+    from pixel_quorum.system.devices import choose_device
+    from pixel_quorum.system.torch_state import set_float32_precision
     from pixel_quorum.training.evidential import HeadTraining, split_train_test
     from pixel_quorum.training.features import extract_labelled_features
 
@@ -69,7 +70,8 @@ def main(settings: dict[str, Any]) -> None:
     out = Path(config.out)
     if out.suffix != ".safetensors":
         raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")
-    device = "cuda" if torch.cuda.is_available() else "cpu"
+    device = choose_device()
+    set_float32_precision(device)
     model = build_from_settings(settings, "model").load(device, plugins=config.plugins)
     data = build_dataset(settings)
     print(summarize_dataset(data), flush=True)

@@ -40,14 +40,14 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings, with the fields of `PlanConfig`.
     """
-    import torch
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.evaluation.build import build_curves_work
     from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
     from pixel_quorum.preflight.plan import estimate_costs
+    from pixel_quorum.system.devices import choose_device
 
     config = read_options(PlanConfig, settings)
-    device = "cuda" if torch.cuda.is_available() else "cpu"
+    device = choose_device()
     _print_progress("Loading the model")
     work = build_curves_work(resolve_stored_orders(settings), device)
     _print_progress("Indexing the dataset")

@@ -237,7 +237,7 @@ class RunAnnouncer:
         Args:
             worklist: The rows that are about to be computed.
         """
-        import torch
+        from pixel_quorum.system.devices import choose_device
 
         if self.has_announced:
             return
@@ -249,7 +249,7 @@ class RunAnnouncer:
         if not is_classifier or n_parameters > MAX_CHECKED_PARAMETERS:
             return
         self._print_warnings(work.model)
-        if self.is_local and not torch.cuda.is_available():
+        if self.is_local and choose_device() == "cpu":
             self._print_duration(work.model, worklist.counts)
 
     def _print_plan(self, worklist: "Worklist") -> None:

@@ -1,15 +1,17 @@
-"""Use a caller's module temporarily, and restore its state afterwards even if an error occurs."""
+"""Use a caller's module and process for a while, and restore both even if an error occurs."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from threading import Condition, get_ident
 from typing import Any
 
 import torch
 from torch import nn
 
-from ..models.layers import override_attribute
+from ..engine.memory import keep_freed_memory
+from ..models.layers import get_module_device, get_module_dtype, override_attribute
 from ..models.loading import set_training_mode
+from ..system.torch_state import SharedSetting, set_default_dtype, set_float32_precision
 
 MAX_RESTORED_BUFFER_SIZE = 2**16
 """Buffers with up to this many elements may be running statistics, so their values are restored."""
@@ -18,17 +20,58 @@ _OWNER_THREADS: dict[int, int] = {}
 """For the `id` of each borrowed submodule and weight, the thread that has borrowed it."""
 _RELEASED = Condition()
 
+_DEFAULT_DTYPE = SharedSetting(set_default_dtype)
+_CUDA_TF32 = SharedSetting[bool](lambda allow: set_float32_precision("cuda", allow_tf32=allow))
+_HOST_PRECISION = SharedSetting(set_float32_precision)
+_ALLOCATOR = SharedSetting[bool](lambda _: keep_freed_memory())
+
 
 @contextmanager
-def borrow_module(module: nn.Module) -> Iterator[None]:
+def use_pytorch_defaults(dtype: torch.dtype = torch.float32) -> Iterator[None]:
+    """Undo the caller's choice of default dtype, default device and gradient mode in the block.
+
+    Args:
+        dtype: The default dtype inside the block.
+
+    Yields:
+        Nothing.
+    """
+    with ExitStack() as stack:
+        stack.enter_context(_DEFAULT_DTYPE.override(dtype))
+        stack.enter_context(torch.inference_mode(False))
+        stack.enter_context(torch.enable_grad())
+        if torch.get_default_device().type != "cpu":
+            # Our code expects that tensors without an explicit device are created on the host.
+            stack.enter_context(torch.device("cpu"))
+        yield
+
+
+def use_full_precision(device_type: str, *, allow_tf32: bool = False) -> AbstractContextManager:
+    """Make a device compute float32 in full precision in a block, whatever the caller has set.
+
+    Args:
+        device_type: The kind of device, such as `cuda`.
+        allow_tf32: Whether a CUDA device computes in TF32 instead.
+
+    Returns:
+        The context manager for the block.
+    """
+    if device_type == "cuda":
+        return _CUDA_TF32.override(allow_tf32)
+    return _HOST_PRECISION.override("cpu")
+
+
+@contextmanager
+def borrow_module(module: nn.Module, *, allow_tf32: bool = False) -> Iterator[None]:
     """Put a module into the state that explanations need, for the duration of a `with` block.
 
     Inside the block, the module is in eval mode and its weights need no gradients. Compiled calls
-    are disabled, because they skip hooks. Autograd is enabled even if the caller has disabled it.
+    are disabled, because they skip hooks. PyTorch has its usual defaults and full precision.
     Other threads that borrow any part of the same module wait until the block ends.
 
     Args:
         module: The caller's module.
+        allow_tf32: Whether a CUDA device computes in TF32.
 
     Yields:
         Nothing.
@@ -37,11 +80,13 @@ def borrow_module(module: nn.Module) -> Iterator[None]:
     weights = list(module.parameters())
     with ExitStack() as stack:
         stack.enter_context(_lock_objects([*submodules, *weights]))
-        stack.enter_context(torch.inference_mode(False))
-        stack.enter_context(torch.enable_grad())
-        if torch.get_default_device().type != "cpu":
-            # Our code expects that tensors without an explicit device are created on the host.
-            stack.enter_context(torch.device("cpu"))
+        # A network in float64 may rely on the caller's default for the tensors that it creates.
+        is_double = torch.get_default_dtype() == get_module_dtype(module) == torch.float64
+        stack.enter_context(use_pytorch_defaults(torch.float64 if is_double else torch.float32))
+        device_type = get_module_device(module).type
+        stack.enter_context(use_full_precision(device_type, allow_tf32=allow_tf32))
+        if device_type == "cpu":  # An engine tunes the allocator, and this undoes it afterwards.
+            stack.enter_context(_ALLOCATOR.override(True))
         compiled = [layer for layer in submodules if getattr(layer, "_compiled_call_impl", None)]
         stack.enter_context(override_attribute(compiled, "_compiled_call_impl", None))
         stack.enter_context(override_attribute(weights, "requires_grad", False))

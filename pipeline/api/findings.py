@@ -8,8 +8,10 @@ from ..findings import results
 from ..findings.rows import EVIDENCE
 from ..storage import open_rows
 from ..studies import AggregationOptions
+from .borrowing import use_pytorch_defaults
 
 
+@use_pytorch_defaults()
 def load_findings(
     out: str | os.PathLike[str], *, confidence: float = 0.95, plugins: Sequence[str] = ()
 ) -> results.StoredFindings:

@@ -58,7 +58,9 @@ class ValueFunction:
         Raises:
             ValueError: If the shape of `coalitions_CN` is not (C, `n_players`).
         """
-        visible_CN = torch.as_tensor(np.array(coalitions_CN, dtype=bool))
+        if isinstance(coalitions_CN, Tensor):
+            coalitions_CN = coalitions_CN.cpu()
+        visible_CN = torch.from_numpy(np.array(coalitions_CN, dtype=bool))
         if visible_CN.ndim != 2 or visible_CN.shape[1] != self.n_players:
             raise ValueError(
                 f"coalitions_CN: The shape is {tuple(visible_CN.shape)}, but the game has "
@@ -66,7 +68,8 @@ class ValueFunction:
             )
         if not len(visible_CN):
             return np.zeros(0)
-        with borrow_module(self._engine.model.module):
+        model = self._engine.model
+        with borrow_module(model.module, allow_tf32=model.allows_tf32):
             (value_C,) = self._engine.run([self._evaluate(visible_CN)], in_flight=1)
         return value_C.numpy()
 

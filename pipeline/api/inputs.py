@@ -29,7 +29,8 @@ from ..models.text_models import is_multimodal_processor, wrap_text_model
 from ..models.timm import read_preprocessing
 from ..models.transformers import TransformersModel
 from ..models.transformers_utils import is_transformers_model
-from .borrowing import borrow_module
+from ..system.devices import choose_device
+from .borrowing import borrow_module, use_full_precision, use_pytorch_defaults
 from .caller_warnings import warn_caller
 from .images import InputImage
 from .modules import adapt_module, find_default_transform, get_module_class_names
@@ -79,7 +80,7 @@ def resolve_model(
         return text_model or module, borrow_module(module)
     if not isinstance(model, Model):
         model = _load_model(model)
-    return model, borrow_module(model.module)
+    return model, borrow_module(model.module, allow_tf32=model.allows_tf32)
 
 
 def get_input_channels(model: Model | nn.Module) -> int:
@@ -224,15 +225,6 @@ def zip_with_images(
             )
 
 
-def choose_device() -> str:
-    """Choose the device for a model that the caller gave by name.
-
-    Returns:
-        The GPU if one is available, and otherwise the CPU.
-    """
-    return "cuda" if torch.cuda.is_available() else "cpu"
-
-
 def _unwrap_caller_module(wrapped: nn.Module) -> nn.Module:
     """Return the module inside wrappers such as `DataParallel`.
 
@@ -248,6 +240,7 @@ def _unwrap_caller_module(wrapped: nn.Module) -> nn.Module:
     return module
 
 
+@use_pytorch_defaults()
 def _load_model(name_or_component: Any) -> Model:
     """Load a model from its name or component, onto the GPU if one is available.
 
@@ -263,11 +256,12 @@ def _load_model(name_or_component: Any) -> Model:
             "torch.nn.Module, a name from conf/model or timm, a Model, or a function from a PIL "
             "image to a number."
         )
-    if isinstance(component, TransformersModel):
-        return component.load(device, "native")
-    if isinstance(component, SavedProgram):  # The caller named the file, and so trusts it.
-        return component.load(device, plugins=[PROGRAM_PLUGIN])
-    return component.load(device)
+    with use_full_precision(device):
+        if isinstance(component, TransformersModel):
+            return component.load(device, "native")
+        if isinstance(component, SavedProgram):  # The caller named the file, and so trusts it.
+            return component.load(device, plugins=[PROGRAM_PLUGIN])
+        return component.load(device)
 
 
 def _build_model_from_module(

@@ -10,7 +10,8 @@ from ..models import OUTPUT_KINDS, ImagePreprocessor, OutputKind
 from ..models.onnx_file import OnnxFile
 from ..models.saved_program import SavedProgram
 from ..models.transformers_tasks import CLASSIFICATION_TASK, find_network_task
-from .inputs import choose_device
+from ..system.devices import choose_device
+from .borrowing import use_pytorch_defaults
 from .presets import build_model_component
 
 ModelLike = Any
@@ -31,6 +32,7 @@ class ModelArguments(NamedTuple):
     output: OutputKind | None
 
 
+@use_pytorch_defaults()
 def unpack_model_arguments(model: Any, transform: Any, output: OutputKind | None) -> ModelArguments:
     """Turn a name into a component, and a pipeline of transformers into its module and processor.
 

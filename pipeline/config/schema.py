@@ -58,8 +58,8 @@ REACHABLE_ADDRESS = Limit(
     is_local=True,
 )
 GPU_AMOUNT = Limit(
-    "a fraction of a GPU (more than 0 and at most 1) or a whole number of GPUs",
-    lambda value: value > 0 and (value <= 1 or value == int(value)),
+    "a fraction of a GPU (from 0 to 1) or a whole number of GPUs",
+    lambda value: value >= 0 and (value <= 1 or value == int(value)),
 )
 
 

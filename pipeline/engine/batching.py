@@ -19,6 +19,7 @@ from torch.utils.flop_counter import FlopCounterMode
 from ..counters import Counters
 from ..models import Model
 from ..models.conv_fusion import FUSED_FLOP_FORMULAS
+from ..system.devices import is_out_of_memory, release_cached_memory
 from .budget import TokenBudget
 from .device import measure_elapsed_seconds, record_timestamp
 from .flops import COUNTED_LENGTHS, interpolate_flops
@@ -360,10 +361,9 @@ class Engine:
         error is thrown into its task.
         """
         n_rows = sum(len(entry.indices) for entry in entries)
-        if n_rows > 1 and _is_out_of_memory(error):
+        if n_rows > 1 and is_out_of_memory(error):
             self._budgets[program].halve(length * n_rows)
-            if self.model.device.type == "cuda":
-                torch.cuda.empty_cache()
+            release_cached_memory(self.model.device)
             self._pools[program, length].extendleft(reversed(entries))
             return
         for pending in dict.fromkeys(entry.pending for entry in entries):
@@ -381,8 +381,3 @@ class Engine:
                 self._pools[key] = remaining
             else:
                 del self._pools[key]
-
-
-def _is_out_of_memory(error: Exception) -> bool:
-    """Return whether PyTorch raised this error because the GPU or the host has no memory left."""
-    return isinstance(error, torch.OutOfMemoryError) or "can't allocate memory" in str(error)

@@ -6,22 +6,9 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from ..system.devices import to_device, wait_for_device
 
-def to_device(tensor: Tensor, device: torch.device) -> Tensor:
-    """Start an asynchronous copy of a tensor to the device.
-
-    The tensor is pinned first, because a copy from pageable memory waits for all queued kernels.
-
-    Args:
-        tensor: A tensor on the host.
-        device: The destination.
-
-    Returns:
-        The tensor on the device. If the device is the CPU, this is `tensor` itself.
-    """
-    if device.type == "cpu":
-        return tensor
-    return tensor.pin_memory().to(device, non_blocking=True)
+__all__ = ["measure_elapsed_seconds", "record_timestamp", "to_device", "to_host"]
 
 
 def to_host(tensor: Tensor) -> Tensor:
@@ -34,8 +21,8 @@ def to_host(tensor: Tensor) -> Tensor:
         A CPU tensor. Its values are valid only once the device has finished the work queued so far.
         If `tensor` is already on the CPU, this is `tensor` itself.
     """
-    if tensor.device.type == "cpu":
-        return tensor
+    if tensor.device.type in ("cpu", "mps"):  # Apple's GPUs share the host's memory.
+        return tensor.cpu()
     host_tensor = torch.empty(tensor.shape, dtype=tensor.dtype, pin_memory=True)
     return host_tensor.copy_(tensor, non_blocking=True)
 
@@ -43,16 +30,19 @@ def to_host(tensor: Tensor) -> Tensor:
 def record_timestamp(device: torch.device) -> Any:
     """Mark the time at which the device finishes the work that is queued so far.
 
+    Only CUDA is timed with events. For any other GPU, this function waits until the work is done.
+
     Args:
-        device: The device to time.
+        device: The device to time. It need not be PyTorch's current device.
 
     Returns:
-        A timestamp for `measure_elapsed_seconds`: a CUDA event, or the host's clock on a CPU.
+        A timestamp for `measure_elapsed_seconds`: a CUDA event, or else the host's clock.
     """
     if device.type != "cuda":
+        wait_for_device(device)
         return time.perf_counter()
     event = torch.cuda.Event(enable_timing=True)
-    event.record()
+    event.record(torch.cuda.current_stream(device))
     return event
 
 

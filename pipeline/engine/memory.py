@@ -1,16 +1,31 @@
 """Measure peak memory use, and tune glibc's allocator for inference on a CPU."""
 
 import ctypes
+import os
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import torch
 
+from ..system.devices import wait_for_device
+
+DEVICES_WITH_OWN_MEMORY = ("cuda", "xpu")
+"""Apple's GPUs are not among them, because they share the host's memory."""
+
 # The option numbers of `mallopt`, from glibc's malloc.h.
 _M_TRIM_THRESHOLD = -1
 _M_TOP_PAD = -2
+_M_MMAP_THRESHOLD = -3
 _M_MMAP_MAX = -4
+USUAL_MALLOC_OPTIONS = {
+    _M_MMAP_MAX: ("MALLOC_MMAP_MAX_", 65536),
+    _M_TOP_PAD: ("MALLOC_TOP_PAD_", 128 << 10),
+    # glibc adapts these two until `mallopt` is called. These values are its upper limits.
+    _M_MMAP_THRESHOLD: ("MALLOC_MMAP_THRESHOLD_", 32 << 20),
+    _M_TRIM_THRESHOLD: ("MALLOC_TRIM_THRESHOLD_", 64 << 20),
+}
+"""For each option, the variable that sets it at the start of a process, and its value without."""
 
 
 class PeakMemory:
@@ -26,10 +41,11 @@ class PeakMemory:
 
     def __init__(self, device: torch.device):
         self._device = device
-        if device.type == "cuda":
-            torch.cuda.synchronize(device)
-            torch.cuda.reset_peak_memory_stats(device)
-            self._baseline_bytes = torch.cuda.memory_allocated(device)
+        wait_for_device(device)
+        if device.type in DEVICES_WITH_OWN_MEMORY:
+            backend = torch.get_device_module(device)
+            backend.reset_peak_memory_stats(device)
+            self._baseline_bytes = backend.memory_allocated(device)
             return
         release_freed_memory()
         with suppress(OSError):
@@ -38,9 +54,10 @@ class PeakMemory:
 
     def measure_bytes(self) -> int:
         """Return the peak so far in bytes above the starting level, after waiting for the GPU."""
-        if self._device.type == "cuda":
-            torch.cuda.synchronize(self._device)
-            return torch.cuda.max_memory_allocated(self._device) - self._baseline_bytes
+        wait_for_device(self._device)
+        if self._device.type in DEVICES_WITH_OWN_MEMORY:
+            backend = torch.get_device_module(self._device)
+            return backend.max_memory_allocated(self._device) - self._baseline_bytes
         return max(0, _read_peak_resident_bytes() - self._baseline_bytes)
 
 
@@ -66,16 +83,30 @@ def release_freed_memory() -> None:
         ctypes.CDLL("libc.so.6").malloc_trim(0)
 
 
-def keep_freed_memory() -> None:
+def keep_freed_memory() -> ExitStack:
     """Make glibc keep freed blocks for reuse instead of returning them to the operating system.
 
     Returning the activations after every layer causes page faults that halve a CNN's speed on a
     CPU. With another C library this does nothing.
 
-    The change applies to the whole process and is never undone.
+    The change applies to the whole process.
+
+    Returns:
+        A stack whose `close` makes glibc return freed blocks again.
     """
     with suppress(OSError, AttributeError):
         libc = ctypes.CDLL("libc.so.6")
         libc.mallopt(_M_MMAP_MAX, 0)
         libc.mallopt(_M_TRIM_THRESHOLD, 2**31 - 1)
         libc.mallopt(_M_TOP_PAD, 64 << 20)
+    undo = ExitStack()
+    undo.callback(_restore_malloc_options)
+    return undo
+
+
+def _restore_malloc_options() -> None:
+    """Set the options that the process has started with, because glibc cannot report them."""
+    with suppress(OSError, AttributeError, ValueError):
+        libc = ctypes.CDLL("libc.so.6")
+        for option, (variable, usual_value) in USUAL_MALLOC_OPTIONS.items():
+            libc.mallopt(option, int(os.environ.get(variable, usual_value)))

@@ -7,10 +7,12 @@ from torch import Tensor
 from torchcam.methods import GradCAM, LayerCAM, XGradCAM
 
 from ..models import Model
+from ..system.devices import get_widest_float
 from .feature_layer import (
     attach_cam_extractor,
     compute_feature_maps,
     describe_feature_layer,
+    extract_cams,
     project_on_first_component,
     upsample_maps,
 )
@@ -27,8 +29,9 @@ class GradCamPlusPlus(GradCAM):
     def _get_weights(self, class_idx: Any, scores: Tensor, **kwargs: Any) -> list[Tensor]:
         """Return the channel weights (B, D) of equation 19, with g^2 cancelled."""
         self._backprop(scores, class_idx, **kwargs)
-        activations_BDhw = cast(Tensor, self.hook_a[0]).double()
-        gradients_BDhw = cast(Tensor, self.hook_g[0]).double()
+        dtype = get_widest_float(scores.device)
+        activations_BDhw = cast(Tensor, self.hook_a[0]).to(dtype)
+        gradients_BDhw = cast(Tensor, self.hook_g[0]).to(dtype)
         activation_sum_BD11 = activations_BDhw.sum((2, 3), keepdim=True)
         return [(gradients_BDhw.relu() / (2 + gradients_BDhw * activation_sum_BD11)).sum((2, 3))]
 
@@ -76,7 +79,7 @@ class Cam(HeatMap, place="cam"):
         """Return heatmaps from 0 to 1, upsampled bilinearly from the layer's resolution."""
         with attach_cam_extractor(CAM_EXTRACTORS[self.kind], model) as extractor:
             logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
-            (maps_Bhw,) = extractor(targets, require_gradient(logits_BK))
+            maps_Bhw = extract_cams(extractor, require_gradient(logits_BK), targets)
         return upsample_maps(model, maps_Bhw)
 
 

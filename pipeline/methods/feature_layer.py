@@ -11,6 +11,7 @@ from torchcam.methods import GradCAM
 from ..errors import UsageError
 from ..models import Model
 from ..models.batch_limits import find_batch_limits, map_within_limits
+from ..system.devices import to_device
 
 
 def describe_feature_layer(method: Any, model: Model) -> Mapping[str, Any]:
@@ -46,6 +47,23 @@ def attach_cam_extractor(extractor_class: type[Any], model: Model) -> Any:
     return extractor_class(
         model.module, feature_map.layer, reshape_transform=feature_map.layout.to_maps
     )
+
+
+def extract_cams(extractor: Any, logits_BK: Tensor, targets: list[int]) -> Tensor:
+    """Compute each image's class activation map after a forward pass.
+
+    Args:
+        extractor: The result of `attach_cam_extractor`.
+        logits_BK: The differentiable output of the forward pass.
+        targets: The class of each image.
+
+    Returns:
+        The maps (B, h, w) at the layer's resolution.
+    """
+    # Given a list of classes, torchcam would copy it to the device and wait for all queued work.
+    target_B1 = to_device(torch.tensor(targets)[:, None], logits_BK.device)
+    (maps_Bhw,) = extractor(0, logits_BK.gather(1, target_B1))
+    return maps_Bhw
 
 
 @torch.inference_mode()

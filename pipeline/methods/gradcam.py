@@ -11,6 +11,7 @@ from ..models import Model
 from .feature_layer import (
     attach_cam_extractor,
     describe_feature_layer,
+    extract_cams,
     project_on_first_component,
     upsample_maps,
 )
@@ -64,7 +65,7 @@ class GradCam(HeatMap):
         """Compute the heatmaps (B, H, W) of one batch, without augmentation."""
         with attach_cam_extractor(GradCAM, model) as extractor:
             logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
-            (maps_Bhw,) = extractor(targets, require_gradient(logits_BK))
+            maps_Bhw = extract_cams(extractor, require_gradient(logits_BK), targets)
             if self.eigen_smooth:
                 activations_BDhw = cast(Tensor, extractor.hook_a[0])
                 weights_BD11 = cast(Tensor, extractor.hook_g[0]).mean((2, 3), keepdim=True)

@@ -17,6 +17,8 @@ import torch
 from torch import Tensor
 from torch.nn.functional import pad
 
+from ..system.devices import to_device
+
 # A root has an infinite gradient at 0. These offsets change only the gradient, not the value.
 TV_ROOT_EPSILON = 1e-8
 NORM_ROOT_EPSILON = 1e-12
@@ -35,12 +37,14 @@ class MaskLoss:
     def __init__(self, variants: Sequence[Any], targets: Sequence[int], original_logits_BK: Tensor):
         device = original_logits_BK.device
         self._shared = variants[0]
-        self._target_B1 = torch.tensor(targets, device=device)[:, None]
+        self._target_B1 = to_device(torch.tensor(targets), device)[:, None]
         self._original_logits_BK = original_logits_BK
 
         def stack_per_row(get_value: Callable[[Any], float]) -> Tensor:
             """Collect one number from each row's variant into a tensor (B,)."""
-            return torch.tensor([float(get_value(variant)) for variant in variants], device=device)
+            return to_device(
+                torch.tensor([float(get_value(variant)) for variant in variants]), device
+            )
 
         self._tv_weight_B = stack_per_row(lambda variant: variant.tv_weight)
         self._l1_weight_B = stack_per_row(lambda variant: variant.l1_weight)

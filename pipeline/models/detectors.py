@@ -14,6 +14,7 @@ from torch import Tensor, nn
 from torchvision.ops import box_convert, box_iou
 
 from ..errors import UsageError
+from ..system.devices import to_device
 from ..system.error_messages import translate_errors
 from .questions import (
     Question,
@@ -179,7 +180,7 @@ class TransformersDetector(Detector):
                 "The questions of one batch have several prompts. Run each prompt in its own batch."
             )
         box_BQ4, probability_BQK, _ = self._predict(x_BCHW, questions[0].prompt)
-        label_B = torch.tensor([question.label for question in questions], device=x_BCHW.device)
+        label_B = to_device(torch.tensor([question.label for question in questions]), x_BCHW.device)
         label_BQ1 = label_B[:, None, None].expand(-1, probability_BQK.shape[1], 1)
         return compute_box_values(box_BQ4, probability_BQK.gather(2, label_BQ1)[..., 0], questions)
 
@@ -210,7 +211,7 @@ class TransformersDetector(Detector):
 def _convert_to_pixel_corners(relative_BQ4: Tensor, x_BCHW: Tensor) -> Tensor:
     """Convert boxes from (centre x, centre y, width, height), as fractions of the images' size."""
     height, width = x_BCHW.shape[-2:]
-    scale_4 = x_BCHW.new_tensor([width, height, width, height], dtype=torch.float32)
+    scale_4 = to_device(torch.tensor([width, height, width, height]), x_BCHW.device)
     return box_convert(relative_BQ4.float(), "cxcywh", "xyxy") * scale_4
 
 

@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn
 
 from ..errors import UsageError
+from ..system.devices import is_out_of_memory
 from ..system.error_messages import end_sentence, format_one_line
 from .layers import get_module_device, get_module_dtype
 from .logits_adapter import LogitsOf, OutputStep
@@ -203,9 +204,9 @@ class _NetworkTrial:
             self._input_dtype = dtype
             try:
                 return self._trace(0)
-            except (UsageError, torch.OutOfMemoryError):
-                raise
             except Exception as error:
+                if isinstance(error, UsageError) or is_out_of_memory(error):
+                    raise
                 errors.append(error)
         cause = format_one_line(errors[0])
         try:
@@ -256,9 +257,9 @@ class _NetworkTrial:
             version_before = x_BCHW._version
             try:
                 outputs.append(extract_logit_maps(module(x_BCHW))[1:])
-            except torch.OutOfMemoryError:
-                raise
-            except Exception:
+            except Exception as error:
+                if is_out_of_memory(error):
+                    raise
                 return False
             if x_BCHW._version != version_before:
                 return False
@@ -289,8 +290,8 @@ def _is_close(actual: Tensor, expected: Tensor, tolerance: float = EXACT_TOLERAN
         return False
     if actual.is_floating_point():
         tolerance = max(tolerance, 16 * torch.finfo(actual.dtype).eps)
-    expected = expected.double()
+    expected = expected.cpu().double()
     largest = float(expected.nan_to_num(0, 0, 0).abs().max())
     return torch.allclose(
-        actual.double(), expected, rtol=0, atol=tolerance * largest, equal_nan=True
+        actual.cpu().double(), expected, rtol=0, atol=tolerance * largest, equal_nan=True
     )

@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
+from ..system.devices import to_device
 from .language_inputs import LanguageInputs, Prompt
 from .map_layouts import ImageTokenLayout
 from .questions import Question, QuestionNetwork
@@ -92,18 +93,18 @@ class LanguageModel(QuestionNetwork):
         """
         device = x_BCHW.device
         distinct_questions, question_index_B = _deduplicate_questions(questions)
-        question_index_B = question_index_B.to(device)
+        question_index_B = to_device(question_index_B, device)
         positions_K, is_chosen_QK = _find_predicting_positions(distinct_questions)
-        positions_K = positions_K.to(device)
+        positions_K = to_device(positions_K, device)
         text_inputs = {
-            name: tensor_QL.to(device)[question_index_B]
+            name: to_device(tensor_QL, device)[question_index_B]
             for name, tensor_QL in _build_padded_inputs(distinct_questions).items()
         }
         next_token_BK = text_inputs["input_ids"][:, positions_K + 1]
         logits_BKV = self._compute_logits(x_BCHW, text_inputs, questions[0].prompt, positions_K)
         token_logit_BK = logits_BKV.gather(2, next_token_BK[..., None])[..., 0]
         probability_BK = (token_logit_BK - logits_BKV.logsumexp(2)).exp()
-        return probability_BK, is_chosen_QK.to(device)[question_index_B]
+        return probability_BK, to_device(is_chosen_QK, device)[question_index_B]
 
     def compute_trial_values(self, x_BCHW: Tensor) -> Tensor:
         """Return the probability of the most likely first token after the default prompt."""
@@ -114,10 +115,10 @@ class LanguageModel(QuestionNetwork):
             **prompt.token_types,
         }
         text_inputs = {
-            name: tensor_L.to(x_BCHW.device).expand(len(x_BCHW), -1)
+            name: to_device(tensor_L, x_BCHW.device).expand(len(x_BCHW), -1)
             for name, tensor_L in prompt_inputs.items()
         }
-        last_position_1 = torch.tensor([len(prompt.ids_L) - 1], device=x_BCHW.device)
+        last_position_1 = to_device(torch.tensor([len(prompt.ids_L) - 1]), x_BCHW.device)
         logits_B1V = self._compute_logits(x_BCHW, text_inputs, prompt, last_position_1)
         return logits_B1V[:, 0].softmax(1).amax(1)
 
@@ -179,14 +180,17 @@ class LanguageModel(QuestionNetwork):
             pad_token_id=min(end_token_ids, default=0) if pad_token_id is None else pad_token_id,
             bos_token_id=network.generation_config.bos_token_id,
         )
-        ids_1L = prompt.ids_L[None].to(device)
+        ids_1L = to_device(prompt.ids_L[None], device)
         (sequence_L,) = network.generate(
             input_ids=ids_1L,
             attention_mask=torch.ones_like(ids_1L),
             pixel_values=self.inputs.arrange_pixels(x_CHW[None]),
             generation_config=config,
-            **{name: types_L[None].to(device) for name, types_L in prompt.token_types.items()},
-            **{name: tensor.to(device) for name, tensor in prompt.image_metadata.items()},
+            **{
+                name: to_device(types_L[None], device)
+                for name, types_L in prompt.token_types.items()
+            },
+            **{name: to_device(tensor, device) for name, tensor in prompt.image_metadata.items()},
         )
         reply_ids = sequence_L[ids_1L.shape[1] :].tolist()
         while reply_ids and reply_ids[-1] in end_token_ids:
@@ -213,7 +217,7 @@ class LanguageModel(QuestionNetwork):
     ) -> Tensor:
         """Run the network, and return its logits (B, K, V) at the positions, in float32."""
         image_metadata = {
-            name: tensor.to(x_BCHW.device).repeat(len(x_BCHW), *[1] * (tensor.ndim - 1))
+            name: to_device(tensor, x_BCHW.device).repeat(len(x_BCHW), *[1] * (tensor.ndim - 1))
             for name, tensor in prompt.image_metadata.items()
         }
         selection = {"logits_to_keep": positions_K} if self._can_select_logits else {}

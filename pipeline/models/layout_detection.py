@@ -140,7 +140,7 @@ class OutputChanges:
             batches = [batch[axes] for batch in self._changes_by_batch.values() if axes in batch]
             if sum(map(len, batches)) != len(PATCH_COLUMNS):
                 continue  # The images are on another axis than `axes` assumes.
-            measures = torch.cat(batches).double().cpu().unbind(-1)
+            measures = torch.cat(batches).cpu().double().unbind(-1)
             for layout in _list_candidate_layouts(axes, measures[0].shape[1:], images.aspect):
                 correlation = max(_score_layout(changes, layout, images) for changes in measures)
                 if correlation > best_correlation:

@@ -57,8 +57,8 @@ def prepare_model(
         weights_hash: The result of `hash_weights`, or another hash that identifies the weights.
         preprocessing: The model's timm data config.
         device: The device to compute on.
-        precision: A key of `PRECISION_DTYPES`. PyTorch's TF32 flags are set accordingly, and they
-            apply to the whole process.
+        precision: A key of `PRECISION_DTYPES`. TF32 is a switch of the whole process, which this
+            function leaves to `set_float32_precision`.
         cam_layer: The layer that CAM methods read, or None to choose it automatically.
         output: The meaning of the outputs, or None to infer it.
         class_names: The names by class index, if they are known.
@@ -79,8 +79,6 @@ def prepare_model(
         weight.requires_grad_(False)
     if cam_layer:
         _check_cam_layer(module, cam_layer)
-    torch.backends.cuda.matmul.allow_tf32 = precision == "tf32"
-    torch.backends.cudnn.allow_tf32 = precision == "tf32"
 
     mean = preprocessing.get("mean", (1,))
     x_1CHW = _make_trial_image(module, preprocessing["input_size"], is_centred=any(mean))
@@ -106,6 +104,7 @@ def prepare_model(
         cam_layer=cam_layer,
         output=output,
         verified=precision == "verified",
+        allows_tf32=precision == "tf32",
         class_names=complete_class_names(class_names, module),
         has_imagenet_classes=has_imagenet_classes,
     )
@@ -194,17 +193,21 @@ def run_trial_forward(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) -
     return logits_BK
 
 
-def hash_weights(module: nn.Module) -> str:
+def hash_weights(module: nn.Module, *, widen: bool = False) -> str:
     """Hash a network's weights. Rows count as having the same weights if this hash is equal.
 
     Args:
         module: The network.
+        widen: Whether to hash 16-bit floats as float32, one tensor at a time. The result is then
+            that of the same weights loaded in float32.
 
     Returns:
         The hexadecimal SHA-256 of the names, shapes, dtypes and bytes in the state dict.
     """
     digest = hashlib.sha256()
-    for name, tensor in sorted(module.state_dict().items()):
+    for name, stored in sorted(module.state_dict().items()):
+        is_narrow = stored.dtype in (torch.float16, torch.bfloat16)
+        tensor = stored.float() if widen and is_narrow else stored
         digest.update(f"{name}{tuple(tensor.shape)}{tensor.dtype}".encode())
         digest.update(tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy().tobytes())
     return digest.hexdigest()

@@ -40,6 +40,7 @@ class Model:
         output: The meaning of the logits.
         verified: Whether the model was loaded with `precision=verified`, which asks for a fast
             copy.
+        allows_tf32: Whether the model was loaded with `precision=tf32`.
         class_names: The names by class index. Empty if the model does not provide them.
         has_imagenet_classes: Whether the weights are known to predict the 1,000 ImageNet classes.
         fast_copy: The `pipeline.fast_copies.FastCopy` with which searches rank their candidates, or
@@ -54,6 +55,7 @@ class Model:
     cam_layer: str | None = None
     output: OutputKind = "softmax"
     verified: bool = False
+    allows_tf32: bool = False
     class_names: Sequence[str] = ()
     has_imagenet_classes: bool = False
     fast_copy: Any = None

@@ -6,12 +6,12 @@ from functools import partial
 from importlib.metadata import version
 from typing import Any
 
-import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
 from ..errors import UsageError
 from ..system.error_messages import format_one_line, translate_errors
+from ..system.torch_state import seed_host_generator
 from .downloads import load_from_hub
 from .layers import replace_submodule
 from .loading import hash_weights
@@ -104,8 +104,7 @@ def create_clip_model(
     fix = "Check these settings and model.kwargs."
     create = partial(open_clip.create_model, model_name, tag, **default_kwargs | dict(kwargs))
     needs_hub = tag or model_name.startswith("hf-hub:")
-    with translate_errors(context, fix), torch.random.fork_rng(devices=[]):
-        torch.manual_seed(0)
+    with translate_errors(context, fix), seed_host_generator(0):
         clip: Any = load_from_hub(create) if needs_hub else create()
     if not hasattr(clip, "visual"):
         raise UsageError(

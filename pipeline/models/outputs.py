@@ -77,7 +77,7 @@ def find_steps_to_logits(
             "model: The network sorts its outputs by probability, so their classes are unknown. "
             "Make it return its logits."
         )
-    outputs_IK = torch.stack([first_output.flatten(), run_image(1).flatten()]).double()
+    outputs_IK = torch.stack([first_output.flatten(), run_image(1).flatten()]).cpu().double()
     outputs_IK = outputs_IK[(outputs_IK < torch.inf).all(1)]  # This also drops rows with NaN.
     if not len(outputs_IK):
         raise UsageError(NON_FINITE_LOGITS_MESSAGE)

@@ -12,6 +12,7 @@ from torch import nn
 
 from ..errors import UsageError
 from ..system.error_messages import translate_errors
+from ..system.torch_state import seed_host_generator
 from .functions import import_plugin_callable
 from .loading import hash_weights, prepare_model
 from .model import Model
@@ -153,9 +154,8 @@ class OwnNetwork:
         create = import_plugin_callable("model.name", self.name, plugins)
         with (
             translate_errors(f"{prefix} raised an error", "Check model.kwargs."),
-            torch.random.fork_rng(devices=[]),
+            seed_host_generator(0),
         ):
-            torch.manual_seed(0)
             module = create(**self.kwargs, **head_kwargs)
         if not isinstance(module, nn.Module):
             raise UsageError(

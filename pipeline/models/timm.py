@@ -18,6 +18,7 @@ from torch import nn
 
 from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
+from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
 from .downloads import describe_offline_error, hold_process_lock
 from .loading import hash_weights, prepare_model
@@ -235,8 +236,7 @@ def create_network(
         """Call timm with a fixed seed, and translate its errors."""
         try:
             lock = hold_process_lock() if is_download else nullcontext()
-            with lock, torch.random.fork_rng(devices=[]):
-                torch.manual_seed(0)
+            with lock, seed_host_generator(0):
                 return timm.create_model(name, pretrained=is_download, **{**kwargs, **head_kwargs})
         except Exception as error:
             message = _describe_creation_error(error, name, base_source, missing_package)

@@ -15,6 +15,7 @@ from torchvision.models import WeightsEnum, get_model, get_model_weights, list_m
 
 from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
+from ..system.torch_state import seed_host_generator
 from .downloads import hold_process_lock
 from .loading import hash_weights, prepare_model
 from .model import Model
@@ -208,8 +209,7 @@ class TorchvisionModel:
             kwargs.setdefault("weights_backbone", None)
         try:
             lock = hold_process_lock() if release else nullcontext()
-            with lock, torch.random.fork_rng(devices=[]):
-                torch.manual_seed(0)
+            with lock, seed_host_generator(0):
                 network: Any = get_model(self.name, weights=release, **kwargs)
         except (TypeError, ValueError) as error:
             raise UsageError(

@@ -13,6 +13,7 @@ from torchvision.models.detection import FCOS, RetinaNet
 from torchvision.models.detection.generalized_rcnn import GeneralizedRCNN
 from torchvision.models.detection.ssd import SSD
 
+from ..system.devices import to_device
 from .detectors import (
     BoxQuestion,
     Detector,
@@ -88,7 +89,7 @@ class TorchvisionDetector(Detector):
         Only the question's class is detected, with a low threshold. No detection gives the value 0.
         """
         postprocessor = _get_postprocessor(self.network)
-        label_B = torch.tensor([question.label for question in questions], device=x_BCHW.device)
+        label_B = to_device(torch.tensor([question.label for question in questions]), x_BCHW.device)
         threshold = min(postprocessor.score_thresh, QUESTION_SCORE_THRESHOLD)
         max_detections = max(postprocessor.detections_per_img, MAX_DETECTIONS_PER_QUESTION)
         with (
@@ -122,7 +123,7 @@ class TorchvisionDetector(Detector):
             return _summarise_outputs(network.head(levels))
         heads = network.roi_heads
         size_hw = x_BCHW.shape[-2:]
-        full_box_14 = torch.tensor([[0.0, 0.0, size_hw[1], size_hw[0]]], device=x_BCHW.device)
+        full_box_14 = to_device(torch.tensor([[0.0, 0.0, size_hw[1], size_hw[0]]]), x_BCHW.device)
         batch_size = len(x_BCHW)
         pooled = heads.box_roi_pool(
             feature_maps, [full_box_14] * batch_size, [size_hw] * batch_size
@@ -174,7 +175,9 @@ def _select_rcnn_class(
     label_B: Tensor, logits_RK: Tensor, regression: Tensor, regions_by_image: Any, *args: Any
 ) -> tuple[Any, ...]:
     """Reduce an R-CNN's logits and box regression (R, 4 K) to the background and one class."""
-    counts_B = torch.tensor([len(regions) for regions in regions_by_image], device=label_B.device)
+    counts_B = to_device(
+        torch.tensor([len(regions) for regions in regions_by_image]), label_B.device
+    )
     label_R = label_B.repeat_interleave(counts_B, output_size=len(logits_RK))
     regression_RK4 = regression.unflatten(1, (-1, 4))
     selected_R4 = regression_RK4[torch.arange(len(logits_RK), device=label_B.device), label_R]

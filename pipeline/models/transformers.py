@@ -8,15 +8,19 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from torch import nn
 
 from ..errors import UsageError
+from ..system.devices import has_fast_bfloat16
 from ..system.error_messages import end_sentence, format_one_line
+from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
 from .downloads import describe_offline_error, hold_process_lock
 from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .settings import Device, OutputKind, Plugins, check_model_settings
+from .stored_dtypes import read_declared_dtype, read_stored_dtypes
 from .transformers_tasks import (
     CLASSIFICATION_TASK,
     LANGUAGE_TASK,
@@ -84,13 +88,16 @@ class TransformersModel:
         """
         lock = nullcontext() if self._is_directory else hold_process_lock()
         with use_transformers(self.name) as transformers, lock:
-            task, network = self._load_network(transformers, plugins)
+            task, saved_config = self._find_task(transformers)
+            if precision == "native":
+                precision = choose_native_precision(saved_config, task, torch.device(device))
+            network = self._load_network(transformers, task, saved_config, precision, plugins)
             processor, preprocessing = self._load_processor(transformers, network.config, task)
             architecture = describe_architecture(network)
-            if precision == "native":
-                saved_config = self._load_saved_config(transformers)
-                precision = choose_native_precision(saved_config, task, torch.device(device))
-        weights_hash = hash_weights(network)
+        weights_hash = hash_weights(network, widen=True)
+        if precision == "bf16":  # Batch norms are folded in float32 first, and rounded afterwards.
+            has_norms = any(isinstance(layer, nn.BatchNorm2d) for layer in network.modules())
+            network.to(torch.float32 if has_norms else torch.bfloat16)
         if task is CLASSIFICATION_TASK and "input_size" in self.preprocessing:
             enable_position_interpolation(network)
         module: Any = task.wrap_network(network, processor)
@@ -198,11 +205,10 @@ class TransformersModel:
         location = self._locate("config.json")
         return transformers.AutoConfig.from_pretrained(location, **self._hub_options)
 
-    def _load_network(self, transformers: Any, plugins: Plugins) -> tuple[Task, Any]:
-        """Return the model's task, and the library's module with its weights in float32.
+    def _find_task(self, transformers: Any) -> tuple[Task, Any]:
+        """Return the model's task and its saved configuration.
 
-        With `weights=random`, the weights come from a fixed seed. Raises UsageError for a model of
-        timm, for an unsupported task, and if the configuration or the weights cannot be loaded.
+        Raises UsageError for a model of timm, an unsupported task or an unreadable configuration.
         """
         with self._translate_errors():
             saved_config = self._load_saved_config(transformers)
@@ -213,38 +219,62 @@ class TransformersModel:
                     f"model.name={self.name!r} is a model of timm. Use model=timm "
                     f"model.name={scheme}:{self._base_name}{weights}."
                 )
-            task = find_config_task(transformers, saved_config, self.name)
+            return find_config_task(transformers, saved_config, self.name), saved_config
+
+    def _load_network(
+        self, transformers: Any, task: Task, saved_config: Any, precision: str, plugins: Plugins
+    ) -> Any:
+        """Return the library's module with its exact weights. Raises UsageError if they fail.
+
+        For `bf16`, weights that were saved in 16 bits stay so. All others are in float32. With
+        `weights=random`, the weights come from a fixed seed.
+        """
+        dtype = read_declared_dtype(saved_config) if precision == "bf16" else torch.float32
+        with self._translate_errors():
             auto_class = getattr(transformers, task.auto_class)
             config = self._apply_kwargs(saved_config)
         is_file = not self._adapter and self.weights not in ("hub", "pickled", "random")
         state = read_weights(self.weights, plugins) if is_file else None
         try:
-            return task, self._build_network(auto_class, config, state)
+            return self._build_network(auto_class, config, state, dtype)
         except WeightsMismatchError as error:
             n_classes = error.infer_class_count(config.num_labels)
             if n_classes is None or "num_labels" in self.kwargs:
                 raise
         config = self._apply_kwargs(saved_config, num_labels=n_classes)
-        return task, self._build_network(auto_class, config, state)
+        return self._build_network(auto_class, config, state, dtype)
 
-    def _build_network(self, auto_class: Any, config: Any, state: dict[str, Any] | None) -> Any:
+    def _build_network(
+        self, auto_class: Any, config: Any, state: dict[str, Any] | None, dtype: torch.dtype
+    ) -> Any:
         """Build the network with the tensors of `state`, or else as `weights` says."""
-        with self._translate_errors(), torch.random.fork_rng(devices=[]):
-            torch.manual_seed(0)
+        with self._translate_errors(), seed_host_generator(0):
             if state is None and self.weights != "random":
-                return self._load_pretrained(auto_class, config)
+                return self._load_exact_weights(auto_class, config, dtype)
             network = auto_class.from_config(config, trust_remote_code=False, dtype=torch.float32)
         if state is not None:
             load_transformers_weights(network, state, self.weights)
         return network
 
-    def _load_pretrained(self, auto_class: Any, config: Any) -> Any:
+    def _load_exact_weights(self, auto_class: Any, config: Any, dtype: torch.dtype) -> Any:
+        """Load the repository's weights in `dtype` if that rounds nothing, and else in float32.
+
+        Rounded weights would have another hash, so stored rows would no longer be found.
+        """
+        if dtype != torch.float32 and self.weights == "hub" and not self._adapter:
+            network = self._load_pretrained(auto_class, config, dtype)
+            if read_stored_dtypes(self._location, self._hub_options["revision"]) == {dtype}:
+                return network
+            del network
+        return self._load_pretrained(auto_class, config, torch.float32)
+
+    def _load_pretrained(self, auto_class: Any, config: Any, dtype: torch.dtype) -> Any:
         """Load the repository's weights and any adapter. Raises UsageError if a tensor is unset."""
         network, loading_info = auto_class.from_pretrained(
             self._location,
             config=config,
             use_safetensors=self.weights != "pickled",
-            dtype=torch.float32,
+            dtype=dtype,
             output_loading_info=True,
             ignore_mismatched_sizes=self._adapter is not None,
             **self._hub_options,
@@ -354,8 +384,6 @@ def choose_native_precision(config: Any, task: Task, device: torch.device) -> st
         `bf16` for a language model that was saved in 16 bits, on a GPU that supports bfloat16.
         Otherwise `fp32`. It is never fp16, in which language models overflow.
     """
-    saved_dtype = getattr(config, "dtype", None) or getattr(config.get_text_config(), "dtype", None)
-    is_16_bit = str(saved_dtype).removeprefix("torch.") in ("bfloat16", "float16")
-    if task is not LANGUAGE_TASK or not is_16_bit or device.type != "cuda":
+    if task is not LANGUAGE_TASK or read_declared_dtype(config) == torch.float32:
         return "fp32"
-    return "bf16" if torch.cuda.is_bf16_supported(including_emulation=False) else "fp32"
+    return "bf16" if has_fast_bfloat16(device) else "fp32"

@@ -15,6 +15,7 @@ from torch import Tensor
 
 from ..components import format_with_changed_settings
 from ..errors import UsageError
+from ..system.devices import choose_device
 from ..system.error_messages import format_one_line
 from .disjoint_masks import convert_masks_to_regions
 from .regions import build_placeholder_regions
@@ -79,7 +80,8 @@ def _check_checkpoint_exists(players: SegmentAnything) -> None:
 def _load_generator(players: SegmentAnything) -> Any:
     """Load the network with its weights and return a mask generator for it.
 
-    The generator is on the GPU if there is one. It is cached and shared by all threads.
+    The generator is on the CUDA device if this process has one. It is cached and shared by all
+    threads.
 
     Raises:
         UsageError: If the package or checkpoint is missing, or the weights do not fit the network.
@@ -95,7 +97,8 @@ def _load_generator(players: SegmentAnything) -> Any:
             f"{players.network}, or cannot be read ({format_one_line(error)}). Set players.network "
             "to the network of this checkpoint (vit_h, vit_l or vit_b), or give another file."
         ) from None
-    device = "cuda" if torch.cuda.is_available() else "cpu"
+    # The generator puts float64 points on its device, which only CUDA is sure to support.
+    device = "cuda" if choose_device() == "cuda" else "cpu"
     return sam.SamAutomaticMaskGenerator(
         network.to(device), stability_score_thresh=players.stability_score_thresh
     )

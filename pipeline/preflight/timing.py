@@ -6,6 +6,7 @@ import torch
 
 from ..models import Model
 from ..models.layers import make_example_image
+from ..system.devices import wait_for_device
 
 TIMED_BATCH_SIZE = 8
 MIN_TIMING_S = 1.0
@@ -29,5 +30,6 @@ def measure_seconds_per_forward(model: Model) -> float:
         while len(durations) < 2 or sum(durations) < MIN_TIMING_S:
             start = time.monotonic()
             model.logits(x_BCHW)
+            wait_for_device(model.device)
             durations.append(time.monotonic() - start)
     return min(durations) / TIMED_BATCH_SIZE

@@ -3,6 +3,7 @@
 import logging
 import os
 import queue
+import re
 from collections import Counter
 from collections.abc import Collection, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -14,8 +15,10 @@ import ray
 from ray.exceptions import OutOfMemoryError, RayError
 
 from ..counters import Counters
+from ..errors import UsageError
 from ..storage import RunDir
 from ..storage.writer import RowIdentity, register_writer, remove_writer, take_over_writer
+from ..system.error_messages import format_one_line
 from .embedded_ray import PREPARED_RESOURCE
 from .errors import translate_write_errors
 from .placement import ActorGroup, ActorLayout
@@ -28,6 +31,8 @@ logger = logging.getLogger(__name__)
 CLOSE_TIMEOUT_S = 60.0
 """The longest wait for actors to seal their rows."""
 REGISTRATION_THREADS = 16
+GPU_ERROR_PATTERN = re.compile(r"\b(CUDA|HIP|cuDNN) error: ")
+"""Finds the cause of a GPU's error in a traceback that Ray has turned into text."""
 
 
 @dataclass(eq=False)
@@ -100,6 +105,7 @@ class ActorPool:
         idle: The handle and group of each actor that waits for a run with the model loaded.
         members: The actors that work on the current run, by name.
         inbox: Receives (actor name, method name, future) whenever a call has finished.
+        gpu_problems: The reasons why actors cannot use their GPUs, as far as the user was told.
         job: The current run. The driver sets it.
     """
 
@@ -108,6 +114,7 @@ class ActorPool:
     idle: list[tuple[Any, ActorGroup]] = field(default_factory=list)
     members: dict[str, PoolActor] = field(default_factory=dict)
     inbox: queue.SimpleQueue[tuple[str, str, Future]] = field(default_factory=queue.SimpleQueue)
+    gpu_problems: set[str] = field(default_factory=set)
     job: PoolJob = field(init=False)
 
     def add_idle_actor(self) -> None:
@@ -277,13 +284,13 @@ class ActorPool:
 
 
 def describe_actor_error(error: BaseException) -> str:
-    """Extract the cause from an actor's error. Ray's messages have it in their last line.
+    """Extract the cause from an actor's error.
 
     Args:
         error: An error of Ray, or an exception that was raised inside an actor.
 
     Returns:
-        The last line of the error's message, or its class name if it has no message. For an
+        The line with the cause, or the error's class name if it has no message. For an
         out-of-memory kill, it is an explanation with advice.
     """
     if isinstance(error, OutOfMemoryError):
@@ -293,4 +300,9 @@ def describe_actor_error(error: BaseException) -> str:
         )
     cause = getattr(error, "cause", None) or error
     lines = [line.strip() for line in str(cause).splitlines() if line.strip()]
-    return lines[-1] if lines else type(cause).__name__
+    if not lines:
+        return type(cause).__name__
+    # Ray ends its messages with the cause. PyTorch begins with it, and appends advice on debugging.
+    if not isinstance(cause, RayError):
+        return format_one_line(cause) if isinstance(cause, UsageError) else lines[0]
+    return next((line for line in lines if GPU_ERROR_PATTERN.search(line)), lines[-1])

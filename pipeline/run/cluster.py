@@ -68,6 +68,10 @@ def _init_ray(address: str | None) -> None:
     """
     ensure_writable_cache_dirs()  # Ray writes to the home and the temporary directory.
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
+    if (amd_gpus := os.environ.get("ROCR_VISIBLE_DEVICES")) is not None:
+        # Slurm sets this variable, which Ray rejects alone. HIP numbers the GPUs that it leaves.
+        n_gpus = len(amd_gpus.split(",")) if amd_gpus else 0
+        os.environ.setdefault("HIP_VISIBLE_DEVICES", ",".join(map(str, range(n_gpus))))
     options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
     is_ray_client = "://" in str(address)
     if not is_ray_client:

@@ -359,8 +359,18 @@ class Driver:
         else:
             self._handle_report(member, result)
 
-    def _handle_ready(self, member: PoolActor, window: int, node: str, host: str) -> None:
+    def _handle_ready(
+        self, member: PoolActor, window: int, node: str, host: str, gpu_problem: str = ""
+    ) -> None:
         """Register an actor whose `begin` call has returned, and send it its first images."""
+        if gpu_problem and gpu_problem not in self.pool.gpu_problems:
+            self.pool.gpu_problems.add(gpu_problem)
+            logger.warning(
+                "A worker on %s holds a GPU but computes on the CPU. %s To use all CPU cores "
+                "instead, set cluster.gpus_per_actor=0.",
+                host,
+                gpu_problem,
+            )
         member.node = node
         member.host = host
         member.is_ready = True

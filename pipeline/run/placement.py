@@ -3,11 +3,12 @@
 import logging
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import ray
 
 from ..errors import UsageError
+from .embedded_ray import PREPARED_RESOURCE
 from .settings import ClusterSettings
 
 logger = logging.getLogger(__name__)
@@ -45,10 +46,28 @@ class ActorLayout:
     Attributes:
         groups: One group, or a group with GPUs followed by a group without.
         threads: The number of PyTorch threads in each actor.
+        gpu_name: The kind and name of the GPUs, if they are on this machine.
+        gpu_problem: The reason why this machine's GPUs are not used, if PyTorch cannot use them.
     """
 
     groups: tuple[ActorGroup, ...]
     threads: int
+    gpu_name: str = ""
+    gpu_problem: str = ""
+
+    def describe(self) -> str:
+        """Return the line that tells the user on which devices the run computes."""
+        parts = []
+        for group in self.groups:
+            workers = "1 worker" if group.actors == 1 else f"up to {group.actors} workers"
+            if gpus_per_actor := group.resources.get("num_gpus"):
+                n_gpus = math.ceil(round(group.actors * gpus_per_actor, 2))
+                name = f" ({self.gpu_name})" if self.gpu_name else ""
+                parts.append(f"{n_gpus} GPU{'s' * (n_gpus > 1)}{name} with {workers}")
+            else:
+                threads = f"{self.threads} thread{'s' * (self.threads > 1)}"
+                parts.append(f"the CPU with {workers} of {threads}")
+        return f"Computing on {', and on '.join(parts)}. {self.gpu_problem}".rstrip()
 
 
 def plan_actor_layout(
@@ -56,7 +75,8 @@ def plan_actor_layout(
 ) -> ActorLayout:
     """Give each actor a GPU or a fraction of a GPU if the cluster has any, and otherwise CPU cores.
 
-    No actor spans two nodes, and a fraction of a GPU never spans two GPUs.
+    No actor spans two nodes, and a fraction of a GPU never spans two GPUs. GPUs are ignored with
+    `gpus_per_actor=0`, and in an embedded Ray if PyTorch cannot use them.
 
     Args:
         cluster: The cluster settings.
@@ -74,9 +94,18 @@ def plan_actor_layout(
         total = ray.cluster_resources()
         nodes = [node["Resources"] for node in ray.nodes() if node["Alive"]]
     nodes = nodes or [total]
-    if total.get("GPU", 0.0):
+    if not (total.get("GPU", 0.0) and cluster["gpus_per_actor"]):
+        return _plan_without_gpus(cluster, total, nodes)
+    if cluster["address"] is not None or PREPARED_RESOURCE not in total:  # It is not embedded.
         return _plan_with_gpus(cluster, total, nodes)
-    return _plan_without_gpus(cluster, total, nodes)
+    # Ray counts GPUs without asking PyTorch, which is imported only now because that is slow.
+    from ..system.devices import choose_device, describe_device, describe_missing_gpu
+
+    device = choose_device()
+    if device == "cpu":
+        layout = _plan_without_gpus(cluster, total, nodes)
+        return replace(layout, gpu_problem=describe_missing_gpu())
+    return replace(_plan_with_gpus(cluster, total, nodes), gpu_name=describe_device(device))
 
 
 def _plan_with_gpus(

@@ -210,6 +210,7 @@ class RunSession(ExitStack):
         self._model: Model | None = None
         self._model_key = ""
         self._announced_ranking = ""
+        self._announced_devices = ""
         self._recomputed_fingerprints: dict[str, Mapping[str, str]] = {}
 
     def complete(self, settings: Settings, name: str = "") -> Outcome:
@@ -510,6 +511,9 @@ class RunSession(ExitStack):
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
+        if (devices := pool.layout.describe()) != self._announced_devices:
+            print(devices, file=sys.stderr, flush=True)
+            self._announced_devices = devices
         if self._progress is None:
             self._progress = self._directory_stack.enter_context(Progress(run.options.out))
 

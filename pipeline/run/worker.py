@@ -44,7 +44,8 @@ class Worker:
 
     For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`.
 
-    The constructor changes the working directory and the number of PyTorch threads of its process.
+    The constructor changes the working directory, the visible GPUs and the settings of PyTorch for
+    its whole process.
 
     Args:
         settings: The complete settings of the first run, which describe the model.
@@ -59,16 +60,21 @@ class Worker:
         options = read_options(_WorkerOptions, settings)
         # This must precede the imports below, because those libraries read the cache variables.
         ensure_writable_cache_dirs()
+        has_gpu = bool(ray.get_gpu_ids())
+        if not has_gpu:  # Otherwise every such worker could load Segment Anything onto GPU 0.
+            os.environ.update(CUDA_VISIBLE_DEVICES="", HIP_VISIBLE_DEVICES="")
         gc.disable()  # Garbage collection would take a fifth of the import time and free nothing.
         import torch
 
         from ..engine import Engine
         from ..studies.work import load_configured_model
+        from ..system.devices import choose_device, describe_missing_gpu
 
         gc.freeze()  # Later collections skip the imported objects, so they do not stall the device.
         gc.enable()
         _enter_working_directory(working_directory, options.out)
-        device = "cuda" if torch.cuda.is_available() and ray.get_gpu_ids() else "cpu"
+        device = choose_device() if has_gpu else "cpu"
+        self.gpu_problem = describe_missing_gpu() if has_gpu and device == "cpu" else ""
         torch.set_num_threads(threads)
         self.threads = threads
         self.model = load_configured_model(settings, device).with_packed_convolutions()
@@ -76,7 +82,7 @@ class Worker:
 
     async def begin(
         self, study: str, settings: Mapping[str, Any], writer_name: str
-    ) -> tuple[int, str, str]:
+    ) -> tuple[int, str, str, str]:
         """Prepare for the images of a run. The driver makes no other call until this returns.
 
         Args:
@@ -85,8 +91,8 @@ class Worker:
             writer_name: The registered writer under whose name this worker stages its rows.
 
         Returns:
-            The number of images that can be in flight here, the ID of this Ray node, and the name
-            of this host.
+            The number of images that can be in flight here, the ID of this Ray node, the name of
+            this host, and the reason why this worker cannot use its GPU, which is usually empty.
         """
         from .. import studies
         from ..studies.work import build_provenance
@@ -114,7 +120,8 @@ class Worker:
             deadline_s=options.cluster["image_deadline_s"],
             on_fatal_error=_exit_process,
         )
-        return self.pipeline.window, ray.get_runtime_context().get_node_id(), socket.gethostname()
+        node = ray.get_runtime_context().get_node_id()
+        return self.pipeline.window, node, socket.gethostname(), self.gpu_problem
 
     async def exchange(
         self, leases: Sequence[Lease], low_watermark: int, timeout_s: float

@@ -16,6 +16,8 @@ import torch
 from torch import Tensor, nn
 
 from ...compat.old_members import serve_old_members
+from ...system.devices import is_out_of_memory
+from ...system.torch_state import uses_tf32
 from ..layers import make_example_image, replace_submodule
 from . import openclip_vit, timm, torchvision_vit, transformers_vit
 from .network import ExampleGetter, TokenNetwork, replace_forward
@@ -263,7 +265,7 @@ def adapt_network(module: nn.Module, get_example: ExampleGetter) -> TokenNetwork
 
 def _is_close(actual_BF: Tensor, expected_BF: Tensor) -> bool:
     """Return whether features agree up to the rounding of the precision in use."""
-    if actual_BF.dtype == torch.float32 and torch.backends.cuda.matmul.allow_tf32:
+    if actual_BF.dtype == torch.float32 and uses_tf32(actual_BF.device):
         tolerance = TF32_TOLERANCE
     else:
         tolerance = ROUNDING_TOLERANCES.get(actual_BF.dtype, HALF_PRECISION_TOLERANCE)
@@ -308,7 +310,7 @@ def _run_in_new_thread(measure: Callable[[], Result], fallback: Result) -> Resul
     with ThreadPoolExecutor(1) as executor:
         try:
             return executor.submit(measure).result()
-        except torch.OutOfMemoryError:
-            raise
-        except Exception:
+        except Exception as error:
+            if is_out_of_memory(error):
+                raise
             return fallback

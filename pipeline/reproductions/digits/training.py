@@ -15,6 +15,7 @@ from torch import Tensor
 
 from ...errors import UsageError
 from ...models.transformers_utils import use_transformers
+from ...system.torch_state import seed_host_generator
 from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
 from ..setsum.digits import Digits
 from .images import (
@@ -72,8 +73,7 @@ class TrainingSettings:
         Yields:
             Nothing. The caller's random state is restored afterwards.
         """
-        with use_one_thread(), torch.random.fork_rng(devices=[]):
-            torch.manual_seed(self.seed)
+        with use_one_thread(), seed_host_generator(self.seed):
             yield
 
     def draw_visible_cells(self, rng: np.random.Generator, hiding: float) -> Tensor:

@@ -17,6 +17,7 @@ from torch.nn.functional import cross_entropy
 
 from ...storage import Storage
 from ...system.progress_bars import open_progress_bar
+from ...system.torch_state import seed_host_generator
 from ...training.loop import OneCycleOptimiser, check_training_settings, use_one_thread
 from .digits import N_CLASSES, N_TILES, Digits, compute_set_sum
 from .model import build_network, normalise_composites
@@ -130,8 +131,7 @@ def load_or_train_classifier(
     """
     recipe = {"width": width, "depth": depth, "test_share": test_share} | asdict(training)
     recipe_json = json.dumps(recipe, sort_keys=True)
-    with torch.random.fork_rng(devices=[]):
-        torch.manual_seed(training.seed)
+    with seed_host_generator(training.seed):
         vit = build_network(width=width, depth=depth)
     if path.exists():
         with safe_open(path, "pt") as file:

@@ -12,6 +12,7 @@ from ...data.shards import Shards
 from ...errors import UsageError
 from ...fast_copies import FAST_PRECISIONS, attach_fast_copy
 from ...models import PRECISION_DTYPES, Model
+from ...system.torch_state import set_float32_precision
 from .class_level import fit_class_level
 from .class_matching import ClassMatch, match_classes, resolve_target
 from .fingerprints import build_shared_identity
@@ -32,7 +33,9 @@ class MatchedDataset(NamedTuple):
 
 
 def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
-    """Load the model that the settings describe.
+    """Load the model that the settings describe, for a command or a worker.
+
+    The device's TF32 switches are set as `engine.precision` says, for the rest of the process.
 
     Args:
         settings: Settings with `model`, `engine.precision` and optionally `plugins`.
@@ -50,6 +53,7 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
             f"engine.precision={precision!r}: This precision is not supported. "
             f"Use one of {list(PRECISION_DTYPES)}."
         )
+    set_float32_precision(device.partition(":")[0], allow_tf32=precision == "tf32")
     plugins = settings.get("plugins", ())
     model = build_from_settings(settings, "model").load(device, precision, plugins)
     # Build the transform now, so that invalid preprocessing fails once and not for every image.

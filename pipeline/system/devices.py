@@ -1,0 +1,164 @@
+"""Find the device to compute on, copy tensors to it, and recognise that it is full.
+
+This module imports PyTorch, so commands must import it lazily.
+"""
+
+from contextlib import suppress
+
+import torch
+from torch import Tensor
+
+from .error_messages import end_sentence
+
+OUT_OF_MEMORY_PHRASES = (
+    "out of memory",  # CUDA, HIP, MPS and XPU
+    "alloc_failed",  # cuBLAS, cuDNN, cuFFT and cuSOLVER allocate outside PyTorch's cache.
+    "allocation_failed",  # cuDNN 9
+    "out_of_device_memory",  # Intel's runtime
+    "invalid buffer size",  # A single tensor exceeds the limit of MPS.
+    "can't allocate memory",  # The host
+    "not enough memory",  # The host, on Windows
+    "failed to allocate memory",  # ONNX Runtime
+)
+"""Lower-case parts of the messages with which libraries report that memory has run out."""
+
+
+def choose_device() -> str:
+    """Choose the kind of device for a model.
+
+    Returns:
+        `cuda`, `mps` or `xpu` if PyTorch can use such a GPU, and otherwise `cpu`.
+    """
+    if torch.cuda.is_available():
+        return "cpu" if _are_cards_too_old() else "cuda"
+    is_available = torch.accelerator.is_available()
+    accelerator = torch.accelerator.current_accelerator() if is_available else None
+    return accelerator.type if accelerator else "cpu"
+
+
+def describe_missing_gpu() -> str:
+    """Explain why `choose_device` has chosen the CPU on a machine that has a GPU.
+
+    Returns:
+        Sentences with the cause and the fix.
+    """
+    cause = "It supports none of the visible GPUs"
+    try:
+        torch.cuda.init()
+    except Exception as error:  # The class depends on the build, and the message names the cause.
+        cause = str(error).strip().partition("\n")[0].partition(". ")[0]
+    return (
+        f"PyTorch {torch.__version__} cannot use the GPU: {end_sentence(cause)} Install a build of "
+        "PyTorch that suits the GPU and its driver, or update the driver."
+    )
+
+
+def describe_device(kind: str) -> str:
+    """Name a device for the user.
+
+    Args:
+        kind: A result of `choose_device`.
+
+    Returns:
+        The kind, with the product name of the current device if PyTorch knows it.
+    """
+    with suppress(AttributeError, AssertionError, RuntimeError):
+        return f"{kind}, {torch.get_device_module(kind).get_device_name()}"
+    return kind
+
+
+def to_device(tensor: Tensor, device: torch.device) -> Tensor:
+    """Start an asynchronous copy of a tensor to the device.
+
+    The tensor is pinned first, because a copy from pageable memory waits for all queued kernels.
+    Apple's GPUs share the host's memory, so they get a plain copy.
+
+    Args:
+        tensor: A tensor on the host or on the device.
+        device: The destination.
+
+    Returns:
+        The tensor on the device. If it is there already, this is `tensor` itself.
+    """
+    if tensor.device.type != "cpu" or device.type in ("cpu", "mps"):
+        return tensor.to(device)
+    # An expanded tensor cannot be pinned, because its elements share their memory.
+    dense = tensor.contiguous() if 0 in tensor.stride() else tensor
+    return dense.pin_memory().to(device, non_blocking=True)
+
+
+def wait_for_device(device: torch.device) -> None:
+    """Wait until a device has finished all queued work.
+
+    Args:
+        device: Any device. It need not be PyTorch's current device.
+    """
+    if device.type != "cpu":
+        torch.accelerator.synchronize(device)
+
+
+def release_cached_memory(device: torch.device) -> None:
+    """Return the unused blocks of PyTorch's cache to a GPU, where other libraries may need them.
+
+    Args:
+        device: Any device. A CPU has no such cache.
+    """
+    if empty_cache := getattr(torch.get_device_module(device), "empty_cache", None):
+        empty_cache()
+
+
+def get_widest_float(device: torch.device) -> torch.dtype:
+    """Return the most precise floating-point type of a device.
+
+    Args:
+        device: Any device.
+
+    Returns:
+        float64, or float32 for Apple's and Intel's GPUs, which may not have float64.
+    """
+    return torch.float32 if device.type in ("mps", "xpu") else torch.float64
+
+
+def has_fast_bfloat16(device: torch.device) -> bool:
+    """Check whether a device is a GPU that computes in bfloat16.
+
+    Args:
+        device: Any device.
+
+    Returns:
+        False for a CPU, for NVIDIA's GPUs before Ampere, and before macOS 14.
+    """
+    if device.type == "cuda":
+        return torch.cuda.is_bf16_supported(including_emulation=False)
+    if device.type == "mps":
+        return torch.backends.mps.is_macos_or_newer(14, 0)
+    return device.type == "xpu"
+
+
+def is_out_of_memory(error: BaseException | None) -> bool:
+    """Check whether an exception means that the GPU or the host has no memory left.
+
+    Args:
+        error: The exception. Its explicit causes count too, because libraries wrap such errors.
+
+    Returns:
+        True if a smaller batch may succeed.
+    """
+    if error is None:
+        return False
+    message = str(error).lower()
+    return (
+        isinstance(error, torch.OutOfMemoryError | MemoryError)
+        or any(phrase in message for phrase in OUT_OF_MEMORY_PHRASES)
+        or is_out_of_memory(error.__cause__)
+    )
+
+
+def _are_cards_too_old() -> bool:
+    """Return whether all NVIDIA GPUs are older than the oldest that PyTorch has kernels for."""
+    with suppress(AssertionError, RuntimeError, ValueError):  # AMD's kernels have no such names.
+        kernels = [name for name in torch.cuda.get_arch_list() if name.startswith("sm_")]
+        oldest = min(int("".join(filter(str.isdigit, name))) for name in kernels)
+        capabilities = map(torch.cuda.get_device_capability, range(torch.cuda.device_count()))
+        return max(10 * major + minor for major, minor in capabilities) < oldest
+    return False

@@ -1,0 +1,171 @@
+"""Change PyTorch's process-wide settings for a while, and restore them exactly.
+
+This module imports PyTorch, so commands must import it lazily.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from threading import Lock
+from typing import Any, Generic, TypeVar
+
+import torch
+
+Value = TypeVar("Value")
+
+
+class SharedSetting(Generic[Value]):
+    """A process-wide setting that blocks in several threads can override at the same time.
+
+    If each block restored what it had found, overlapping blocks would leave an override behind.
+    Here the latest active block decides, and the last block to end restores the original state.
+
+    Args:
+        apply: Changes the setting, and returns a stack whose `close` undoes the change.
+    """
+
+    def __init__(self, apply: Callable[[Value], ExitStack]):
+        self._apply = apply
+        self._lock = Lock()
+        self._requests: dict[object, Value] = {}
+        self._applied: list[Value] = []
+        self._undo = ExitStack()
+
+    @contextmanager
+    def override(self, value: Value) -> Iterator[None]:
+        """Give the setting a value for the duration of the block.
+
+        Args:
+            value: The argument for `apply`.
+
+        Yields:
+            Nothing.
+        """
+        request = object()
+        try:
+            with self._lock:
+                self._requests[request] = value
+                self._apply_latest_request()
+            yield
+        finally:
+            with self._lock:
+                del self._requests[request]
+                self._apply_latest_request()
+
+    def _apply_latest_request(self) -> None:
+        """Apply the latest requested value, or restore the original state if there is none."""
+        latest = list(self._requests.values())[-1:]
+        if latest != self._applied:
+            self._undo.close()
+            self._applied = latest
+            if latest:
+                self._undo = self._apply(latest[0])
+
+
+@contextmanager
+def seed_host_generator(seed: int) -> Iterator[None]:
+    """Seed the CPU's default generator for the duration of the block.
+
+    `torch.manual_seed` would also seed the generators of all GPUs.
+
+    Args:
+        seed: The seed.
+
+    Yields:
+        Nothing.
+    """
+    with torch.random.fork_rng(devices=[]):
+        torch.default_generator.manual_seed(seed)
+        yield
+
+
+def set_default_dtype(dtype: torch.dtype) -> ExitStack:
+    """Set the dtype of new floating-point tensors for the whole process.
+
+    Args:
+        dtype: The new default.
+
+    Returns:
+        A stack whose `close` restores the previous default.
+    """
+    undo = ExitStack()
+    undo.callback(torch.set_default_dtype, torch.get_default_dtype())
+    torch.set_default_dtype(dtype)
+    return undo
+
+
+def set_float32_precision(device_type: str, *, allow_tf32: bool = False) -> ExitStack:
+    """Make a kind of device compute float32 operations in full precision, in the whole process.
+
+    Args:
+        device_type: The kind of device, such as `cuda`. Other kinds keep their switches.
+        allow_tf32: Whether a CUDA device computes in TF32 instead.
+
+    Returns:
+        A stack whose `close` restores the switches. A command that owns its process may ignore it.
+    """
+    backends: Any = torch.backends
+    undo = ExitStack()
+    if not hasattr(backends, "fp32_precision"):  # PyTorch before 2.9 has only the older switches.
+        undo.callback(torch.set_float32_matmul_precision, torch.get_float32_matmul_precision())
+        undo.callback(setattr, backends.cudnn, "allow_tf32", backends.cudnn.allow_tf32)
+        is_tf32 = allow_tf32 and device_type == "cuda"
+        torch.set_float32_matmul_precision("high" if is_tf32 else "highest")
+        backends.cudnn.allow_tf32 = is_tf32
+    elif device_type == "cuda":
+        _set_older_matmul_switch(undo, "high" if allow_tf32 else "highest")
+        # `cudnn` is the parent of the other switches. They follow it unless they have been set, and
+        # cannot be made to follow it again, so a switch is set only if that is necessary.
+        cudnn = backends.cudnn
+        for switch in (cudnn, backends.cuda.matmul, cudnn.conv, cudnn.rnn):
+            _set_switch(undo, switch, "tf32" if allow_tf32 else "ieee")
+    else:
+        for switch in (backends.mkldnn.matmul, backends.mkldnn.conv, backends.mkldnn.rnn):
+            if switch.fp32_precision != "none":
+                _set_switch(undo, switch, "ieee")
+    return undo
+
+
+def uses_tf32(device: torch.device) -> bool:
+    """Check whether a device multiplies float32 matrices in TF32 at present.
+
+    Args:
+        device: Any device.
+
+    Returns:
+        The state of the switch, in whichever of PyTorch's two spellings it was set.
+    """
+    matmul: Any = torch.backends.cuda.matmul
+    if device.type != "cuda":
+        return False
+    if hasattr(torch.backends, "fp32_precision"):
+        return matmul.fp32_precision == "tf32"
+    return matmul.allow_tf32
+
+
+def _set_older_matmul_switch(undo: ExitStack, precision: str) -> None:
+    """Keep the older switch in step with the newer ones, because reading it raises otherwise."""
+    backends: Any = torch.backends
+    with suppress(RuntimeError):  # It is unreadable already if the caller uses the newer switches.
+        if (previous := torch.get_float32_matmul_precision()) != precision:
+            for switch in (backends.cuda.matmul, backends.mkldnn.matmul):
+                undo.callback(setattr, switch, "fp32_precision", _read_own_value(switch))
+            undo.callback(torch.set_float32_matmul_precision, previous)
+            torch.set_float32_matmul_precision(precision)
+
+
+def _set_switch(undo: ExitStack, switch: Any, precision: str) -> None:
+    """Set one `fp32_precision`, unless it has this value already."""
+    if switch.fp32_precision != precision:
+        undo.callback(setattr, switch, "fp32_precision", _read_own_value(switch))
+        switch.fp32_precision = precision
+
+
+def _read_own_value(switch: Any) -> str:
+    """Return a switch's `fp32_precision` without what it inherits from the switch for all."""
+    backends: Any = torch.backends
+    inherited = backends.fp32_precision
+    backends.fp32_precision = "none"
+    try:
+        return switch.fp32_precision
+    finally:
+        backends.fp32_precision = inherited
