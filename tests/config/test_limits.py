@@ -22,7 +22,7 @@ REFUSED = {
         *("engine.images_in_flight=-1", "engine.images_in_flight=0", "engine.tokens_per_batch=0"),
         *("engine.tokens_per_batch=-5", "engine.precision=fp8", "cluster.actors=0"),
         *("cluster.actors=-1", "cluster.threads=0", "cluster.threads=-1", "cluster.cpu_actors=-1"),
-        *("cluster.gpus_per_actor=0", "cluster.gpus_per_actor=1.5", "cluster.gpus_per_actor=-1"),
+        *("cluster.gpus_per_actor=1.5", "cluster.gpus_per_actor=-1"),
         *("cluster.placement_timeout_s=0", "cluster.image_deadline_s=0", "cluster.tries=0"),
         *("cluster.image_deadline_s=-5", "cluster.image_deadline_s=.nan", "cluster.tries=-1"),
         *("cluster.grace_s=-1", "cluster.time_limit_s=0", "lock.wait_s=-1", "retry=all"),

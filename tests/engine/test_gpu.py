@@ -14,6 +14,7 @@ from pipeline.methods.undesirable_loss import MaskLoss
 from pipeline.models.timm import TimmModel
 from pipeline.players import View
 from pipeline.players.patch_grid import PatchGrid
+from pipeline.system.torch_state import set_float32_precision
 from pipeline.undesirable.programs import MaskedImage, MaskedLogits
 from tests.support.games import moxi, prepared
 
@@ -24,6 +25,13 @@ pytestmark = [
 
 
 GAMES = [("vit_tiny_patch16_224", TokenDrop()), ("resnet10t", Zero())]
+
+
+@pytest.fixture(autouse=True)
+def full_precision():
+    """Switch off TF32, as a worker does."""
+    with set_float32_precision("cuda"):
+        yield
 
 
 def pictures() -> torch.Tensor:

@@ -1,15 +1,21 @@
 """Actor placement, the health monitor and stop signals. Ray is mocked except in one test."""
 
+import os
 import signal
 import subprocess
 import sys
 import time
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
+from ray.exceptions import RayError
 
 from pipeline.errors import UsageError
 from pipeline.run import health as module
+from pipeline.run.actors import describe_actor_error
+from pipeline.run.cluster import _init_ray
+from pipeline.run.embedded_ray import PREPARED_RESOURCE
 from pipeline.run.errors import ClusterLostError
 from pipeline.run.health import HealthMonitor
 from pipeline.run.placement import plan_actor_layout
@@ -73,6 +79,42 @@ def test_without_gpus_threads_share_the_cores(has):
     assert groups(actors=12) == [(12, {"num_cpus": 0.6666})]
     assert groups() == [(4, {"num_cpus": 2})]
     assert groups(actors=16) == [(16, {"num_cpus": 0.5})]
+
+
+def test_a_gpu_that_pytorch_cannot_use_leaves_all_cores_to_the_workers(has, monkeypatch):
+    def fail():
+        raise RuntimeError("The NVIDIA driver is too old (found version 12020). Please update it.")
+
+    has(CPU=10, GPU=1, **{PREPARED_RESOURCE: 1})
+    monkeypatch.setattr("pipeline.system.devices.choose_device", lambda: "cpu")
+    monkeypatch.setattr("torch.cuda.init", fail)
+    assert groups() == [(5, {"num_cpus": 2})]
+    assert groups(actors=3) == [(3, {"num_cpus": 2})]
+    line = plan_actor_layout(asked()).describe()
+    assert line.startswith("Computing on the CPU with up to 5 workers of 2 threads.")
+    assert "driver is too old (found version 12020)." in line
+
+
+def test_a_usable_gpu_is_named_and_can_be_declined(has, monkeypatch):
+    has(CPU=10, GPU=1, **{PREPARED_RESOURCE: 1})
+    monkeypatch.setattr("pipeline.system.devices.choose_device", lambda: "mps")
+    assert plan_actor_layout(asked()).describe() == "Computing on 1 GPU (mps) with 1 worker."
+    assert groups(gpus_per_actor=0) == [(5, {"num_cpus": 2})]
+
+
+@pytest.mark.parametrize(("visible", "expected"), [("2,5", "0,1"), ("", "")])
+def test_amd_gpus_of_slurm_are_named_as_ray_requires(monkeypatch, visible, expected):
+    monkeypatch.setattr(module.ray, "init", lambda **_: None)
+    with patch.dict(os.environ, ROCR_VISIBLE_DEVICES=visible):
+        os.environ.pop("HIP_VISIBLE_DEVICES", None)
+        _init_ray("auto")
+        assert os.environ["HIP_VISIBLE_DEVICES"] == expected
+
+
+@pytest.mark.parametrize("wrap", [RuntimeError, lambda text: RayError(f"The actor died.\n{text}")])
+def test_an_error_of_cuda_is_told_by_its_cause(wrap):
+    cause = "CUDA error: device-side assert triggered"
+    assert describe_actor_error(wrap(f"{cause}\nTo debug it, set a variable.\n")) == cause
 
 
 def test_what_a_machine_has_not_is_said_at_once(has, caplog):

@@ -64,6 +64,7 @@ class Gpu(TorchFunctionMode):
         """Run one PyTorch call, with fake tensors if it involves the device."""
         kwargs = dict(kwargs or {})
         if func is Tensor.pin_memory:
+            assert not on_card(args[0]), "Only a host tensor can be pinned."
             return args[0]
         kwargs.pop("pin_memory", None)
         if isinstance(kwargs.get("generator"), CardGenerator):
@@ -138,6 +139,7 @@ def on_gpu(model: Model) -> Iterator[Model]:
     with (
         gpu,
         patch("pipeline.engine.batching.FlopCounterMode", NullFlopCounter),
+        patch("torch.accelerator.synchronize"),  # The engine's own wait after a batch is intended.
         patch(
             "torch.Generator",
             lambda device="cpu": CardGenerator() if "card" in str(device) else REAL_GENERATOR(),
