@@ -166,9 +166,7 @@ def silence_hub_requests() -> Iterator[None]:
         yield
 
 
-def describe_offline_error(
-    error: BaseException | None, repository: str, setting: str
-) -> str | None:
+def describe_hub_error(error: BaseException | None, repository: str, setting: str) -> str | None:
     """Explain a failure to load a model, if the hub refused the request or could not be reached.
 
     Args:

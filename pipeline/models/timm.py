@@ -2,9 +2,9 @@
 
 import logging
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext
 from dataclasses import dataclass, field
 from difflib import get_close_matches
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
-from .downloads import describe_offline_error, hold_process_lock
+from .downloads import describe_hub_error, load_from_hub
 from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
@@ -231,13 +231,15 @@ def create_network(
     adapter = Adapter.find(source)
     base_source = "hub" if adapter else source
     is_download = base_source == "hub"
+    needs_hub = name.startswith("hf") if ":" in name else is_download
 
     def create(**head_kwargs: int) -> Any:
         """Call timm with a fixed seed, and translate its errors."""
         try:
-            lock = hold_process_lock() if is_download else nullcontext()
-            with lock, seed_host_generator(0):
-                return timm.create_model(name, pretrained=is_download, **{**kwargs, **head_kwargs})
+            options = {**kwargs, **head_kwargs}
+            build = partial(timm.create_model, name, pretrained=is_download, **options)
+            with seed_host_generator(0):
+                return load_from_hub(build) if needs_hub else build()
         except Exception as error:
             message = _describe_creation_error(error, name, base_source, missing_package)
             raise UsageError(message) from None
@@ -366,7 +368,7 @@ def _describe_creation_error(
             f"be downloaded from the hub: {cause} Run `pip install {missing_package}`."
         )
     repository = _get_hub_repository(name)
-    if advice := describe_offline_error(error, repository, "model.name=local-dir:<directory>"):
+    if advice := describe_hub_error(error, repository, "model.name=local-dir:<directory>"):
         return f"model.name={name!r}: {advice}"
     if source == "hub":
         fix = "If the weights cannot be downloaded, set model.weights=<file>."

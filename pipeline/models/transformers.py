@@ -1,7 +1,7 @@
 """Load models of the optional Hugging Face package transformers, from the hub or a directory."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -15,7 +15,7 @@ from ..system.devices import has_fast_bfloat16
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
-from .downloads import describe_offline_error, hold_process_lock
+from .downloads import describe_hub_error
 from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
@@ -31,6 +31,7 @@ from .transformers_utils import (
     build_default_preprocessing,
     describe_architecture,
     enable_position_interpolation,
+    load_pretrained,
     read_class_names,
     read_output_kind,
     use_transformers,
@@ -86,14 +87,14 @@ class TransformersModel:
             UsageError: If the model is unknown, if its weights do not fit, or if its image
                 processor cannot be reproduced.
         """
-        lock = nullcontext() if self._is_directory else hold_process_lock()
-        with use_transformers(self.name) as transformers, lock:
+        with use_transformers(self.name) as transformers:
             task, saved_config = self._find_task(transformers)
             if precision == "native":
                 precision = choose_native_precision(saved_config, task, torch.device(device))
             network = self._load_network(transformers, task, saved_config, precision, plugins)
             processor, preprocessing = self._load_processor(transformers, network.config, task)
             architecture = describe_architecture(network)
+        network.hub_revision = self._hub_options["revision"]  # A tokenizer may be loaded later.
         weights_hash = hash_weights(network, widen=True)
         if precision == "bf16":  # Batch norms are folded in float32 first, and rounded afterwards.
             has_norms = any(isinstance(layer, nn.BatchNorm2d) for layer in network.modules())
@@ -129,9 +130,9 @@ class TransformersModel:
         Raises:
             UsageError: If the network cannot be built, or if its weights do not fit.
         """
-        lock = nullcontext() if self._is_directory else hold_process_lock()
-        with use_transformers(self.name) as transformers, lock:
-            _, network = self._load_network(transformers, plugins)
+        with use_transformers(self.name) as transformers:
+            task, saved_config = self._find_task(transformers)
+            network = self._load_network(transformers, task, saved_config, "fp32", plugins)
         return network
 
     def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
@@ -203,7 +204,7 @@ class TransformersModel:
     def _load_saved_config(self, transformers: Any) -> Any:
         """Return the model's configuration as it was saved, without `kwargs`."""
         location = self._locate("config.json")
-        return transformers.AutoConfig.from_pretrained(location, **self._hub_options)
+        return load_pretrained(transformers.AutoConfig, location, **self._hub_options)
 
     def _find_task(self, transformers: Any) -> tuple[Task, Any]:
         """Return the model's task and its saved configuration.
@@ -270,7 +271,8 @@ class TransformersModel:
 
     def _load_pretrained(self, auto_class: Any, config: Any, dtype: torch.dtype) -> Any:
         """Load the repository's weights and any adapter. Raises UsageError if a tensor is unset."""
-        network, loading_info = auto_class.from_pretrained(
+        network, loading_info = load_pretrained(
+            auto_class,
             self._location,
             config=config,
             use_safetensors=self.weights != "pickled",
@@ -326,7 +328,7 @@ class TransformersModel:
         try:
             processor_class = getattr(transformers, task.processor_class)
             location = self._locate("preprocessor_config.json", "processor_config.json")
-            processor = processor_class.from_pretrained(location, **self._hub_options)
+            processor = load_pretrained(processor_class, location, **self._hub_options)
         except Exception as error:
             if task.reads_text:
                 raise UsageError(
@@ -355,7 +357,7 @@ class TransformersModel:
 
     def _describe_error(self, error: Exception) -> str:
         """Return the message for an exception of the library, with a fix for known causes."""
-        if advice := describe_offline_error(error, self._location, "model.name=<directory>"):
+        if advice := describe_hub_error(error, self._location, "model.name=<directory>"):
             return f"model.name={self.name!r}: {advice}"
         prefix = f"model.name={self.name!r}, model.weights={self.weights}"
         if "trust_remote_code" in str(error):
