@@ -36,6 +36,7 @@ from ..engine import Engine, Task
 from ..game import Game, Objective
 from ..game.session import EngineCoroutine, ImageSession
 from ..masking import Masking
+from ..masking.token_drop import TokenDrop
 from ..masking.zero import Zero
 from ..methods import Attribution, Method, compute_interactions
 from ..metrics import Judge
@@ -515,7 +516,8 @@ class CurvesWork(Explainer, Work):
         counting = session.count_max_tokens(self.masking, first_player_CN)
         (n_tokens,) = Engine(self.model).run([counting], in_flight=1)
         n_coalitions = max(1, self.n_players // 2)
-        if self.model.ranking != "fp32":
+        # With dropped tokens, the rows are so short that dozens of images are in flight anyway.
+        if self.model.ranking != "fp32" and not isinstance(self.masking, TokenDrop):
             n_coalitions = min(n_coalitions, VERIFIED_PER_STEP)
         return n_coalitions, n_tokens
 
