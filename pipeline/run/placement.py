@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 import ray
 
 from ..errors import UsageError
+from ..system.allocation import read_memory_limit
 from .embedded_ray import PREPARED_RESOURCE
 from .settings import ClusterSettings
 
@@ -19,6 +20,8 @@ RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}
 """The resource that each of Ray's actor options reserves."""
 RESOURCE_STEPS = 1e4
 """The number of steps into which Ray divides one CPU or GPU."""
+MIN_WORKER_BYTES = 2**30
+"""The memory to allow for a worker with PyTorch and a small model."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -140,6 +143,8 @@ def _plan_without_gpus(
 ) -> ActorLayout:
     """Plan CPU actors. If the requested actors do not fit, each gets fewer cores and threads."""
     n_slots = sum(int(node.get("CPU", 0.0)) // cluster["threads"] for node in nodes)
+    if cluster["address"] is None and (memory_limit := read_memory_limit()) is not None:
+        n_slots = min(n_slots, memory_limit // MIN_WORKER_BYTES - 1)  # The driver needs as much.
     n_actors = cluster["actors"] or cluster["cpu_actors"] or max(1, n_slots)
     cores_per_actor = _round_down(total.get("CPU", 1.0) / n_actors)
     threads = max(1, min(cluster["threads"], int(cores_per_actor)))

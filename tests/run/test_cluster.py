@@ -31,6 +31,7 @@ def asked(**more) -> dict:
 @pytest.fixture
 def has(monkeypatch):
     """A cluster of so many nodes with these resources each."""
+    monkeypatch.setattr("pipeline.run.placement.read_memory_limit", lambda: None)
 
     def resources(nodes: int = 1, **each: float) -> None:
         total = {name: nodes * value for name, value in each.items()}
