@@ -127,7 +127,7 @@ def test_a_misspelt_setting_is_told_before_the_one_that_is_missing():
     ("overrides", "said"),
     [
         (["model.name=resnet81"], ["resnet81", "Similar names: resnet18"]),
-        (["players.grid=9"], ["players.grid=9", "160x160", "Use one of"]),
+        (["players.grid=999"], ["players.grid=999", "too small"]),
         (["+players.gird=9"], ["players.gird", "Use one of grid"]),
         (["players.grid=many"], ["players.grid='many': The value must be a whole number"]),
         (["target=label2"], ["target='label2'", "'prediction' or 'label'"]),
