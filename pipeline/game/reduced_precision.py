@@ -1,7 +1,7 @@
 """Evaluate coalitions with the model's fast copy, whose answers only rank candidates."""
 
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 
 from ..engine import ForwardCounter, ProgramWrapper, Request
 from ..models import Model
@@ -30,7 +30,8 @@ class ReducedPrecisionQuery:
     def at(self, context: GameContext) -> Request:
         """Return the usual request for the coalitions, with a program that runs the fast copy."""
         request = context.request(self.coalitions)
-        return replace(request, program=ReducedPrecisionProgram(request.program))
+        program = ReducedPrecisionProgram(cast(CoalitionProgram, request.program))
+        return replace(request, program=program)
 
 
 @dataclass(frozen=True)

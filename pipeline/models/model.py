@@ -175,8 +175,9 @@ class Model:
     def ranking(self) -> str:
         """The precision of the fast copy, or `fp32` if searches rank with the model itself."""
         # A model with a replaced module, such as one with shuffled weights, has outlived its copy.
-        has_copy = self.fast_copy is not None and self.fast_copy.source is self.module
-        return self.fast_copy.precision if has_copy else "fp32"
+        if self.fast_copy is None or self.fast_copy.source is not self.module:
+            return "fp32"
+        return self.fast_copy.precision
 
     @property
     def has_features(self) -> bool:

@@ -82,7 +82,8 @@ def pack_convolutions(body: nn.Module, x_BCHW: Tensor) -> nn.Module | None:
         The new network. It is None if `body` has few convolutions, cannot be traced, or gives other
         outputs.
     """
-    n_weights = sum(layer.weight.numel() for layer in body.modules() if _can_be_packed(layer))
+    convs: list[Any] = [layer for layer in body.modules() if _can_be_packed(layer)]
+    n_weights = sum(conv.weight.numel() for conv in convs)
     if not HAS_FUSED_CONV or n_weights < MIN_CONV_WEIGHTS:
         return None
     try:
