@@ -74,6 +74,8 @@ class FeatureMapProgram(WholeImageProgram):
         rows, columns = (
             side // math.ceil(side / MAX_CELLS_PER_SIDE) for side in maps_BDhw.shape[2:]
         )
+        if maps_BDhw.device.type == "mps":  # MPS pools only to sides that divide those of the maps.
+            maps_BDhw = maps_BDhw.cpu()
         return to_host(adaptive_avg_pool2d(maps_BDhw.float(), (rows, columns)))
 
 
@@ -153,7 +155,9 @@ def _inspect(model: Model, images_BCHW: Tensor) -> tuple[Tensor, Tensor, Tensor,
 @torch.inference_mode()
 def _encode(encoder: Any, model: Model, images_BCHW: Tensor) -> Tensor:
     """Return an encoder's last feature maps of images that are normalised for the model."""
-    black_C11, white_C11 = (model.normalise(level).to(images_BCHW) for level in (0, 1))
+    black_C11, white_C11 = (
+        to_device(model.normalise(level), model.device).to(images_BCHW.dtype) for level in (0, 1)
+    )
     pixels_BCHW = (images_BCHW - black_C11) / (white_C11 - black_C11)
     n_channels = 3 if pixels_BCHW.shape[1] > 2 else 1
     config = encoder.pretrained_cfg
@@ -161,7 +165,8 @@ def _encode(encoder: Any, model: Model, images_BCHW: Tensor) -> Tensor:
         pixels_BCHW[:, :n_channels], config["input_size"][1:], mode="bilinear", antialias=True
     )
     mean_C11, std_C11 = (
-        pixels_BCHW.new_tensor(config[name])[:, None, None] for name in ("mean", "std")
+        to_device(torch.tensor(config[name], dtype=pixels_BCHW.dtype), model.device)[:, None, None]
+        for name in ("mean", "std")
     )
     (maps_BDhw,) = encoder.forward_intermediates(
         (pixels_BCHW - mean_C11) / std_C11, indices=1, norm=True, intermediates_only=True
