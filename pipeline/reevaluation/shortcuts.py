@@ -57,7 +57,7 @@ def check_shortcuts(
     Returns:
         The quantities and the notes.
     """
-    earlier = [one for one in read_checkpoints(out) if one.baseline == checkpoint.baseline]
+    earlier = [entry for entry in read_checkpoints(out) if entry.baseline == checkpoint.baseline]
     check = ShortcutCheck()
     for source, finding in reference.list_findings():
         key = get_finding_key(finding)

@@ -25,17 +25,18 @@ from .options import RepairTolerance
 
 MAX_FEATURES = 4096
 """The fit takes time in proportion to the cube of the number of features."""
-KEEP_WEIGHTS = (0.03, 0.3, 1.0, 3.0, 10.0, 30.0)
-RIDGE_WEIGHTS = (0.001, 0.1, 1.0, 10.0)
+KEEP_WEIGHTS = (0.3, 3.0, 10.0, 30.0)
+RIDGE_WEIGHTS = (0.001, 0.1, 1.0, 10.0, 40.0)
 """These are relative to the mean variance of a feature."""
-RANKS = (0, 1, 4, 32)
-STRENGTHS = (1.0, 1.5, 2.5)
-"""Factors on the rows of the findings' classes, which least squares changes too little."""
+RANKS = (0, 32)
+STRENGTHS = (1.0, 1.3, 1.6, 2.0, 2.6)
+"""Factors on the change. A strong regularisation finds its direction best, but shrinks it."""
 CLASS_WEIGHT = 0.25
 """The weight of the views of a finding's class, besides the weight 1 of all views."""
 TOLERANCE_SHARE = 0.5
 """The share of a tolerance that a candidate may use up, because other images may cost more."""
-MAX_USEFUL_REMAINDER = 0.5
+MAX_USEFUL_REMAINDER = 0.75
+"""A candidate that leaves more of the shortcuts is chosen only if all candidates do."""
 COST_WEIGHT = 0.05
 """The remainder that is accepted to save the whole share of a tolerance."""
 
@@ -70,7 +71,7 @@ class Regularisation(NamedTuple):
         keep: The weight of keeping the logits of the views.
         ridge: The weight of keeping the layer's weights.
         rank: The rank of the change of the classes that no finding is about.
-        strength: The factor on the change of the findings' classes.
+        strength: The factor on the whole change.
     """
 
     keep: float
@@ -98,9 +99,9 @@ class LayerFit:
     ) -> tuple[Layer, Regularisation]:
         """Fit candidates on one set of images, and choose among them on another set.
 
-        The choice is the candidate that leaves least of the shortcuts within `TOLERANCE_SHARE` of
-        the tolerances. If none of these removes half of the shortcuts, it is the cheapest candidate
-        that does, and otherwise the most effective. The report images then decide on its cost.
+        The choice is the candidate that leaves least of the shortcuts and changes clean outputs
+        least, within `TOLERANCE_SHARE` of the tolerances. If no useful candidate stays within that
+        share, a more costly one is chosen, and the report images decide whether it is refused.
 
         Args:
             fit: The features of the role `fit`.
@@ -111,18 +112,7 @@ class LayerFit:
             The new layer and the values that gave it.
         """
         judge = _Judge(self, choice, tolerance)
-
-        def rank_candidate(candidate: tuple[Layer, Regularisation]) -> tuple[int, float]:
-            """Return a key by which the best candidate comes first."""
-            remainder, cost = (
-                judge.measure_remainder(candidate[0]),
-                judge.measure_cost(candidate[0]),
-            )
-            if remainder > MAX_USEFUL_REMAINDER:
-                return (2 if cost <= 1 else 3), remainder
-            return (0, remainder + COST_WEIGHT * cost) if cost <= 1 else (1, cost)
-
-        return min(self.iter_candidates(fit), key=rank_candidate)
+        return min(self.iter_candidates(fit), key=lambda candidate: judge.rank(candidate[0]))
 
     def iter_candidates(self, fit: RoleFeatures) -> Iterator[tuple[Layer, Regularisation]]:
         """Solve for the layer with each regularisation.
@@ -169,7 +159,8 @@ class LayerFit:
             left_Dr, right_rK = _solve_by_rank(factor_DD, others_DK, ranks[-1])
             for rank, strength in product(ranks, STRENGTHS):
                 change_DK = left_Dr[:, :rank] @ right_rK[:rank]
-                change_DK[:, classes] = strength * rows_Dk
+                change_DK[:, classes] = rows_Dk
+                change_DK *= strength
                 change_KD = change_DK[:-1].T / scale
                 new_bias_K = (
                     None if bias_K is None else bias_K + change_DK[-1] - change_KD @ centre_D
@@ -220,55 +211,68 @@ class _Judge:
         }
         self._original_errors = self._measure_errors(fit.original)
         self._views_NVD = choice.views_NVD.float()
-        logits_NVK = fit.original.compute_logits(choice.views_NVD)
-        self._prediction_NV = logits_NVK.argmax(2)
+        self._probability_NVK = self._compute_view_probabilities(fit.original)
         # With labels, a changed prediction costs what the model expects it to cost. This estimate
         # of the loss of accuracy has far less noise than a count of the few choice images.
-        self._credit_NVK = (
-            fit.model.probabilities(logits_NVK.flatten(0, 1)).view_as(logits_NVK)
-            if choice.has_label_N.any()
-            else torch.zeros_like(logits_NVK).scatter(2, self._prediction_NV[..., None], 1)
-        )
+        self._credit_NVK = self._probability_NVK
+        if not choice.has_label_N.any():
+            top_NV1 = self._probability_NVK.argmax(2, keepdim=True)
+            self._credit_NVK = torch.zeros_like(self._probability_NVK).scatter(2, top_NV1, 1)
 
-    def measure_remainder(self, layer: Layer) -> float:
-        """Return the mean fraction of the original errors that remains with a layer."""
+    def rank(self, layer: Layer) -> tuple[bool, bool, float]:
+        """Return a key by which the best candidate comes first."""
         is_present = self._original_errors > 1e-6
         fractions = self._measure_errors(layer)[is_present] / self._original_errors[is_present]
-        return float(fractions.mean()) if len(fractions) else 0.0
+        remainder = float(fractions.mean()) if len(fractions) else 0.0
+        probability_NVK = self._compute_view_probabilities(layer)
+        cost = self._measure_cost(probability_NVK.argmax(2))
+        # Few predictions change, so the total variation distance decides among similar candidates.
+        distance_NV = (probability_NVK - self._probability_NVK).abs().sum(2) / 2
+        drift = _average(distance_NV[~self._choice.has_cue_N])
+        return remainder > MAX_USEFUL_REMAINDER, cost > 1, remainder + COST_WEIGHT * cost + drift
 
-    def measure_cost(self, layer: Layer) -> float:
-        """Return the largest loss of accuracy or recall, where 1 is its share of the tolerance."""
+    def _compute_view_probabilities(self, layer: Layer) -> Tensor:
+        """Return the softmax (N, V, K) of each view."""
         bias_K = None if layer.bias_K is None else layer.bias_K.float()
-        prediction_NV = (
-            Layer(layer.weight_KD.float(), bias_K).compute_logits(self._views_NVD).argmax(2)
-        )
+        return Layer(layer.weight_KD.float(), bias_K).compute_logits(self._views_NVD).softmax(2)
+
+    def _measure_cost(self, prediction_NV: Tensor) -> float:
+        """Return the largest loss of accuracy or recall, where 1 is its share of the tolerance."""
+        is_clean_N = ~self._choice.has_cue_N
         credit_NV = self._credit_NVK.gather(2, prediction_NV[..., None])[..., 0]
-        loss_NV = (self._credit_NVK.amax(2) - credit_NV)[~self._choice.has_cue_N]
-        losses = [(float(loss_NV.mean()) if len(loss_NV) else 0.0, self._tolerance.accuracy)]
+        loss_NV = self._credit_NVK.amax(2) - credit_NV
+        losses = [(_average(loss_NV[is_clean_N]), self._tolerance.accuracy)]
         for target in set(self._fit.targets.values()):
-            if (is_member_N := self._choice.select_class(target)).any():
-                before, after = (
-                    float((predicted_NV[is_member_N] == target).double().mean())
-                    for predicted_NV in (self._prediction_NV, prediction_NV)
-                )
-                losses.append((before - after, self._tolerance.recall))
+            is_counted_NV = self._choice.select_class(target)[:, None].repeat(1, loss_NV.shape[1])
+            # Only the cue may have given the class to a mirrored or cropped image that has it.
+            is_counted_NV[:, 1:] &= is_clean_N[:, None]
+            was_recalled_NV = self._probability_NVK.argmax(2) == target
+            recall_loss = _average((loss_NV * was_recalled_NV)[is_counted_NV])
+            losses.append((recall_loss, self._tolerance.recall))
         return max(loss / max(TOLERANCE_SHARE * limit, 1e-6) for loss, limit in losses)
 
     def _measure_errors(self, layer: Layer) -> Tensor:
-        """Return two errors for each test: wrong decisions for the class, and wrong outputs."""
-        model, errors = self._fit.model, []
+        """Return two errors for each test: wrong decisions on its class, and wrong top classes.
+
+        The second error is soft: it is the shortfall of the agreement with the wanted softmax.
+        """
+        errors: list[Tensor] = []
         for (finding_id, test), wanted_MK in self._wanted.items():
             logits_MK = layer.compute_logits(self._choice.pairs[finding_id, test].edited_MD)
             target = self._fit.targets[finding_id]
-            excess_M = (logits_MK.argmax(1) == target).double() - (
-                wanted_MK.argmax(1) == target
-            ).double()
-            direction = -1 if test == "removed" else 1
-            distance_M = (
-                (model.probabilities(logits_MK) - model.probabilities(wanted_MK)).abs().sum(1)
+            has_class_M, wants_class_M = (
+                side.argmax(1) == target for side in (logits_MK, wanted_MK)
             )
-            errors += [(direction * excess_M).clamp(min=0).mean(), distance_M.mean()]
+            is_wrong_M = (has_class_M != wants_class_M) & (wants_class_M == (test == "removed"))
+            share_MK = wanted_MK.softmax(1)
+            agreement_M = (share_MK * logits_MK.softmax(1)).sum(1) / share_MK.square().sum(1)
+            errors += [is_wrong_M.double().mean(), (1 - agreement_M).clamp(min=0).mean()]
         return torch.stack(errors)
+
+
+def _average(values: Tensor) -> float:
+    """Return the mean of a tensor, or 0 if it is empty."""
+    return float(values.mean()) if values.numel() else 0.0
 
 
 def _average_products(left_BD: Tensor, right_BK: Tensor | None = None) -> Tensor:

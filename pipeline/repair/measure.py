@@ -210,4 +210,4 @@ def _judge_change(before: Interval, after: Interval, change: Interval) -> str:
         return "The shortcut is no longer detectable."
     if before.low > 0:
         return "These images are too few to show whether the shortcut has changed."
-    return "These images show the shortcut neither before nor after the repair."
+    return "On these images, the effect is not significant before or after the repair."

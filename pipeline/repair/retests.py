@@ -87,7 +87,7 @@ class Reference:
         Raises:
             UsageError: If an inherited search is no longer there, or names a forbidden class.
         """
-        retested = [one for one in read_checkpoints(run) if weights in (None, one.weights)]
+        retested = [entry for entry in read_checkpoints(run) if weights in (None, entry.weights)]
         checkpoint = retested[-1] if retested else None
         if _has_search(run):
             own = _describe_search(FindingsSource.open(run, plugins))
@@ -109,7 +109,7 @@ class Reference:
                     "them. Restore that directory, or set tolerance.shortcuts=null."
                 )
         return cls(
-            run, checkpoint, [FindingsSource.open(one, plugins) for one in checkpoint.sources]
+            run, checkpoint, [FindingsSource.open(entry, plugins) for entry in checkpoint.sources]
         )
 
     def list_findings(self) -> list[tuple[FindingsSource, AnyFinding]]:
@@ -189,7 +189,9 @@ def retest_checkpoint(
         baseline=reference.checkpoint.weights,
         predictions=rows["fingerprint"][0].as_py() if with_predictions else "",
     )
-    earlier = [one for one in read_checkpoints(command["out"]) if one.weights != checkpoint.weights]
+    earlier = [
+        entry for entry in read_checkpoints(command["out"]) if entry.weights != checkpoint.weights
+    ]
     content = json.dumps(list(map(asdict, [*earlier, checkpoint])))
     directory.write(directory.path(CHECKPOINTS_FILE), content.encode())
     return checkpoint

@@ -197,7 +197,9 @@ class _Repair:
         pairs = features.pairs if features else {}
         for finding in self.chosen:
             counts = [
-                len(one.image_M.unique()) for name, one in pairs.items() if name[0] == finding.id
+                len(test_pairs.image_M.unique())
+                for name, test_pairs in pairs.items()
+                if name[0] == finding.id
             ]
             if max(counts, default=0) < MIN_PAIRS_BY_ROLE[role]:
                 raise UsageError(self._describe_shortage(finding, role, max(counts, default=0)))
