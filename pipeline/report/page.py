@@ -8,7 +8,8 @@ because a page that is opened from disk may load scripts but may not fetch data.
 import base64
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import count, islice
+from dataclasses import replace
+from itertools import chain, count, islice
 from pathlib import Path
 from typing import Any
 
@@ -50,7 +51,7 @@ def write_report(
     Returns:
         The path or URL of the page.
     """
-    entries = (entry for section in sections for entry in section.gallery_entries)
+    entries = _merge_galleries(sections)
     index: list[dict[str, Any]] = []
     inline_chunk = _build_chunk(islice(entries, MAX_INLINE_IMAGES), 0, index)
     _write_chunk_files(run, entries, index)
@@ -83,6 +84,29 @@ def write_report(
     )
     run.write(run.path("report", f"{name}.html"), html.encode())
     return run.location("report", f"{name}.html")
+
+
+def _merge_galleries(sections: Sequence[Section]) -> Iterator[GalleryEntry]:
+    """Yield each image once, with the views of all sections. The first gallery is read lazily."""
+    galleries = [section.gallery_entries for section in sections if section.gallery_entries]
+    later: dict[tuple[str, str, str], GalleryEntry] = {}
+    for entry in chain.from_iterable(galleries[1:]):
+        image = (entry.dataset, entry.shard, entry.key)
+        later[image] = _join_entries(later[image], entry) if image in later else entry
+    for entry in chain.from_iterable(galleries[:1]):
+        image = (entry.dataset, entry.shard, entry.key)
+        yield _join_entries(entry, later.pop(image)) if image in later else entry
+    yield from later.values()
+
+
+def _join_entries(first: GalleryEntry, second: GalleryEntry) -> GalleryEntry:
+    """Combine two entries of the same image."""
+    return replace(
+        first,
+        views=[*first.views, *second.views],
+        errors=list(dict.fromkeys([*first.errors, *second.errors])),
+        regions={**first.regions, **second.regions},
+    )
 
 
 def _write_chunk_files(

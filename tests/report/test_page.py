@@ -88,6 +88,21 @@ def test_every_image_is_held_once_with_one_map_of_players(run):
     assert mistaken["target"] == "great white shark (2)"
 
 
+def test_an_image_of_several_sections_is_listed_once_with_all_its_views(run):
+    sections = [section_of(run, gallery) for gallery in (2, 9, 1)]
+    with open(page.write_report(run, sections, confidence=0.95)) as file:
+        html = file.read()
+    ids = [image["id"] for image in read_image_index(html)]
+    assert len(ids) == len(set(ids)) == 6
+    n_views = [len(image["views"]) for image in read_inline_images(html)]
+    n_views_apart = [
+        len(image["views"])
+        for gallery in (2, 9, 1)
+        for image in read_inline_images(written(run, section_of(run, gallery)))
+    ]
+    assert sum(n_views) == sum(n_views_apart) > len(ids)
+
+
 def test_images_beyond_the_first_lie_in_chunks_beside_the_page(run, monkeypatch):
     monkeypatch.setattr(page, "MAX_INLINE_IMAGES", 2)
     monkeypatch.setattr(page, "IMAGES_PER_CHUNK", 3)
