@@ -45,6 +45,8 @@ def compute_log_odds(model: Model, logits_BK: Tensor, target: int) -> Tensor:
 class ForwardProgram(WholeImageProgram):
     """An engine program that runs a plain forward pass. Each row is an image (C, H, W).
 
+    The pixels are clipped to the range between black and white, one batch at a time.
+
     Attributes:
         features: Whether to return the features before the classifier instead of the logits.
     """
@@ -54,6 +56,7 @@ class ForwardProgram(WholeImageProgram):
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """Return the logits or the flattened features of each image, in float32 on the CPU."""
         images_BCHW = torch.stack([image_CHW for piece in pieces for image_CHW in piece])
+        images_BCHW.clamp_(model.normalise(0), model.normalise(1))
         forward = model.encode if self.features else model.logits
         with torch.inference_mode():
             outputs_BD = forward(to_device(images_BCHW, model.device).to(model.dtype))
@@ -88,7 +91,7 @@ class ClassProbe:
         Returns:
             The logits (B, K) or the features (B, D).
         """
-        images = ObjectRows(list(self._clip_to_valid_range(pixels_BCHW)))
+        images = ObjectRows(list(pixels_BCHW))
         outputs, seconds, *_ = yield Request(ForwardProgram(features), images)
         self.cost["evaluations"] += len(pixels_BCHW)
         self.cost["seconds"] += seconds

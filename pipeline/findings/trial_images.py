@@ -166,9 +166,9 @@ class TrialImageLoader:
         group_images, _ = self._read_images(group["tried"])
         return TrialImages(
             group=group_images,
-            test_images=pool[test_indices],
+            test_images=pool.select(test_indices),
             test_records=[records[index] for index in test_indices],
-            unrelated=pool[other_indices[:n_unrelated]],
+            unrelated=pool.select(other_indices[:n_unrelated]),
         )
 
     @cached_property

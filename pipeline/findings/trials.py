@@ -112,7 +112,7 @@ class EffectScale:
         """
         missing = slice(len(self._log_odds_O), int(indices_B.max()) + 1)
         if missing.start < missing.stop:
-            _, new_B = yield from probe.classify(self.test_images.pixels_BCHW[missing])
+            _, new_B = yield from probe.classify(self.test_images[missing].pixels_BCHW)
             self._log_odds_O = torch.cat([self._log_odds_O, new_B])
         before = float(self._log_odds_O[indices_B].mean())
         return (float(log_odds_B.mean()) - before) / max(self.group_log_odds - before, 1e-3)
@@ -163,6 +163,9 @@ def run_trial(
     row["way"] = yield from scale.normalise(probe, with_cue_B, indices_B)
     if not any(row["put"]):
         return row
+    examples = np.flatnonzero(row["put"])[:MAX_EXAMPLE_IMAGES]
+    row["shown"] = probe.encode_for_report(with_cue_BCHW[examples])
+    del with_cue_BCHW  # The remaining tests each build as many images.
 
     control = cue.build_control(images.group, images.unrelated, images.test_images)
     row["put_control"], with_control_B = yield from probe.classify(control.add_to(test_images))
@@ -171,12 +174,10 @@ def run_trial(
     row["distinct"] = detector.distinctness
     row |= yield from _run_follow_up_tests(probe, cue, images.group, test_images)
 
-    examples = np.flatnonzero(row["put"])[:MAX_EXAMPLE_IMAGES]
     region_HW = cue.locate(images.group[:1])[0]
     return row | {
         "alone": probe.encode_for_report(cue.render_alone(images.group))[0],
-        "shown": probe.encode_for_report(with_cue_BCHW[examples]),
-        "shown_before": probe.encode_for_report(test_images.pixels_BCHW[examples]),
+        "shown_before": probe.encode_for_report(test_images[examples].pixels_BCHW),
         "said_before": [
             images.test_records[index].prediction for index in indices_B[examples].tolist()
         ],
@@ -198,7 +199,7 @@ def _run_follow_up_tests(
         columns["moved"], _ = yield from probe.classify(displaced_cue.add_to(test_images))
     erased_ICHW = cue.erase_with_margin(group)
     if erased_ICHW is not None:
-        usual_content = yield from probe.measure_content(test_images.pixels_BCHW[:N_CONTENT_IMAGES])
+        usual_content = yield from probe.measure_content(test_images[:N_CONTENT_IMAGES].pixels_BCHW)
         remaining_content = yield from probe.measure_content(erased_ICHW)
         columns["beside"] = (remaining_content + 1e-9) / (usual_content + 1e-9)
     return columns

@@ -95,6 +95,7 @@ class Worker:
             this host, and the reason why this worker cannot use its GPU, which is usually empty.
         """
         from .. import studies
+        from ..engine.memory import release_freed_memory
         from ..studies.work import build_provenance
         from .image_pipeline import ImagePipeline
 
@@ -120,6 +121,9 @@ class Worker:
             deadline_s=options.cluster["image_deadline_s"],
             on_fatal_error=_exit_process,
         )
+        # glibc keeps the previous run's memory in the arenas of threads that have ended.
+        gc.collect()
+        release_freed_memory()
         node = ray.get_runtime_context().get_node_id()
         return self.pipeline.window, node, socket.gethostname(), self.gpu_problem
 

@@ -141,3 +141,15 @@ def test_any_pictures_give_numbers(kind, flat, channels):
         HIGH,
         WIDE,
     )
+
+
+def test_a_selection_equals_a_copy_but_keeps_no_pixels():
+    pool, indices = pictures(noise(9, seed=0)), [7, 1, 4, 2]
+    selection, copy = pool.select(indices), pool[indices]
+    for index in (slice(None), slice(1, 3), torch.tensor([True, False, False, True])):
+        assert len(selection[index]) == len(copy[index])
+        for name in vars(copy):
+            assert torch.equal(getattr(selection[index], name), getattr(copy[index], name))
+    assert torch.equal(selection.pixels_BCHW, copy.pixels_BCHW)
+    tensors = [value for value in vars(selection).values() if isinstance(value, torch.Tensor)]
+    assert sum(tensor.numel() for tensor in tensors) == len(indices)

@@ -80,6 +80,18 @@ class ImageBatch:
             vars(batch)[name] = torch.cat([vars(portion).pop(name) for portion in analysed])
         return batch
 
+    def select(self, indices: Sequence[int]) -> "ImageBatch":
+        """Select images without keeping a copy of them, so that many selections cost no memory.
+
+        Args:
+            indices: The positions of the images.
+
+        Returns:
+            A batch that copies a tensor from this batch whenever that tensor is read. To read only
+            a few of its images, index the batch and not the tensor.
+        """
+        return _Selection(self, torch.tensor(indices, dtype=torch.long))
+
     def split(self) -> "list[ImageBatch]":
         """Return views of consecutive portions of `IMAGES_PER_PORTION` images."""
         starts = range(0, len(self), IMAGES_PER_PORTION)
@@ -136,6 +148,25 @@ class ImageBatch:
         """The mean colour of the object's pixels that differ most from the background."""
         weight_B1HW = self.foreground_B1HW**4 + 1e-9
         return (weight_B1HW * self.pixels_BCHW).sum((2, 3)) / weight_B1HW.sum((2, 3))
+
+
+class _Selection(ImageBatch):
+    """The result of `ImageBatch.select`, which holds only the indices of its images."""
+
+    def __init__(self, source: ImageBatch, index_B: Tensor):
+        self._source = source
+        self._index_B = index_B
+
+    def __len__(self) -> int:
+        return len(self._index_B)
+
+    def __getitem__(self, index: Any) -> ImageBatch:
+        return _Selection(self._source, self._index_B[index])
+
+    def __getattribute__(self, name: str) -> Any:
+        if name in ("pixels_BCHW", "evidence_Bcc", *_INHERITED_PROPERTIES):
+            return getattr(self._source, name)[self._index_B]
+        return super().__getattribute__(name)
 
 
 def _feather(mask_B1HW: Tensor, radius_fraction: float) -> Tensor:
