@@ -163,11 +163,13 @@ def write_report(
     """Aggregate the rows of an audit into the HTML report, and print its results and its path.
 
     Args:
-        settings: The settings of the audit. `out`, `tracking` and `plugins` go on to `aggregate`.
+        settings: The settings of the audit. `out`, `tracking`, `plugins` and
+            `findings.confidence` go on to `aggregate`.
         scopes: The rows to report, by the name of their study.
         is_final: Whether the audit has finished. If not, only the headline is printed.
     """
     shared_settings = {name: settings[name] for name in ("out", "tracking", "plugins")}
+    shared_settings["confidence"] = settings["findings"]["confidence"]
     defaults = aggregate.main.settings([f"out={shared_settings['out']}"])
     _, report_path, summaries = aggregate.aggregate_and_report(defaults | shared_settings, scopes)
     text = "\n\n".join(summary.terminal_text for summary in summaries)
