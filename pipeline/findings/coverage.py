@@ -10,7 +10,7 @@ from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
 from .concepts.verdicts import Concept
 from .effects import MIN_PAIRS
 from .groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
-from .rows import EVIDENCE
+from .rows import EVIDENCE, FAMILYWISE_ALPHA
 from .sampling import MAX_OBJECT_SHARE
 
 
@@ -31,14 +31,22 @@ def describe_coverage(
         concepts: The contexts and concepts of the run.
 
     Returns:
-        A paragraph each on the cues, the context and the concepts.
+        A paragraph each on the cues, the context and the concepts, and on the chance of a false
+        finding if anything was tested.
     """
     cues = _describe_cues(manifest, trials, n_significant_cues)
     if "concept_groups" not in manifest:
         return [cues, f"Context and concepts were not looked for. Run {EVIDENCE.job} to add them."]
     contexts = [concept for concept in concepts if concept.kind == "context"]
     parts = [concept for concept in concepts if concept.kind == "concept"]
-    return [cues, _describe_context(evidence, contexts), _describe_concepts(manifest, parts)]
+    paragraphs = [cues, _describe_context(evidence, contexts), _describe_concepts(manifest, parts)]
+    if len(trials) or concepts:
+        paragraphs.append(
+            f"The chance of any false finding is at most {FAMILYWISE_ALPHA:.0%} over all cues, and "
+            f"at most {FAMILYWISE_ALPHA:.0%} over all contexts and concepts. For the whole search, "
+            f"it is therefore at most {2 * FAMILYWISE_ALPHA:.0%}."
+        )
+    return paragraphs
 
 
 def _describe_cues(manifest: Mapping[str, Any], trials: pa.Table, n_significant: int) -> str:

@@ -18,7 +18,7 @@ from scipy.spatial.distance import pdist
 
 from .class_probe import MAX_LOG_ODDS
 from .rows import Group, ImageRecord
-from .sampling import select_others, shuffle_images
+from .sampling import select_others
 
 MAX_COMPARED_IMAGES = 2000
 """The largest number of images whose pairwise distances are computed."""
@@ -57,12 +57,13 @@ def build_groups(
     log_odds_by_image = dict(zip(images, log_odds_n, strict=True))
     images_by_class = Counter(prediction_n)
     mistakes_by_class = Counter(prediction_n[is_misclassified(evidence)])
+    random_rank = {image: rank for rank, image in enumerate(shuffled)}
     groups: list[Group] = []
     used_first_images = set[ImageRecord]()
     name_counts = Counter[str]()
     # Small groups choose their first image first, because they have the least choice.
     for members in sorted(find_candidate_groups(evidence), key=len):
-        candidates = shuffle_images(images[index] for index in members)
+        candidates = sorted((images[index] for index in members), key=random_rank.__getitem__)
         first = next(image for image in candidates if image not in used_first_images)
         if len(select_others(shuffled, first.prediction, MIN_GROUP_SIZE)) < MIN_GROUP_SIZE:
             continue

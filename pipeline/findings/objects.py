@@ -57,7 +57,8 @@ class ObjectLocator:
 
         Args:
             view: The image, whose sample was read together with `members`.
-            prediction: The class whose boxes count if the sample has no label.
+            prediction: The class whose boxes count if it is one of the sample's labels, or if the
+                sample has no label.
 
         Returns:
             A boolean mask (H, W), or None if the sample has no annotations.
@@ -71,7 +72,8 @@ class ObjectLocator:
             return _cover_with_rectangles(self.masks.read_labels(view) > 0, sample.key)
         if self.boxes is None or not _mentions_boxes(sample, self.boxes.field):
             return None
-        target = sample.label if sample.label is not None and sample.label >= 0 else prediction
+        label = sample.resolve_label(prediction)
+        target = label if label is not None and label >= 0 else prediction
         return self.boxes.mark_object(sample, target, view.preprocessing)
 
 

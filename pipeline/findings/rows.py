@@ -41,8 +41,9 @@ MANIFEST_PATH = "findings/trials.json"
 - `encoder`: The timm model whose features formed the concepts, or None for the model's own.
 - `no_concepts`: A sentence on why concepts were not looked for, if the images are not the reason.
 - `marks`: `object` or `context` by the ID of each concept that the user has marked.
+- `options`: The options of the search that differ from their defaults.
 
-Version 5 and earlier lack the last five keys.
+Version 5 and earlier lack the last six keys.
 """
 STEP_DESCRIPTIONS = {
     "evidence": "Evidence: finding the regions that each prediction rests on.",

@@ -8,18 +8,35 @@ from .rows import ImageRecord
 
 MAX_OBJECT_SHARE = 0.7
 """An image whose object covers more than this has too little context to test or to lend."""
+FOLDER_SHARD = "images"
+"""The only shard of a folder is named after its dataset. The random order uses this instead."""
 
 
-def shuffle_images(images: Iterable[ImageRecord]) -> list[ImageRecord]:
+def draw_sort_key(dataset: str | None, shard: str, key: str) -> int:
+    """Give an image its place in the random order, which is independent of the dataset's name.
+
+    Args:
+        dataset: The name of the dataset.
+        shard: The shard of the image.
+        key: The key of the image within its shard.
+
+    Returns:
+        A number by which images are sorted.
+    """
+    return hash_unit(FOLDER_SHARD if shard == dataset else shard, key)
+
+
+def shuffle_images(images: Iterable[ImageRecord], dataset: str | None = None) -> list[ImageRecord]:
     """Put images into a random order that is the same in every run.
 
     Args:
         images: The images.
+        dataset: The name of their dataset.
 
     Returns:
         The images in an order of which every prefix is a simple random sample.
     """
-    return sorted(images, key=lambda image: hash_unit(image.shard, image.key))
+    return sorted(images, key=lambda image: draw_sort_key(dataset, image.shard, image.key))
 
 
 def has_context(image: ImageRecord) -> bool:

@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..components.options import read_options
 from ..data import build_dataset
 from ..data.key_lists import format_key_list
 from ..errors import UsageError
@@ -43,6 +44,8 @@ MAX_CURES_PER_FINDING = 8
 """The number of a finding's misclassified images for which a cure is searched."""
 RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry", "max_failed")
 """The settings of a run that the steps take over, besides `engine`."""
+SEARCH_OPTIONS = ("images", "groups", "concepts", "encoder", "boxes", "masks")
+"""The options that decide which rows a search computes."""
 
 
 class Session(Protocol):
@@ -71,18 +74,21 @@ def compute_findings(
     Args:
         settings: The settings of a run. Only `RUN_SETTINGS` and `engine` are used.
         session: A `RunSession` of the study `evidence`, whose workers compute the rows.
-        options: The options of the search, or None for the defaults.
+        options: The options of the search, or None for the defaults. If they mark concepts, the
+            options that are at their defaults take the values of the previous search.
 
     Raises:
         UsageError: If the model is no classifier, or if an option is invalid.
         RunError: If a step is stopped, or if too many of its rows fail.
     """
-    options = options or FindingsOptions()
+    previous = RunDir(settings["out"], EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
+    previous_marks = previous.get("marks", {})
+    options = _inherit_options(options or FindingsOptions(), previous.get("options", {}))
     search = _Search(_build_step_settings(settings, options), session, options)
-    previous_marks = search.run.read_optional_json(MANIFEST_PATH, dict).get("marks", {})
+    search.manifest["options"] = _select_changed_options(options)
     evidence = search.find_evidence()
     images = _build_image_records(evidence)
-    shuffled = shuffle_images(images)
+    shuffled = shuffle_images(images, evidence["dataset"][0].as_py() if images else None)
     search.test_classes(shuffled, has_feature_map=evidence["grid"].null_count < len(evidence))
     search.test_cues(evidence, images, shuffled)
 
@@ -226,6 +232,20 @@ class _Search:
         self.manifest[step] = outcome.fingerprints[METHOD]
 
 
+def _select_changed_options(options: FindingsOptions) -> dict[str, Any]:
+    """Return those `SEARCH_OPTIONS` that differ from their defaults."""
+    values, defaults = asdict(options), asdict(FindingsOptions())
+    return {name: values[name] for name in SEARCH_OPTIONS if values[name] != defaults[name]}
+
+
+def _inherit_options(options: FindingsOptions, previous: Mapping[str, Any]) -> FindingsOptions:
+    """Complete options that mark concepts, because the IDs are those of the previous search."""
+    if options.objects is None and options.context is None:
+        return options
+    values = {**asdict(options), **previous, **_select_changed_options(options)}
+    return read_options(FindingsOptions, values)
+
+
 def _build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -> dict[str, Any]:
     """Return the settings that all steps share, or raise UsageError if they cannot work."""
     if settings.get("answer") or settings["model"].get("output") == "scalar":
@@ -266,7 +286,7 @@ def _update_marks(
         if unknown := [concept_id for concept_id in listed if concept_id not in ids]:
             raise UsageError(
                 f"{name}={unknown[0]}: No concept has this ID. Copy the ID from the report, which "
-                "`pixel-quorum aggregate` writes, and repeat the other settings of that search."
+                "`pixel-quorum aggregate` writes."
             )
         updated = {concept_id: mark for concept_id, mark in updated.items() if mark != role}
         updated |= dict.fromkeys(listed, role)

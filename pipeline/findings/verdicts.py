@@ -12,12 +12,12 @@ import pyarrow.compute as pc
 from scipy.stats import binom
 
 from ..components import compute_fingerprint
-from ..statistics.bootstrap import hash_unit
 from ..statistics.certainty import estimate_mean, estimate_proportion
 from ..statistics.paired import apply_holm_correction
 from .cues import CUE_TYPES
 from .groups import MIN_GROUP_SIZE
 from .rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA, ID_DIGITS, OUTCOME_COLUMNS, Group
+from .sampling import draw_sort_key
 
 Row = Mapping[str, Any]
 
@@ -229,7 +229,8 @@ def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table
         n_confirmed = sum((shard, key) in images for shard, key, *_ in group_images)
         if 2 * n_confirmed < len(group_images):
             continue
-        image_ids = sorted(images, key=lambda image_id: hash_unit(*image_id))
+        dataset = finding.row["dataset"]
+        image_ids = sorted(images, key=lambda image_id: draw_sort_key(dataset, *image_id))
         image_rows = [images[image_id] for image_id in image_ids]
         cure_rows = [cure_by_image[image_id] for image_id in image_ids if image_id in cure_by_image]
         confirmed.append(replace(finding, images=image_rows, cures=cure_rows))

@@ -93,6 +93,8 @@ class StepWork(Work):
             results = yield from self.compute_columns(image, [facet for _, facet in requested])
         except Exception as error:
             return self.build_failed_rows(sample.shard, sample.key, requested, error, **shared)
+        if "prediction" in results[0]:  # Any of the image's labels is a correct prediction.
+            shared["label"] = sample.resolve_label(results[0]["prediction"])
         return [
             self.build_row(sample.shard, sample.key, *row_id) | shared | columns | {"status": "ok"}
             for row_id, columns in zip(requested, results, strict=True)

@@ -156,7 +156,8 @@ def _list_distinct_images(stored: StoredFindings) -> list[ImageRecord]:
     columns = [name for name in ImageRecord._fields if name != "cells"]
     rows = stored.evidence.select(columns).to_pylist()
     distinct: dict[str, ImageRecord] = {}
-    for image in shuffle_images(ImageRecord(**row, cells="") for row in rows):
+    dataset = stored.evidence["dataset"][0].as_py()
+    for image in shuffle_images((ImageRecord(**row, cells="") for row in rows), dataset):
         distinct.setdefault(image.content.split()[0], image)  # The other words are annotations.
     return list(distinct.values())
 

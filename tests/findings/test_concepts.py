@@ -1,6 +1,7 @@
 """Test concepts and context on a hand-made network whose log-odds are a known sum over colours."""
 
 import json
+import tarfile
 from pathlib import Path
 from typing import Any
 
@@ -134,6 +135,7 @@ def test_a_model_that_ignores_the_ground_has_no_finding_and_says_what_was_tested
     stored = search(tmp_path, dataset, InProcessSession(build_model(grass=0)), concepts=2)
     assert not stored.findings and stored.find("context-1").summary["alone_control"] == 1
     assert "No shortcut was found" in str(stored) and "context was tested for 2" in str(stored)
+    assert "For the whole search, it is therefore at most 10%." in str(stored)
 
 
 def test_concepts_are_told_apart_by_boxes_and_tested_on_other_images(stored):
@@ -154,7 +156,8 @@ def test_without_boxes_the_user_marks_the_suspect(dataset, tmp_path):
     session = InProcessSession(build_model(grass=3))
 
     def run(**marks: list[str]) -> StoredFindings:
-        return search(tmp_path, dataset, session, concepts=2, boxes=NO_BOXES, **marks)
+        """A command with marks does not repeat the settings of the search."""
+        return search(tmp_path, dataset, session, **marks or {"concepts": 2, "boxes": NO_BOXES})
 
     stored = run()
     ground, square = get_concepts(stored, 0)
@@ -181,6 +184,20 @@ def test_masks_and_other_boxes_and_another_order_give_the_same_result(stored, da
     assert by_sizes.find("context-0").summary["alone"] == stored.find("context-0").summary["alone"]
     mistaken = search(tmp_path / "xyxy", sizes, session, concepts=0)
     assert "images cannot be used" in str(mistaken) and "concepts=0" in str(mistaken)
+
+
+@pytest.mark.thorough
+def test_the_name_of_a_folder_dataset_changes_no_result(dataset, tmp_path):
+    with tarfile.open(dataset["shards"]) as tar:
+        for index in range(2 * PER_CLASS):
+            tar.extract(f"{index}.png", tmp_path / "photos" / str(index % 2), filter="data")
+    folder = {"_target_": "pipeline.data.unpacked.Images", "path": str(tmp_path / "photos")}
+    session = InProcessSession(build_model(grass=2))
+    first, second = (
+        search(tmp_path / name, folder | {"name": name}, session, concepts=2).concepts
+        for name in ("first", "second")
+    )
+    assert first and [one.summary for one in first] == [one.summary for one in second]
 
 
 def test_a_few_images_are_classified_once_and_told_what_is_missing(tmp_path):

@@ -315,6 +315,12 @@ def test_evidence_is_where_the_class_activation_map_is_high():
     assert np.array_equal(row["cells"], CELLS_OF_CORNER.flatten())
 
 
+def test_any_label_of_an_image_is_a_correct_prediction():
+    mistaken = replace(picture(0, bright=True), label=0)
+    rows = compute(work_of(EvidenceWork), mistaken, replace(mistaken, other_labels=(1,)))
+    assert [(row["label"], row["prediction"]) for row in rows] == [(0, 1), (1, 1)]
+
+
 def test_seven_photographs_cannot_decide_twelve_trials(mark):
     assert has_enough_test_images(table([mark] * 12))
     assert not has_enough_test_images(table([mark | {"put_control": [False] * 7}] * 12))

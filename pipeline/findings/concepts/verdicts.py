@@ -64,8 +64,8 @@ class Concept:
         """
         if self.kind == "context":
             return f"context-{self.target}"
-        first_image = self.group["tried"][0][:2]
-        digest = compute_fingerprint([first_image, self.row["objective"], self.row["regions"]])
+        first_key = ImageRecord(*self.group["tried"][0]).key
+        digest = compute_fingerprint([first_key, self.row["objective"], self.row["regions"]])
         return f"concept-{self.target}-{digest[:ID_DIGITS]}"
 
     @property
