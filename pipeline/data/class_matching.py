@@ -9,6 +9,8 @@ from unicodedata import normalize
 
 from .samples import Sample
 
+N_IMAGENET_CLASSES = 1000
+
 ClassSpellings = Sequence[Sequence[str]]
 """For each class index, all names of the class. The usual name comes first."""
 ClassMapping = Mapping[int, tuple[int, ...]]

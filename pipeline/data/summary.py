@@ -11,6 +11,7 @@ import numpy as np
 from ..errors import UsageError
 from ..system.credentials import redact_secrets
 from .archive_names import is_pipe
+from .class_matching import N_IMAGENET_CLASSES
 from .description import LeftOutFile, SourceDescription, join_examples
 from .locations import to_local_path
 from .packers.entries import count_entries
@@ -117,8 +118,10 @@ def _describe_classes(
     data: Shards, source: SourceDescription, indexes: Sequence[ShardIndex], is_complete: bool
 ) -> str:
     """Return the number, the origin and the first names of the classes."""
+    # Reading ImageNet's names would import PyTorch, which a run with nothing to compute avoids.
+    is_imagenet = data.class_names == "imagenet"
     try:
-        names = data.names() or []
+        names = [] if is_imagenet else data.names() or []
     except UsageError as error:  # A run can do without the names, so the summary can too.
         return f"The names cannot be read. {error}"
     labels = np.concatenate([index.labels for index in indexes])
@@ -129,9 +132,10 @@ def _describe_classes(
     if not len(classes) and not has_other_labels:
         return _NO_LABELS
     origin = source.class_source or f"dataset.label={data.label}"
-    if data.class_names is not None and names:
+    n_names = N_IMAGENET_CLASSES if is_imagenet else len(names)
+    if data.class_names is not None and n_names:
         found = f"{len(classes):,} " if is_complete and len(classes) else ""
-        text = f"{found}from {origin}, with the {len(names):,} names of {data.class_names}"
+        text = f"{found}from {origin}, with the {n_names:,} names of {data.class_names}"
     elif names:
         text = f"{len(names):,} from {origin} ({join_examples(filter(None, names))})"
     elif is_complete and len(classes):

@@ -12,10 +12,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from ..data.class_matching import N_IMAGENET_CLASSES
 from ..errors import UsageError
 from .checkpoint_files import load_checkpoint_file
-
-N_IMAGENET_CLASSES = 1000
 
 
 def has_released_imagenet_head(module: nn.Module) -> bool:

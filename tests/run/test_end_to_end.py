@@ -40,7 +40,7 @@ CONTRACT = (
     "probability log_odds top1 "
     "auc_probability auc_top1 flip evaluations tokens seconds status error "
     "heat judge measure value order_model order_weights "
-    "answer box prompt reply phrase span region"
+    "answer box prompt reply phrase span region ranking_precision"
 ).split()
 
 
@@ -81,6 +81,7 @@ def test_rows_keep_the_contract(finished):
     for row in found:
         assert row["status"] == "ok", row["error"]
         assert sorted(row["order"]) == list(range(4)) and row["n_players"] == 4
+        assert row["ranking_precision"] == "fp32"
         assert len(row["fraction"]) == 5
         assert (row["fraction"][0], row["fraction"][-1]) == (0.0, 1.0)
         assert (
@@ -170,6 +171,7 @@ def test_nothing_to_do_takes_no_pytorch(finished, demo_shards):
     command = [sys.executable, "-X", "importtime", "-m", "jobs.evaluate", *asked]
     ended = subprocess.run(command, capture_output=True, text=True, check=True)
     assert "64 of 64 rows are there; nothing to compute" in ended.stdout
+    assert "with the 1,000 names of imagenet" in ended.stdout
     imported = {line.rpartition("|")[2].strip() for line in ended.stderr.splitlines()}
     assert "pyarrow" in imported and not imported & {"torch", "timm", "ray", "scipy", "wandb"}
 
