@@ -228,7 +228,13 @@ class _Judge:
         cost = self._measure_cost(probability_NVK.argmax(2))
         # Few predictions change, so the total variation distance decides among similar candidates.
         distance_NV = (probability_NVK - self._probability_NVK).abs().sum(2) / 2
-        drift = _average(distance_NV[~self._choice.has_cue_N])
+        is_clean_N = ~self._choice.has_cue_N
+        # A change that overshoots shows first in the images of the findings' own classes.
+        class_drift = max(
+            _average(distance_NV[is_clean_N & self._choice.select_class(target)])
+            for target in self._fit.targets.values()
+        )
+        drift = _average(distance_NV[is_clean_N]) + class_drift
         return remainder > MAX_USEFUL_REMAINDER, cost > 1, remainder + COST_WEIGHT * cost + drift
 
     def _compute_view_probabilities(self, layer: Layer) -> Tensor:
