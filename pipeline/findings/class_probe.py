@@ -21,6 +21,8 @@ MAX_LOG_ODDS = 13.8
 """Trials clip log-odds to this size, the probability 1e-6, so that no image dominates a mean."""
 PAIRS_PER_REQUEST = 16
 """Edited images are built in portions of this many pairs, which bounds their memory."""
+CPU_BUDGET_FACTOR = 3
+"""On a CPU, an image counts this many times against the engine's batch budget."""
 
 
 def compute_log_odds(model: Model, logits_BK: Tensor, target: int) -> Tensor:
@@ -41,8 +43,20 @@ def compute_log_odds(model: Model, logits_BK: Tensor, target: int) -> Tensor:
     return logits_BK[:, target] - rivals_BK.logsumexp(1)
 
 
+class SmallBatchProgram(WholeImageProgram):
+    """The base class of the steps' programs, which take small batches on a CPU.
+
+    The activations of a batch share the memory with the many images that a step keeps.
+    """
+
+    def lengths(self, model: Model, rows: ObjectRows) -> int:
+        """Return the tokens of the batch budget that each image takes."""
+        factor = CPU_BUDGET_FACTOR if model.device.type == "cpu" else 1
+        return factor * super().lengths(model, rows)
+
+
 @dataclass(frozen=True)
-class ForwardProgram(WholeImageProgram):
+class ForwardProgram(SmallBatchProgram):
     """An engine program that runs a plain forward pass. Each row is an image (C, H, W).
 
     The pixels are clipped to the range between black and white, one batch at a time.

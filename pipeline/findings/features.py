@@ -11,9 +11,9 @@ from torch.nn.functional import adaptive_avg_pool2d, interpolate
 from ..engine import ForwardCounter, ObjectRows
 from ..engine.device import to_device, to_host
 from ..errors import UsageError
-from ..masking import WholeImageProgram
 from ..models import Model
 from ..models.timm import create_network
+from .class_probe import SmallBatchProgram
 
 MIN_CELLS_PER_SIDE = 3
 """A feature map with a shorter side cannot tell the regions of an image apart."""
@@ -42,7 +42,7 @@ class Inspection(NamedTuple):
 
 
 @dataclass(frozen=True)
-class InspectionProgram(WholeImageProgram):
+class InspectionProgram(SmallBatchProgram):
     """An engine program that answers with an `Inspection` for each image (C, H, W)."""
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> list[Any]:
@@ -54,7 +54,7 @@ class InspectionProgram(WholeImageProgram):
 
 
 @dataclass(frozen=True)
-class FeatureMapProgram(WholeImageProgram):
+class FeatureMapProgram(SmallBatchProgram):
     """An engine program that answers with a coarse feature map (D, h, w) for each image (C, H, W).
 
     Attributes:
