@@ -56,36 +56,34 @@ class _HubProbe:
 
 
 _probe_by_endpoint: dict[str, _HubProbe] = {}
-_hub_mutex = threading.RLock()
-"""Keeps other threads that load models from seeing the client's temporary offline mode."""
 
 
-def load_from_hub(load: Callable[[], Result]) -> Result:
+def load_from_hub(load: Callable[[], Result], load_cached: Callable[[], Result]) -> Result:
     """Call a function that reads files of the Hugging Face hub, and prefer the cache to waiting.
 
     The hub's client asks whether each cached file is current, and waits ten seconds for each answer
     if a firewall drops its requests. So the hub is probed first. If it answers, `load` runs under
-    the download lock and gets the current files. Otherwise, `load` gets the cached files and waits
-    for no other process.
+    the download lock and gets the current files. Otherwise, `load_cached` runs and waits for no
+    other process.
 
     Args:
-        load: The function. It is called again if the cache was not enough and the hub is only slow.
-            It must not call `load_from_hub` itself.
+        load: The function. It also runs if the cache was not enough and the hub is only slow. It
+            must not call `load_from_hub` itself.
+        load_cached: A function that gives the same result from the cache, without any request.
 
     Returns:
-        The result of `load`.
+        The result of `load` or `load_cached`.
 
     Raises:
         HubRefusalError: If the hub limits our requests or does not know the repository. Other
-            errors of `load` pass through.
+            errors of the two functions pass through.
     """
-    with _hub_mutex, silence_hub_requests():
+    with silence_hub_requests():
         if constants.HF_HUB_OFFLINE:
             return load()
         if not _get_recent_probe().answers_within(PATIENCE_S):
             try:
-                with _switch_client_offline():
-                    return load()
+                return load_cached()
             except Exception:
                 if not _HubProbe().answers_within(constants.HF_HUB_ETAG_TIMEOUT):
                     raise
@@ -110,21 +108,6 @@ def _get_recent_probe() -> _HubProbe:
                 PATIENCE_S,
             )
     return probe
-
-
-@contextmanager
-def _switch_client_offline() -> Iterator[None]:
-    """Turn on the client's offline mode inside the block.
-
-    timm and open_clip have no argument for this, and the client reads the environment variable only
-    when it is imported.
-    """
-    was_offline = constants.HF_HUB_OFFLINE
-    constants.HF_HUB_OFFLINE = True
-    try:
-        yield
-    finally:
-        constants.HF_HUB_OFFLINE = was_offline
 
 
 @contextmanager

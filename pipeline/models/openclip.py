@@ -12,6 +12,7 @@ from torch.func import functional_call
 from ..errors import UsageError
 from ..system.error_messages import format_one_line, translate_errors
 from ..system.torch_state import seed_host_generator
+from .cached_releases import create_cached_clip_model, load_cached_clip_tokenizer
 from .downloads import load_from_hub
 from .layers import replace_submodule
 from .loading import hash_weights
@@ -102,10 +103,12 @@ def create_clip_model(
 
     context = f"model.name={name!r}, model.weights={weights}"
     fix = "Check these settings and model.kwargs."
-    create = partial(open_clip.create_model, model_name, tag, **default_kwargs | dict(kwargs))
+    options = default_kwargs | dict(kwargs)
+    create = partial(open_clip.create_model, model_name, tag, **options)
+    create_cached = partial(create_cached_clip_model, open_clip, model_name, tag, **options)
     needs_hub = tag or model_name.startswith("hf-hub:")
     with translate_errors(context, fix), seed_host_generator(0):
-        clip: Any = load_from_hub(create) if needs_hub else create()
+        clip: Any = load_from_hub(create, create_cached) if needs_hub else create()
     if not hasattr(clip, "visual"):
         raise UsageError(
             f"model.name={name!r}: This model has no image encoder. Choose another model, such as "
@@ -212,9 +215,11 @@ def build_text_encoder(clip: Any, name: str) -> TextEncoder:
         """Tokenize texts. The tokenizer may have to be downloaded first."""
         context = f"model.name={name!r}: The tokenizer failed"
         fix = "Check that transformers is installed and that the hub can be reached."
-        get_tokenizer = import_open_clip(name).get_tokenizer
+        open_clip, model_name = import_open_clip(name), name.removeprefix(NAME_PREFIX)
+        load = partial(open_clip.get_tokenizer, model_name)
+        load_cached = partial(load_cached_clip_tokenizer, open_clip, model_name)
         with translate_errors(context, fix):
-            return load_from_hub(partial(get_tokenizer, name.removeprefix(NAME_PREFIX)))(texts)
+            return load_from_hub(load, load_cached)(texts)
 
     logit_bias = getattr(text_model, "logit_bias", None)
     return TextEncoder(

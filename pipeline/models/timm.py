@@ -20,6 +20,7 @@ from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
+from .cached_releases import create_cached_timm_model
 from .downloads import describe_hub_error, load_from_hub
 from .loading import hash_weights, prepare_model
 from .model import Model
@@ -238,8 +239,11 @@ def create_network(
         try:
             options = {**kwargs, **head_kwargs}
             build = partial(timm.create_model, name, pretrained=is_download, **options)
+            build_cached = partial(
+                create_cached_timm_model, name, pretrained=is_download, **options
+            )
             with seed_host_generator(0):
-                return load_from_hub(build) if needs_hub else build()
+                return load_from_hub(build, build_cached) if needs_hub else build()
         except Exception as error:
             message = _describe_creation_error(error, name, base_source, missing_package)
             raise UsageError(message) from None

@@ -8,6 +8,7 @@ from inspect import signature
 from pathlib import Path
 from typing import Any
 
+from huggingface_hub import try_to_load_from_cache
 from torch import nn
 
 from ..components import compute_fingerprint
@@ -89,16 +90,27 @@ def load_pretrained(library_class: Any, location: str, **options: Any) -> Any:
         OSError: If files are missing or the hub refuses them. The library raises other types too.
     """
 
-    def load() -> Any:
+    def load(source: str = location, **hub_options: bool) -> Any:
         """Load the object, and reject the empty tokenizer that the library builds without files."""
-        loaded = library_class.from_pretrained(location, **options)
+        loaded = library_class.from_pretrained(source, **options | hub_options)
         tokenizer = getattr(loaded, "tokenizer", loaded)
         special_tokens = getattr(tokenizer, "all_special_tokens", None)
         if special_tokens is not None and len(tokenizer) <= len(special_tokens):
             raise OSError("The files with the tokenizer's vocabulary are missing.")
         return loaded
 
-    return load() if Path(location).is_dir() else load_from_hub(load)
+    def load_cached() -> Any:
+        """Load the cached directory, because even `local_files_only` lets telemetry wait."""
+        path = try_to_load_from_cache(location, "config.json", revision=options.get("revision"))
+        source = str(Path(path).parent) if isinstance(path, str) else location
+        loaded = load(source, local_files_only=True)
+        result = loaded[0] if options.get("output_loading_info") else loaded
+        for part in (result, getattr(result, "config", None)):
+            if part is not None and getattr(part, "name_or_path", None) == source:
+                part.name_or_path = location  # Further files are loaded from this name.
+        return loaded
+
+    return load() if Path(location).is_dir() else load_from_hub(load, load_cached)
 
 
 def is_transformers_model(module: nn.Module) -> bool:
@@ -158,13 +170,11 @@ def load_image_processor(network: Any) -> Any:
     Returns:
         The image processor, or None if there is no usable one.
     """
-    import huggingface_hub
-
     location = network.config.name_or_path
     if not location:
         return None
     is_directory = Path(location).is_dir()
-    if not is_directory and not huggingface_hub.try_to_load_from_cache(location, "config.json"):
+    if not is_directory and not try_to_load_from_cache(location, "config.json"):
         return None  # It may be a deleted directory, which must not be looked up on the hub.
     try:
         with use_transformers(location) as transformers:

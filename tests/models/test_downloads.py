@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 
+import open_clip
 import pytest
 import timm
 import torch
@@ -17,9 +18,10 @@ from huggingface_hub.utils import _http
 from safetensors.torch import save_file
 
 from pipeline.errors import UsageError
-from pipeline.models import downloads
+from pipeline.models import downloads, openclip
 from pipeline.models.detectors import _tokenize_prompt
-from pipeline.models.timm import create_network
+from pipeline.models.loading import hash_weights
+from pipeline.models.timm import TimmModel, create_network
 from pipeline.models.transformers import TransformersModel
 from pipeline.models.transformers_utils import load_pretrained, use_transformers
 from tests.support import small_transformers
@@ -40,7 +42,7 @@ class HubHandler(BaseHTTPRequestHandler):
 
     def do_HEAD(self):
         self.server.paths.append(self.path)
-        self.server.may_answer.wait()
+        self.server.may_answer.wait(5)  # A stray request must not hang its test.
         self.send_response(self.server.status)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -61,6 +63,7 @@ def hub(monkeypatch, tmp_path):
     monkeypatch.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", template)
     monkeypatch.setattr(constants, "HF_HUB_CACHE", str(tmp_path))
     monkeypatch.setattr(constants, "HF_HUB_OFFLINE", False)
+    monkeypatch.setattr(constants, "HF_HUB_ETAG_TIMEOUT", 10)
     monkeypatch.setattr(downloads, "PATIENCE_S", 0.1)
     monkeypatch.setattr(downloads, "_probe_by_endpoint", {})
     threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
@@ -70,9 +73,11 @@ def hub(monkeypatch, tmp_path):
     server.server_close()
 
 
-def create_snapshot(cache: Path, revision: str = "main", commit: str = "1" * 40) -> Path:
-    """Return the empty directory of a cached revision of the repository `me/mine`."""
-    repository = cache / "models--me--mine"
+def create_snapshot(
+    cache: Path, revision: str = "main", commit: str = "1" * 40, name: str = "me/mine"
+) -> Path:
+    """Return the empty directory of a cached revision of a repository."""
+    repository = cache / f"models--{name.replace('/', '--')}"
     (repository / "refs").mkdir(parents=True, exist_ok=True)
     (repository / "refs" / revision).write_text(commit)
     (snapshot := repository / "snapshots" / commit).mkdir(parents=True)
@@ -83,36 +88,134 @@ def load_timm_model():
     return create_network("hf-hub:me/mine", "hub", match="name", kwargs={})
 
 
-def test_cached_models_need_no_answer_of_the_hub_and_no_lock(hub, tmp_path, monkeypatch):
-    monkeypatch.setattr(downloads, "hold_process_lock", None)
-    saved = timm.create_model("test_resnet")
-    snapshot = create_snapshot(tmp_path)
-    config = {"architecture": "test_resnet", "num_classes": 1000, "pretrained_cfg": {}}
-    (snapshot / "config.json").write_text(json.dumps(config))
-    save_file(saved.state_dict(), snapshot / "model.safetensors")
-    assert torch.equal(load_timm_model().fc.weight, saved.fc.weight)
+@pytest.fixture
+def load_on_both_routes(hub, monkeypatch):
+    """Load with a silent hub and no lock, and then as the libraries themselves read the cache."""
 
-    snapshot = create_snapshot(tmp_path, "vit", "2" * 40)
+    def load_twice(load):
+        monkeypatch.setattr(downloads, "hold_process_lock", None)
+        from_cache = load()
+        assert hub.paths in ([], ["/"])
+        monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+        return from_cache, load()
+
+    return load_twice
+
+
+def save_timm_release(snapshot: Path, file_name: str = "model.safetensors") -> None:
+    config = {
+        "architecture": "test_resnet",
+        "num_classes": 1000,
+        "pretrained_cfg": {"classifier": "fc"},
+    }
+    (snapshot / "config.json").write_text(json.dumps(config))
+    save = save_file if file_name.endswith(".safetensors") else torch.save
+    save(timm.create_model("test_resnet").state_dict(), snapshot / file_name)
+
+
+@pytest.mark.parametrize(
+    ("name", "file_name", "settings"),
+    [
+        ("test_resnet", "model.safetensors", {}),
+        ("test_resnet.r160_in1k", "pytorch_model.bin", {"kwargs": {"in_chans": 1}}),
+        ("hf-hub:me/mine@old", "model.safetensors", {"kwargs": {"num_classes": 3}}),
+        ("hf-hub:me/mine@old", "pytorch_model.bin", {}),
+        ("hf-hub:me/mine@old", "model.safetensors", {"weights": "random"}),
+    ],
+)
+def test_a_cached_timm_model_is_the_same_without_the_hub(
+    load_on_both_routes, tmp_path, name, file_name, settings
+):
+    save_timm_release(create_snapshot(tmp_path, name="timm/test_resnet.r160_in1k"), file_name)
+    save_timm_release(create_snapshot(tmp_path), file_name)
+    save_timm_release(create_snapshot(tmp_path, "old", "2" * 40), file_name)
+
+    def describe():
+        loader = TimmModel(name=name, **settings)
+        model = loader.load()
+        return model.name, model.weights_hash, loader.load_network().pretrained_cfg
+
+    from_cache, expected = load_on_both_routes(describe)
+    assert from_cache == expected
+
+
+def test_other_weights_in_a_cached_repository_are_not_taken(hub, tmp_path, monkeypatch):
+    monkeypatch.setattr(constants, "HF_HUB_ETAG_TIMEOUT", 0.2)
+    save_timm_release(create_snapshot(tmp_path), "open_clip_model.safetensors")
+    with pytest.raises(UsageError, match="not on this machine"):
+        load_timm_model()
+
+
+def test_a_cached_transformers_model_is_the_same_without_the_hub(load_on_both_routes, tmp_path):
+    snapshot = create_snapshot(tmp_path, "vit")
     small_transformers.build_classifier("ViT").save_pretrained(snapshot)
     transformers.ViTImageProcessor(size={"height": 64, "width": 64}).save_pretrained(snapshot)
-    assert TransformersModel(name="me/mine@vit").load().name.startswith("me/mine@")
-    assert hub.paths in ([], ["/"]) and not constants.HF_HUB_OFFLINE
+
+    def describe():
+        model = TransformersModel(name="me/mine@vit").load()
+        location = model.module.network.config.name_or_path
+        return model.name, model.weights_hash, model.module.pretrained_cfg, location
+
+    from_cache, expected = load_on_both_routes(describe)
+    assert from_cache == expected
+
+
+@pytest.mark.parametrize("has_hub_text_model", [False, True])
+@pytest.mark.parametrize(("name", "weights"), [("cached-clip", "tag"), ("hf-hub:me/mine", "hub")])
+def test_a_cached_open_clip_model_is_the_same_without_the_hub(
+    load_on_both_routes, tmp_path, monkeypatch, name, weights, has_hub_text_model
+):
+    text = {"context_length": 8, "width": 8, "heads": 2, "layers": 1}
+    if has_hub_text_model:
+        snapshot = create_snapshot(tmp_path, name="me/text")
+        tokens = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", "cat"]
+        vocabulary = {token: index for index, token in enumerate(tokens)}
+        transformers.BertTokenizer(vocab=vocabulary).save_pretrained(snapshot)
+        sizes = {"hidden_size": 8, "intermediate_size": 8, "num_attention_heads": 2}
+        transformers.BertConfig(vocab_size=6, num_hidden_layers=1, **sizes).save_pretrained(
+            snapshot
+        )
+        text |= {"hf_model_name": "me/text", "hf_tokenizer_name": "me/text"}
+    image = {"image_size": 16, "patch_size": 8, "width": 8, "head_width": 4, "layers": 1}
+    config = {"embed_dim": 8, "vision_cfg": image, "text_cfg": text}
+    preprocessing = {"mean": [0.1] * 3, "interpolation": "bilinear", "resize_mode": "squash"}
+    monkeypatch.setitem(open_clip.factory._MODEL_CONFIGS, "cached-clip", config)
+    release = {"hf_hub": "me/mine/", **preprocessing}
+    monkeypatch.setitem(open_clip.pretrained._PRETRAINED, "cached-clip", {"tag": release})
+    with monkeypatch.context() as patch:
+        patch.setattr(constants, "HF_HUB_OFFLINE", True)
+        saved = open_clip.create_model("cached-clip", pretrained_text=False)
+    snapshot = create_snapshot(tmp_path)
+    save_file(saved.state_dict(), snapshot / "open_clip_model.safetensors")
+    saved_config = {"model_cfg": config, "preprocess_cfg": preprocessing}
+    (snapshot / "open_clip_config.json").write_text(json.dumps(saved_config))
+
+    def describe():
+        pair = openclip.load_encoder_pair(f"open_clip:{name}", weights, kwargs={})
+        tokens = pair.load_text_encoder().tokenize(["cat"]).tolist()
+        identity = pair.architecture, pair.text_cache_key, hash_weights(pair.image_encoder)
+        return pair.preprocessing, identity, tokens
+
+    from_cache, expected = load_on_both_routes(describe)
+    assert from_cache == expected and from_cache[0]["crop_mode"] == "squash"
 
 
 def test_a_hub_that_answers_is_asked_for_current_files(hub, monkeypatch):
     monkeypatch.setattr(downloads, "PATIENCE_S", 30)
     hub.may_answer.set()
-    assert downloads.load_from_hub(lambda: constants.HF_HUB_OFFLINE) is False
+    assert downloads.load_from_hub(lambda: "current", lambda: "cached") == "current"
+
+
+def test_the_client_stays_online_for_other_threads_while_the_cache_is_read(hub):
+    assert downloads.load_from_hub(lambda: None, lambda: constants.HF_HUB_OFFLINE) is False
 
 
 def test_a_slow_hub_still_delivers_what_the_cache_lacks(hub):
-    def load():
-        if constants.HF_HUB_OFFLINE:
-            hub.may_answer.set()
-            raise FileNotFoundError
-        return "downloaded"
+    def load_cached():
+        hub.may_answer.set()
+        raise FileNotFoundError
 
-    assert downloads.load_from_hub(load) == "downloaded"
+    assert downloads.load_from_hub(lambda: "downloaded", load_cached) == "downloaded"
 
 
 def test_a_silent_hub_is_not_asked_for_a_missing_model(hub, monkeypatch):
