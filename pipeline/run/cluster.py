@@ -44,7 +44,31 @@ def connect_to_ray(cluster: ClusterSettings) -> Iterator[None]:
         UsageError: If Ray cannot be started or joined.
         ClusterLostError: Re-raised from the block, after leaving Ray without waiting for it.
     """
-    address = cluster["address"]
+    with _show_amd_gpus_to_ray(), _hold_connection(cluster["address"]):
+        yield
+
+
+@contextmanager
+def _show_amd_gpus_to_ray() -> Iterator[None]:
+    """Set HIP_VISIBLE_DEVICES inside the block if only ROCR_VISIBLE_DEVICES is set.
+
+    Slurm sets the latter, which Ray rejects alone. HIP numbers the GPUs that it leaves.
+    """
+    amd_gpus = os.environ.get("ROCR_VISIBLE_DEVICES")
+    if amd_gpus is None or "HIP_VISIBLE_DEVICES" in os.environ:
+        yield
+        return
+    n_gpus = len(amd_gpus.split(",")) if amd_gpus else 0
+    os.environ["HIP_VISIBLE_DEVICES"] = ",".join(map(str, range(n_gpus)))
+    try:
+        yield
+    finally:
+        os.environ.pop("HIP_VISIBLE_DEVICES", None)
+
+
+@contextmanager
+def _hold_connection(address: str | None) -> Iterator[None]:
+    """Start or join Ray, and leave it after the block."""
     _init_ray(address)
     read_ray_token()  # This also makes the token's file unreadable for other users.
     embedded_node: Any = worker._global_node if address is None else None
@@ -68,10 +92,6 @@ def _init_ray(address: str | None) -> None:
     """
     ensure_writable_cache_dirs()  # Ray writes to the home and the temporary directory.
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
-    if (amd_gpus := os.environ.get("ROCR_VISIBLE_DEVICES")) is not None:
-        # Slurm sets this variable, which Ray rejects alone. HIP numbers the GPUs that it leaves.
-        n_gpus = len(amd_gpus.split(",")) if amd_gpus else 0
-        os.environ.setdefault("HIP_VISIBLE_DEVICES", ",".join(map(str, range(n_gpus))))
     options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
     is_ray_client = "://" in str(address)
     if not is_ray_client:

@@ -14,7 +14,7 @@ from ray.exceptions import RayError
 from pipeline.errors import UsageError
 from pipeline.run import health as module
 from pipeline.run.actors import describe_actor_error
-from pipeline.run.cluster import _init_ray
+from pipeline.run.cluster import connect_to_ray
 from pipeline.run.embedded_ray import PREPARED_RESOURCE
 from pipeline.run.errors import ClusterLostError
 from pipeline.run.health import HealthMonitor
@@ -105,11 +105,17 @@ def test_a_usable_gpu_is_named_and_can_be_declined(has, monkeypatch):
 
 @pytest.mark.parametrize(("visible", "expected"), [("2,5", "0,1"), ("", "")])
 def test_amd_gpus_of_slurm_are_named_as_ray_requires(monkeypatch, visible, expected):
-    monkeypatch.setattr(module.ray, "init", lambda **_: None)
+    seen = []
+    monkeypatch.setattr(
+        module.ray, "init", lambda **_: seen.append(os.getenv("HIP_VISIBLE_DEVICES"))
+    )
+    monkeypatch.setattr(module.ray, "shutdown", lambda: None)
+    monkeypatch.setattr("pipeline.run.cluster.read_ray_token", lambda: None)
     with patch.dict(os.environ, ROCR_VISIBLE_DEVICES=visible):
         os.environ.pop("HIP_VISIBLE_DEVICES", None)
-        _init_ray("auto")
-        assert os.environ["HIP_VISIBLE_DEVICES"] == expected
+        with connect_to_ray(asked(address="auto")):
+            assert seen == [expected]
+        assert "HIP_VISIBLE_DEVICES" not in os.environ
 
 
 @pytest.mark.parametrize("wrap", [RuntimeError, lambda text: RayError(f"The actor died.\n{text}")])
